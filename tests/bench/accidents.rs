@@ -38,7 +38,7 @@ struct Measurement {
 }
 
 fn run_round(accident: &Accident, software: Software) -> Measurement {
-    let mut cluster = Cluster::new(software, timing::profile(), true);
+    let mut cluster = Cluster::allowing_double_answers(software, timing::profile());
     let clients = accident.set_up(&mut cluster);
     let (capture, started_at) = (cluster.lab.capture(), Instant::now());
     (accident.inject_fault)(&mut cluster);

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, RS_2, Software};
+use lvsmesh_tests::cluster::{Cluster, RS_2, Software, Topology};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{eventually, timing};
@@ -274,9 +274,9 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
 }
 
 fn cluster_with_many_clients() -> Cluster {
-    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), timing::profile(), false);
+    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), timing::profile());
     cluster.enable_load_balancing();
-    cluster.boot(true);
+    cluster.boot(Topology::WithWitness);
     let addresses: Vec<String> =
         CLIENT_OCTETS.map(|octet| format!("address add 192.168.3.{octet}/24 dev eth0")).collect();
     cluster.lab.run_on(CLIENT.0, &format!("echo '{}' | ip -batch -", addresses.join("\n")));

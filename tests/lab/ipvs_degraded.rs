@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, RS_2};
+use lvsmesh_tests::cluster::{Cluster, RS_2, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::pages::{WebServer, fetch};
 use lvsmesh_tests::peers::MailServer;
@@ -14,7 +14,7 @@ use lvsmesh_tests::{Lab, eventually};
 /// Starts a pair with `no_quorum: auto` and two agentless real servers. The mail server runs on the client machine.
 fn start_pair_with_mail() -> (Cluster, [WebServer; 2], MailServer) {
     Lab::require_ipvs();
-    let cluster = Cluster::start_fleet("auto", false);
+    let cluster = Cluster::start_fleet("auto", Topology::Pair);
     let mail = MailServer::start(&cluster.lab, cluster.lab.node(CLIENT.0), None);
     let pages = [RS_1.0, RS_2.0].map(|name| {
         let suppress_arp =

@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::cluster::{Cluster, DIRECTORS, GATEWAY, NewClients, RS_2, SECOND_VIP};
+use crate::cluster::{Cluster, DIRECTORS, GATEWAY, NewClients, RS_2, SECOND_VIP, Topology};
 use crate::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
+use crate::lab::Direction;
 
 const HOLDER: &str = LVS_1.0;
 const STANDBY: &str = LVS_2.0;
@@ -74,7 +75,7 @@ impl Accident {
 /// The holder of a fleet with a witness is powered off.
 const HOLDER_POWER_OFF: Accident = Accident {
     name: "the_holder_dies",
-    prepare: |it| it.boot(true),
+    prepare: |it| it.boot(Topology::WithWitness),
     inject_fault: |it| it.power_off(HOLDER),
     vip: VIP,
     expected_server: STANDBY,
@@ -85,7 +86,7 @@ const HOLDER_POWER_OFF: Accident = Accident {
 const NO_FAILOVER: Accident = Accident { expected_server: HOLDER, ..HOLDER_POWER_OFF };
 
 const PAIR_HOLDER_POWER_OFF: Accident =
-    Accident { prepare: |it| it.boot(false), ..HOLDER_POWER_OFF };
+    Accident { prepare: |it| it.boot(Topology::Pair), ..HOLDER_POWER_OFF };
 
 fn fake_clock_prelude(offset: &str) -> String {
     format!(
@@ -97,7 +98,7 @@ fn fake_clock_prelude(offset: &str) -> String {
 const BLOCKED_LOG_PRELUDE: &str = "pipe=$(mktemp -u); mkfifo $pipe; exec 3<>$pipe; dd if=/dev/zero of=$pipe bs=4096 count=99 oflag=nonblock 2>/dev/null; rm $pipe; exec >&3 2>&3";
 
 fn boot_with_full_disks(cluster: &mut Cluster) {
-    cluster.boot(true);
+    cluster.boot(Topology::WithWitness);
     for name in [RS_1.0, STANDBY, HOLDER] {
         cluster.fill_disk(name, 16 << 10);
     }
@@ -121,7 +122,7 @@ fn boot_with_full_disks_and_grown_logs(cluster: &mut Cluster) {
 }
 
 fn boot_with_slow_disks(cluster: &mut Cluster) {
-    cluster.boot(true);
+    cluster.boot(Topology::WithWitness);
     cluster.slow_disk(STANDBY, Duration::from_millis(400));
     cluster.slow_disk(RS_1.0, Duration::from_millis(1500));
 }
@@ -152,7 +153,7 @@ pub const IPVS_ACCIDENTS: &[Accident] = &[
         name: "a_real_server_and_the_standby_of_a_pair_die",
         prepare: |it| {
             it.enable_load_balancing();
-            it.boot(false);
+            it.boot(Topology::Pair);
         },
         inject_fault: |it| {
             it.power_off(STANDBY);
@@ -173,7 +174,7 @@ pub const ACCIDENTS: &[Accident] = &[
     },
     Accident {
         name: "the_holder_can_receive_but_not_send",
-        inject_fault: |it| it.lab.cut_one_way(HOLDER, false),
+        inject_fault: |it| it.lab.cut_one_way(HOLDER, Direction::Outbound),
         ..HOLDER_POWER_OFF
     },
     Accident {
@@ -198,7 +199,7 @@ pub const ACCIDENTS: &[Accident] = &[
     Accident {
         name: "the_holder_dies_and_the_standby_lacks_the_other_network",
         prepare: |it| {
-            it.boot(true);
+            it.boot(Topology::WithWitness);
             it.lab.run_on_switch(&format!("ip link set eth2-{STANDBY} down"));
         },
         ..HOLDER_POWER_OFF
@@ -230,7 +231,7 @@ pub const ACCIDENTS: &[Accident] = &[
     Accident {
         name: "the_holder_dies_and_the_standbys_clock_was_a_year_ahead",
         prepare: |it| {
-            it.boot(true);
+            it.boot(Topology::WithWitness);
             it.restart_with_prelude(STANDBY, &fake_clock_prelude("+1y"));
             // The agent issues itself a certificate in this time.
             sleep(Duration::from_secs(2));
@@ -242,7 +243,7 @@ pub const ACCIDENTS: &[Accident] = &[
     Accident {
         name: "the_holder_dies_and_the_standbys_clock_is_years_behind",
         prepare: |it| {
-            it.boot(true);
+            it.boot(Topology::WithWitness);
             it.restart_with_prelude(STANDBY, &fake_clock_prelude("-5y"));
             it.converge_on_first_director();
         },
@@ -251,7 +252,7 @@ pub const ACCIDENTS: &[Accident] = &[
     Accident {
         name: "the_holder_dies_and_the_standbys_log_is_blocked",
         prepare: |it| {
-            it.boot(true);
+            it.boot(Topology::WithWitness);
             it.restart_with_prelude(STANDBY, BLOCKED_LOG_PRELUDE);
             it.converge_on_first_director();
         },
@@ -268,14 +269,14 @@ pub const ACCIDENTS: &[Accident] = &[
                     LVS_2.1
                 ),
             );
-            it.boot(true);
+            it.boot(Topology::WithWitness);
         },
         ..HOLDER_POWER_OFF
     },
     Accident {
         name: "the_holder_dies_some_time_after_the_witness",
         prepare: |it| {
-            it.boot(true);
+            it.boot(Topology::WithWitness);
             it.join(RS_2.0);
             it.power_off(RS_1.0);
             if !it.agents.is_empty() {

@@ -46,6 +46,13 @@ pub enum Software {
     Lvsmesh(&'static str),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topology {
+    Pair,
+    /// The first real server joins the two directors.
+    WithWitness,
+}
+
 /// The lab's machines and the daemons that run on them.
 #[derive(Debug)]
 pub struct Cluster {
@@ -71,9 +78,18 @@ pub struct Cluster {
 impl Cluster {
     /// Creates the machines without starting any daemon.
     #[must_use]
-    pub fn new(software: Software, profile: &str, allow_double_answers: bool) -> Self {
+    pub fn new(software: Software, profile: &str) -> Self {
+        Self::build(software, profile, &[])
+    }
+
+    #[must_use]
+    pub fn allowing_double_answers(software: Software, profile: &str) -> Self {
+        Self::build(software, profile, &DIRECTORS)
+    }
+
+    fn build(software: Software, profile: &str, tolerated: &[&str]) -> Self {
         let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, GATEWAY, CLIENT]);
-        let lab = lab.tolerating(if allow_double_answers { &DIRECTORS } else { &[] });
+        let lab = lab.tolerating(tolerated);
         lab.add_network("eth1", [10, 0, 0]);
         lab.add_network("eth2", [192, 168, 4]);
         for name in DIRECTORS {
@@ -94,11 +110,10 @@ impl Cluster {
         }
     }
 
-    /// Starts a fleet of both directors with the given policy. With `witness`, the first real server joins too.
     #[must_use]
-    pub fn start_fleet(no_quorum: &'static str, witness: bool) -> Self {
-        let mut cluster = Self::new(Software::Lvsmesh(no_quorum), timing::profile(), false);
-        cluster.boot(witness);
+    pub fn start_fleet(no_quorum: &'static str, topology: Topology) -> Self {
+        let mut cluster = Self::new(Software::Lvsmesh(no_quorum), timing::profile());
+        cluster.boot(topology);
         cluster
     }
 
@@ -167,7 +182,7 @@ impl Cluster {
     }
 
     /// Starts everything, and waits until the first director holds both VIPs and the second could take over.
-    pub fn boot(&mut self, witness: bool) {
+    pub fn boot(&mut self, topology: Topology) {
         if self.software == Software::Keepalived {
             DIRECTORS.iter().for_each(|name| self.start(name));
             let log =
@@ -180,7 +195,7 @@ impl Cluster {
         self.create_agent(LVS_1.0, "director").init(FLEET);
         self.start(LVS_1.0);
         self.join(LVS_2.0);
-        if witness {
+        if topology == Topology::WithWitness {
             self.join(RS_1.0);
         }
         let _applied = self.ctl(LVS_1.0).apply(&self.document().to_yaml(), &[]).expect_success();

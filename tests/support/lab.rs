@@ -18,6 +18,18 @@ use crate::{link, timing};
 /// First three octets of the management network on `mgmt0`.
 const MANAGEMENT_SUBNET: [u8; 3] = [172, 31, 0];
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Inbound,
+    Outbound,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct PortState {
+    pub has_carrier: bool,
+    pub forwards: bool,
+}
+
 /// One machine: a namespace with `lo`, and an `eth0` that is plugged into the lab's switch.
 #[derive(Clone, Debug)]
 pub struct Node {
@@ -207,10 +219,10 @@ impl Lab {
 
     /// Sets the carrier of a machine's `eth0` and whether the switch forwards its frames. Unlike [`Self::cut_off`], the
     /// forwarding state survives a carrier change.
-    pub fn set_port(&self, node: &str, carrier: bool, forwards: bool) {
+    pub fn set_port(&self, node: &str, port: PortState) {
         let number = self.nodes.iter().take_while(|it| it.name != node).count();
-        let state = if carrier { "up" } else { "down" };
-        let bridge = if forwards { "master br0" } else { "nomaster" };
+        let state = if port.has_carrier { "up" } else { "down" };
+        let bridge = if port.forwards { "master br0" } else { "nomaster" };
         self.run_on_switch(&format!("ip link set port{number} {state} {bridge}"));
     }
 
@@ -219,10 +231,14 @@ impl Lab {
         link::set_eth0_up(&self.node(node).namespace, up);
     }
 
-    /// Drops the frames to a machine (`drop_inbound`) or from it, in the switch. The other direction and the carrier
+    /// Drops the frames to a machine or from it, in the switch. The other direction and the carrier
     /// are unaffected. Works for one machine at a time, and needs the nftables bridge family.
-    pub fn cut_one_way(&self, node: &str, drop_inbound: bool) {
-        let (side, port) = (if drop_inbound { "oif" } else { "iif" }, self.port_set(node));
+    pub fn cut_one_way(&self, node: &str, direction: Direction) {
+        let side = match direction {
+            Direction::Inbound => "oif",
+            Direction::Outbound => "iif",
+        };
+        let port = self.port_set(node);
         self.apply_nft_rules(&format!(
             "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
              add chain bridge half forward {{ type filter hook forward priority 0; }}\n\

@@ -3,13 +3,13 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::Cluster;
+use lvsmesh_tests::cluster::{Cluster, Topology};
 use lvsmesh_tests::document::{Document, LVS_1};
 use lvsmesh_tests::eventually;
 
 #[test]
 fn plan_prints_outage_first_and_repeated_apply_reports_confirmation() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
     let file = cluster.lab.root().join("next.yaml");
     std::fs::write(&file, cluster.document().to_yaml().replace("eth2", "eth9"))
@@ -29,7 +29,7 @@ fn plan_prints_outage_first_and_repeated_apply_reports_confirmation() {
 
 #[test]
 fn pool_is_built_without_a_file_and_down_server_stays_down_after_rename() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
     let run = |line: &str| ctl.run(&line.split('|').collect::<Vec<_>>()).expect_success();
     let _listener =
@@ -60,7 +60,7 @@ fn pool_is_built_without_a_file_and_down_server_stays_down_after_rename() {
 
 #[test]
 fn ca_rotation_keeps_the_callers_login_and_lists_the_invalidated_logins() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let (root, home) = (cluster.ctl(LVS_1.0), cluster.lab.directory("home"));
     let login_path = |name: &str| home.join(format!("{name}.login")).display().to_string();
     for name in ["ann", "bob"] {
@@ -87,7 +87,7 @@ fn ca_rotation_keeps_the_callers_login_and_lists_the_invalidated_logins() {
 
 #[test]
 fn a_rule_that_cuts_the_holder_off_is_reverted_and_rolled_back() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
     let routes = "routes=[{to: 0.0.0.0/0, via: 10.0.0.2, table: 10}]";
     let rules = "rules=[{priority: 100, from: 10.0.0.0/24, table: 10}]";

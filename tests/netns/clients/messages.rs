@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, RS_2};
+use lvsmesh_tests::cluster::{Cluster, RS_2, Topology};
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::timing;
@@ -18,7 +18,7 @@ services: [{ name: web, vip: web, port: 80, pool: web }]";
 
 #[test]
 fn errors_and_warnings_name_their_cause() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let (ctl, home) = (cluster.ctl(LVS_1.0), cluster.lab.directory("home"));
     let write = |name: &str, bytes: &[u8]| {
         std::fs::write(home.join(name), bytes).unwrap();
@@ -113,7 +113,7 @@ fn errors_and_warnings_name_their_cause() {
 
 #[test]
 fn node_that_has_not_started_yet_raises_no_unreachable_event() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     cluster.run_join_command(RS_2.0);
     timing::assert_no_fault_for("no event", Duration::from_secs(6), || {
         Some(cluster.ctl(LVS_1.0).run(&["events"]).out)

@@ -9,7 +9,7 @@ use lvsmesh_tests::timing;
 fn assert_survives(name: &str) {
     let accident = ACCIDENTS.iter().find(|accident| accident.name == name).expect("it is listed");
     let policy = if accident.keeps_quorum { "strict" } else { "vrrp-fallback" };
-    let mut cluster = Cluster::new(Software::Lvsmesh(policy), timing::profile(), false);
+    let mut cluster = Cluster::new(Software::Lvsmesh(policy), timing::profile());
     let _capture = cluster.lab.capture();
     let clients = accident.set_up(&mut cluster);
     (accident.inject_fault)(&mut cluster);

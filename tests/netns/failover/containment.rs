@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2};
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Topology};
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, VIP};
 use lvsmesh_tests::peers::{Instance, Keepalived};
@@ -21,7 +21,7 @@ fn apply(cluster: &Cluster, document: &Document) {
 
 #[test]
 fn an_unrelated_router_with_the_same_vrid_is_only_a_warning() {
-    let (mut cluster, clients) = start_serving_fleet("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     // keepalived restarts its timer at each advert that it rejects, so it must be faster than the fleet.
     let instance = Instance { priority: 250, ..Instance::backup(3, "0.2", &[OTHER_VIP.into()]) };
     let _neighbour = Keepalived::start(&cluster.lab, cluster.lab.node(RS_2.0), &[instance]);
@@ -31,8 +31,8 @@ fn an_unrelated_router_with_the_same_vrid_is_only_a_warning() {
     clients.wait_until_served_by(STANDBY);
 }
 
-fn assert_conflict_affects_one_address(attach: &'static str, witness: bool) {
-    let (mut cluster, clients) = start_serving_fleet("auto", witness);
+fn assert_conflict_affects_one_address(attach: &'static str, topology: Topology) {
+    let (mut cluster, clients) = start_serving_fleet("auto", topology);
     apply(
         &cluster,
         &Document { attach, addresses: format!("{VIP}, {OTHER_VIP}"), ..cluster.document() },
@@ -50,17 +50,17 @@ fn assert_conflict_affects_one_address(attach: &'static str, witness: bool) {
 
 #[test]
 fn a_conflict_affects_one_address_under_a_lease() {
-    assert_conflict_affects_one_address("address", true);
+    assert_conflict_affects_one_address("address", Topology::WithWitness);
 }
 
 #[test]
 fn a_conflict_affects_one_address_without_a_lease() {
-    assert_conflict_affects_one_address("responder", false);
+    assert_conflict_affects_one_address("responder", Topology::Pair);
 }
 
 #[test]
 fn a_kernel_without_ipv6_still_serves_ipv4() {
-    let (cluster, clients) = start_serving_fleet("strict", true);
+    let (cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     let set_disable_ipv6 = |name: &str, value: u8| {
         cluster.lab.run_on(name, &format!("echo {value} >/proc/sys/net/ipv6/conf/lo/disable_ipv6"));
     };
@@ -82,7 +82,7 @@ fn a_kernel_without_ipv6_still_serves_ipv4() {
 
 #[test]
 fn a_virtual_mac_survives_reflected_frames_and_strict_rp_filter() {
-    let (mut cluster, clients) = start_serving_fleet("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     apply(
         &cluster,
         &Document { extra_vrrp_keys: ", virtual_mac: true".into(), ..cluster.document() },
@@ -102,7 +102,7 @@ fn a_virtual_mac_survives_reflected_frames_and_strict_rp_filter() {
 
 #[test]
 fn a_director_serves_with_a_full_run_directory_and_a_taken_metrics_port() {
-    let (mut cluster, clients) = start_serving_fleet("strict", true);
+    let (mut cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     cluster.stop(STANDBY);
     let directory = cluster.lab.run_directory(STANDBY);
     cluster.lab.run_on(STANDBY, &format!("find {} -mindepth 1 -delete", directory.display()));
@@ -126,7 +126,7 @@ fn a_director_serves_with_a_full_run_directory_and_a_taken_metrics_port() {
 
 #[test]
 fn a_holder_without_free_descriptors_keeps_serving() {
-    let (mut cluster, clients) = start_serving_fleet("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     cluster.power_off(STANDBY);
     cluster.lab.run_on(
         HOLDER,
@@ -137,7 +137,7 @@ fn a_holder_without_free_descriptors_keeps_serving() {
 
 #[test]
 fn a_slow_netlink_call_neither_stalls_the_lease_nor_expires_the_address() {
-    let (cluster, clients) = start_serving_fleet("strict", true);
+    let (cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     apply(&cluster, &Document { attach: "address", ..cluster.document() });
     assert_vip_stays_on(&clients, HOLDER);
     let namespace = &cluster.lab.node(HOLDER).namespace;

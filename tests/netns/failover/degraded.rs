@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Software};
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Software, Topology};
 use lvsmesh_tests::ctl::Status;
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
@@ -53,7 +53,7 @@ fn wait_for_event(cluster: &Cluster, name: &str, text: &str) -> String {
 
 #[test]
 fn survivor_of_a_pair_probes_mails_and_drains_locally_and_commits_later() {
-    let mut cluster = Cluster::start_fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     let listener = start_backend(&cluster);
     apply_pool(&cluster);
     let server = MailServer::start(&cluster.lab, cluster.lab.node(CLIENT.0), None);
@@ -98,7 +98,7 @@ fn survivor_of_a_pair_probes_mails_and_drains_locally_and_commits_later() {
 
 #[test]
 fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let _capture = cluster.lab.capture();
     let listener = start_backend(&cluster);
     apply_pool(&cluster);
@@ -135,7 +135,7 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
 
 #[test]
 fn full_disks_on_all_nodes_keep_the_vip_up_and_logs_recover_with_free_space() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     // Too small for the reserve.
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
         cluster.fill_disk(name, 4 << 10);
@@ -172,7 +172,7 @@ fn full_disks_on_all_nodes_keep_the_vip_up_and_logs_recover_with_free_space() {
 
 #[test]
 fn isolated_standby_is_reported_and_ineligible_and_dead_network_is_an_outage() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     cluster.lab.cut_off(LVS_2.0);
     cluster.wait_for_status(
         LVS_1.0,
@@ -217,7 +217,7 @@ fn isolated_standby_is_reported_and_ineligible_and_dead_network_is_an_outage() {
 
 #[test]
 fn a_stopped_director_of_a_strict_pair_gets_its_vote_back() {
-    let mut cluster = Cluster::start_fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     cluster.stop(LVS_1.0);
     let status = cluster.wait_for_status(
         LVS_2.0,
@@ -262,7 +262,7 @@ fn node_id(cluster: &Cluster, name: &str) -> u64 {
 
 #[test]
 fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let old_id = node_id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
@@ -284,8 +284,8 @@ fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id()
 fn one_of_two_voters_restored_from_an_older_image_rejoins_under_a_new_id() {
     // Only the leader of the same term notices an older image, so the node has to be back before that leader's lease
     // expires.
-    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), "wan", false);
-    cluster.boot(false);
+    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), "wan");
+    cluster.boot(Topology::Pair);
     let old_id = node_id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
     assert_agent_refuses_to_run(&cluster, "to rejoin under a new ID");
@@ -296,7 +296,7 @@ fn one_of_two_voters_restored_from_an_older_image_rejoins_under_a_new_id() {
 
 #[test]
 fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
-    let mut cluster = Cluster::start_fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     let _capture = cluster.lab.capture();
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.power_off(LVS_2.0);
@@ -329,7 +329,7 @@ fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
 
 #[test]
 fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let agent = &cluster.agents[LVS_2.0];
     let config = std::fs::read_to_string(agent.config_path()).unwrap();
     std::fs::write(
@@ -370,7 +370,7 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
 #[test]
 fn join_apply_and_doctor_warn_that_a_crash_takes_a_strict_pair_down() {
     const WARNING: &str = "under `strict` the VIPs then go down";
-    let mut cluster = Cluster::start_fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     let changed = Document { attach: "address", ..cluster.document() };
     let applied = cluster.ctl(LVS_1.0).apply(&changed.to_yaml(), &[]);
     assert!(applied.out.contains(WARNING), "{applied:?}");
@@ -390,7 +390,7 @@ fn join_apply_and_doctor_warn_that_a_crash_takes_a_strict_pair_down() {
 
 #[test]
 fn faulty_holder_keeps_the_vips_while_all_disks_are_frozen() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
         cluster.slow_disk(name, Duration::from_secs(600));
@@ -406,7 +406,7 @@ fn faulty_holder_keeps_the_vips_while_all_disks_are_frozen() {
 
 #[test]
 fn a_director_starts_and_serves_on_a_read_only_disk() {
-    let mut cluster = Cluster::start_fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.power_off(LVS_1.0);
     cluster.stop(LVS_2.0);
@@ -426,7 +426,7 @@ fn a_director_starts_and_serves_on_a_read_only_disk() {
 
 #[test]
 fn doctor_names_an_address_that_the_node_has_lost() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     cluster.lab.run_on(LVS_2.0, "ip address flush dev eth1; ip address add 10.0.0.202/24 dev eth1");
     let doctor = cluster.ctl(LVS_2.0).run(&["doctor"]);
     assert!(doctor.out.contains("is registered with address 10.0.0.102"), "{doctor:?}");
@@ -435,7 +435,7 @@ fn doctor_names_an_address_that_the_node_has_lost() {
 /// The lease thread lists addresses every second, and listing thousands takes longer than a lease.
 #[test]
 fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let add = "for n in $(seq 3000); do echo address add 10.77.$((n / 250)).$((n % 250))/32 dev eth1; done | ip -batch -";
     cluster.lab.run_on(LVS_1.0, add);
     let agent = &cluster.agents[LVS_1.0];
@@ -451,7 +451,7 @@ fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
 
 #[test]
 fn unconfirmed_change_that_takes_a_vip_group_down_is_rolled_back_early() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let broken = cluster.document().to_yaml().replace("interface: eth0", "interface: eth9");
     let _applied =
@@ -462,7 +462,7 @@ fn unconfirmed_change_that_takes_a_vip_group_down_is_rolled_back_early() {
 
 #[test]
 fn an_unusable_telemetry_variable_does_not_stop_the_agent() {
-    let mut cluster = Cluster::start_fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     cluster.restart_with_prelude(LVS_2.0, "export OTEL_METRICS_EXPORTER=prometheus");
     cluster.converge_on_first_director();
     assert!(cluster.agents[LVS_2.0].read_log().contains("OTEL_METRICS_EXPORTER=prometheus"));
@@ -470,7 +470,7 @@ fn an_unusable_telemetry_variable_does_not_stop_the_agent() {
 
 #[test]
 fn health_check_that_cannot_run_is_a_warning_until_it_is_replaced() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let check = "{ kind: command, command: absent, interval: 500ms }";
     let pools_and_services = format!(
         "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}], check: {check} }}]\n",
@@ -495,7 +495,7 @@ fn health_check_that_cannot_run_is_a_warning_until_it_is_replaced() {
 
 #[test]
 fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
-    let mut cluster = Cluster::start_fleet("auto", true);
+    let mut cluster = Cluster::start_fleet("auto", Topology::WithWitness);
     let run = |cluster: &Cluster, name: &str, line: &str| {
         cluster.ctl(name).run(&line.split(' ').collect::<Vec<_>>())
     };
@@ -552,7 +552,7 @@ fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
 
 #[test]
 fn drain_queued_in_the_journal_is_reported_as_uncommitted() {
-    let mut cluster = Cluster::start_fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     let listener = start_backend(&cluster);
     apply_pool(&cluster);
     cluster.slow_disk(LVS_1.0, Duration::from_secs(600));

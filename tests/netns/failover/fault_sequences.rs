@@ -9,8 +9,9 @@ use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, SECOND_VIP, Software};
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, SECOND_VIP, Software, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, RS_1, VIP};
+use lvsmesh_tests::lab::PortState;
 use lvsmesh_tests::process::Process;
 use lvsmesh_tests::random::Random;
 use lvsmesh_tests::{disk, timing};
@@ -61,10 +62,11 @@ struct Site {
 }
 
 impl Site {
-    fn start(witness: bool) -> Self {
+    fn start(topology: Topology) -> Self {
         // Two directors may answer for a moment when a network is repaired.
-        let mut cluster = Cluster::new(Software::Lvsmesh("vrrp-fallback"), timing::profile(), true);
-        cluster.boot(witness);
+        let mut cluster =
+            Cluster::allowing_double_answers(Software::Lvsmesh("vrrp-fallback"), timing::profile());
+        cluster.boot(topology);
         let clients =
             VIPS.map(|(vip, _)| (vip, NewClients::start(cluster.lab.node(CLIENT.0), vip)));
         Self {
@@ -95,7 +97,11 @@ impl Site {
             let state = if self.has_carrier(machine, link) { "up" } else { "down" };
             lab.run_on_switch(&format!("ip link set {link}-{machine} {state}"));
         }
-        lab.set_port(machine, self.has_carrier(machine, "eth0"), !self.has(machine, Fault::Cut));
+        let port = PortState {
+            has_carrier: self.has_carrier(machine, "eth0"),
+            forwards: !self.has(machine, Fault::Cut),
+        };
+        lab.set_port(machine, port);
     }
 
     fn inject(&mut self, machine: &'static str, fault: Fault) {
@@ -224,12 +230,12 @@ impl Site {
     }
 }
 
-fn run_fault_sequence(witness: bool, seed: u64) {
+fn run_fault_sequence(topology: Topology, seed: u64) {
     let mut random = Random::new(seed);
     let rounds: u32 = std::env::var("LVSMESH_ROUNDS").map_or(5, |it| it.parse().expect("a number"));
     let mut machines = DIRECTORS.repeat(2);
-    machines.extend(witness.then_some(RS_1.0));
-    let mut site = Site::start(witness);
+    machines.extend((topology == Topology::WithWitness).then_some(RS_1.0));
+    let mut site = Site::start(topology);
     for _ in 0..rounds * 3 {
         for _ in 0..=random.below(3) {
             site.step(&mut random, &machines);
@@ -248,10 +254,10 @@ fn run_fault_sequence(witness: bool, seed: u64) {
 
 #[test]
 fn pair_survives_random_faults() {
-    run_fault_sequence(false, 1);
+    run_fault_sequence(Topology::Pair, 1);
 }
 
 #[test]
 fn fleet_with_a_witness_survives_random_faults() {
-    run_fault_sequence(true, 2);
+    run_fault_sequence(Topology::WithWitness, 2);
 }

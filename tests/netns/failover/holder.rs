@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use lvsmesh_tests::capture::{Capture, Frame};
-use lvsmesh_tests::cluster::{Cluster, NewClients, Software};
+use lvsmesh_tests::cluster::{Cluster, NewClients, Software, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Fleet, eventually, scaled, timing};
@@ -193,8 +193,8 @@ fn an_idle_fleet_keeps_its_holder() {
 #[test]
 fn slow_interface_queries_do_not_move_the_vip() {
     // strace slows every system call of the thread.
-    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), "wan", false);
-    cluster.boot(true);
+    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), "wan");
+    cluster.boot(Topology::WithWitness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     clients.wait_until_served_by(LVS_1.0);
     let holder = &cluster.agents[LVS_1.0];

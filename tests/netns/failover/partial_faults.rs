@@ -4,18 +4,22 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, DIRECTORS, GATEWAY, NewClients, Software};
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, GATEWAY, NewClients, Software, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
+use lvsmesh_tests::lab::Direction;
 use lvsmesh_tests::{eventually, timing};
 
 pub(super) const HOLDER: &str = LVS_1.0;
 pub(super) const STANDBY: &str = LVS_2.0;
 
 /// Starts a fleet whose directors track an application, and clients that the holder serves.
-pub(super) fn start_serving_fleet(policy: &'static str, witness: bool) -> (Cluster, NewClients) {
-    let mut cluster = Cluster::new(Software::Lvsmesh(policy), timing::profile(), false);
+pub(super) fn start_serving_fleet(
+    policy: &'static str,
+    topology: Topology,
+) -> (Cluster, NewClients) {
+    let mut cluster = Cluster::new(Software::Lvsmesh(policy), timing::profile());
     DIRECTORS.iter().for_each(|name| cluster.set_tracked_app_health(name, true));
-    cluster.boot(witness);
+    cluster.boot(topology);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     clients.wait_until_served_by(HOLDER);
     (cluster, clients)
@@ -44,7 +48,7 @@ pub(crate) fn wait_for_metric(cluster: &Cluster, name: &str, sample: &str) {
 
 #[test]
 fn adverts_alone_fail_over_both_ways_and_doctor_reports_the_firewall() {
-    let (cluster, clients) = start_serving_fleet("auto", false);
+    let (cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     let _capture = cluster.lab.capture();
     for name in DIRECTORS {
         cluster.drop_incoming(name, "meta l4proto { tcp, udp } th dport { 7400, 7401 }");
@@ -71,7 +75,7 @@ fn adverts_alone_fail_over_both_ways_and_doctor_reports_the_firewall() {
 
 #[test]
 fn a_standby_with_a_frozen_disk_preempts_and_gets_the_lease_when_it_recovers() {
-    let (mut cluster, clients) = start_serving_fleet("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     let _capture = cluster.lab.capture();
     cluster.slow_disk(STANDBY, Duration::from_secs(600));
     cluster.set_tracked_app_health(HOLDER, false);
@@ -84,7 +88,7 @@ fn a_standby_with_a_frozen_disk_preempts_and_gets_the_lease_when_it_recovers() {
 
 #[test]
 fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
-    let (cluster, clients) = start_serving_fleet("auto", false);
+    let (cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     cluster.drop_incoming(STANDBY, "tcp dport 7400");
     cluster.wait_for_output(
         HOLDER,
@@ -98,7 +102,7 @@ fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
 
 #[test]
 fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
-    let (cluster, clients) = start_serving_fleet("strict", true);
+    let (cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     let _capture = cluster.lab.capture();
     cluster.drop_incoming(HOLDER, "ip saddr 10.0.0.102");
     cluster.drop_incoming(STANDBY, "ip saddr 10.0.0.101");
@@ -106,13 +110,13 @@ fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
     assert_vip_stays_on(&clients, STANDBY);
 }
 
-/// Without a gateway and a quorum, the director `faulty` can only send (if `cannot_receive`) or only receive.
-fn assert_survives_one_way_loss(faulty: &str, cannot_receive: bool) {
-    let (cluster, clients) = start_serving_fleet("auto", false);
+/// Without a gateway and a quorum, the director `faulty` loses all frames in one direction.
+fn assert_survives_one_way_loss(faulty: &str, lost: Direction) {
+    let (cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     cluster.lab.unplug(GATEWAY.0);
     cluster.lab.run_on_switch("ip link set br-eth1 down");
     assert_vip_stays_on(&clients, HOLDER);
-    cluster.lab.cut_one_way(faulty, cannot_receive);
+    cluster.lab.cut_one_way(faulty, lost);
     assert_vip_stays_on(&clients, if faulty == HOLDER { STANDBY } else { HOLDER });
     assert_eq!(
         cluster.agents[STANDBY].read_log().contains("holding the VIPs without a quorum"),
@@ -122,27 +126,27 @@ fn assert_survives_one_way_loss(faulty: &str, cannot_receive: bool) {
 
 #[test]
 fn without_a_gateway_a_holder_that_cannot_receive_is_preempted() {
-    assert_survives_one_way_loss(HOLDER, true);
+    assert_survives_one_way_loss(HOLDER, Direction::Inbound);
 }
 
 #[test]
 fn without_a_gateway_a_holder_that_cannot_send_is_replaced() {
-    assert_survives_one_way_loss(HOLDER, false);
+    assert_survives_one_way_loss(HOLDER, Direction::Outbound);
 }
 
 #[test]
 fn without_a_gateway_a_standby_that_cannot_receive_does_not_take_over() {
-    assert_survives_one_way_loss(STANDBY, true);
+    assert_survives_one_way_loss(STANDBY, Direction::Inbound);
 }
 
 #[test]
 fn without_a_gateway_a_standby_that_cannot_send_does_not_take_over() {
-    assert_survives_one_way_loss(STANDBY, false);
+    assert_survives_one_way_loss(STANDBY, Direction::Outbound);
 }
 
 #[test]
 fn lost_default_route_moves_the_vip_unless_a_policy_table_has_one() {
-    let (cluster, clients) = start_serving_fleet("strict", true);
+    let (cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     let policy = "ip route add default via 192.168.3.1 table 9; ip route add 192.168.3.0/24 dev eth0 table 9";
     cluster.lab.run_on(
         STANDBY,
@@ -155,7 +159,7 @@ fn lost_default_route_moves_the_vip_unless_a_policy_table_has_one() {
 
 #[test]
 fn a_failing_tracked_item_is_reported_everywhere_and_blocks_maintenance() {
-    let (cluster, _clients) = start_serving_fleet("auto", false);
+    let (cluster, _clients) = start_serving_fleet("auto", Topology::Pair);
     wait_for_metric(&cluster, HOLDER, r#"lvsmesh_vip_verdict{vip="web",verdict="serving"} 1"#);
     cluster.set_tracked_app_health(STANDBY, false);
     cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 3, "the standby is not ready");
@@ -179,7 +183,7 @@ fn a_failing_tracked_item_is_reported_everywhere_and_blocks_maintenance() {
 
 #[test]
 fn an_idle_standby_notices_its_frozen_disk() {
-    let (mut cluster, clients) = start_serving_fleet("strict", true);
+    let (mut cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     assert_vip_stays_on(&clients, HOLDER);
     cluster.slow_disk(STANDBY, Duration::from_secs(600));
     cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 3, "no director would reach a majority");
@@ -187,7 +191,7 @@ fn an_idle_standby_notices_its_frozen_disk() {
 
 #[test]
 fn a_drained_director_holds_only_while_no_other_can_serve() {
-    let (mut cluster, clients) = start_serving_fleet("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     let _capture = cluster.lab.capture();
     cluster.wait_for_output(HOLDER, "drain --director lvs-1 --wait", 0, "VIP group web, second");
     DIRECTORS.iter().rev().for_each(|name| cluster.stop(name));
@@ -207,7 +211,7 @@ fn a_drained_director_holds_only_while_no_other_can_serve() {
 
 #[test]
 fn the_standby_of_a_pair_does_not_wait_for_missed_adverts() {
-    let (mut cluster, clients) = start_serving_fleet("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     let slow = Document { advert_interval: "200s", ..cluster.document() }.to_yaml();
     let applied = cluster.ctl(HOLDER).apply(&slow, &[]).expect_success();
     assert!(!applied.contains("no_quorum"), "{applied}");

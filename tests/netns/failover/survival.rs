@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, NewClients};
+use lvsmesh_tests::cluster::{Cluster, NewClients, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{eventually, timing};
 
@@ -37,7 +37,7 @@ fn assert_can_stop_is_accurate(cluster: &mut Cluster, node: &str, survivor: Opti
 
 #[test]
 fn healthy_fleet_tolerates_one_lost_node_but_not_two() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let status = cluster.ctl(LVS_1.0).run(&["status"]).expect_success();
     assert!(!status.contains("would cause an outage"), "{status}");
     assert_can_stop_is_accurate(&mut cluster, RS_1.0, Some(LVS_1.0));
@@ -47,7 +47,7 @@ fn healthy_fleet_tolerates_one_lost_node_but_not_two() {
 
 #[test]
 fn blocked_lease_port_is_reported_before_it_causes_an_outage() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     cluster.drop_incoming(RS_1.0, "udp dport 7401");
     wait_for_warnings(
         &cluster,
@@ -61,7 +61,7 @@ fn blocked_lease_port_is_reported_before_it_causes_an_outage() {
 
 #[test]
 fn leader_cannot_be_stopped_if_followers_cannot_reach_each_other() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     // The standby's management address.
     cluster.drop_incoming(RS_1.0, "ip saddr 10.0.0.102");
     wait_for_warnings(
@@ -74,12 +74,16 @@ fn leader_cannot_be_stopped_if_followers_cannot_reach_each_other() {
 
 #[test]
 fn a_strict_pair_survives_a_clean_stop_of_its_holder() {
-    assert_can_stop_is_accurate(&mut Cluster::start_fleet("strict", false), LVS_1.0, Some(LVS_2.0));
+    assert_can_stop_is_accurate(
+        &mut Cluster::start_fleet("strict", Topology::Pair),
+        LVS_1.0,
+        Some(LVS_2.0),
+    );
 }
 
 #[test]
 fn standby_reports_missing_check_commands_and_files() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let rest = "pools: [{ name: db, real_servers: [{ address: 10.9.0.1, port: 1 }], check: { kind: command, command: replica } }]\n";
     let mut document = Document { pools_and_services: rest.into(), ..cluster.document() };
     document.extra_fleet_keys += ", notifications: { webhooks: [{ url_file: /etc/hook }] }";

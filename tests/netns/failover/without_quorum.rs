@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use lvsmesh_core::vrrp::no_quorum_fallback::MIN_QUORUM_TIMEOUT;
+use lvsmesh_tests::cluster::Topology;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
 use lvsmesh_tests::probe::Echo;
@@ -41,19 +42,23 @@ struct Site {
 }
 
 impl Site {
-    fn start(policy: Policy, is_pair: bool, arbiter: Ipv4Addr) -> Self {
-        Self::start_with_attach("responder", policy, is_pair, arbiter)
+    fn start(policy: Policy, topology: Topology, arbiter: Ipv4Addr) -> Self {
+        Self::start_with_attach("responder", policy, topology, arbiter)
     }
 
     fn start_with_attach(
         attach: &'static str,
         policy: Policy,
-        is_pair: bool,
+        topology: Topology,
         arbiter: Ipv4Addr,
     ) -> Self {
         let fleet = Fleet::start_on(
             reference_lab(),
-            &Options { without_witness: is_pair, dedicated_directors: true, ..Options::default() },
+            &Options {
+                without_witness: topology == Topology::Pair,
+                dedicated_directors: true,
+                ..Options::default()
+            },
         );
         let document = Document {
             attach,
@@ -99,14 +104,15 @@ impl Site {
         self.wait_until_answered_by(name);
     }
 
-    /// Waits until the status reports `name` as the holder, with the given authority and quorum state.
-    fn wait_for_holder(&self, name: &str, authority: &str, quorum: bool) {
+    /// Waits until the status reports `name` as the holder, with the given authority, and a quorum only under a lease.
+    fn wait_for_holder(&self, name: &str, authority: &str) {
+        let expects_quorum = authority == "lease";
         let description = format!("{name} holds by {authority}");
         self.fleet.wait_for_status(&description, Duration::from_secs(40), |status| {
             let vip = status.vips.first();
             let held = vip.is_some_and(|vip| vip.holder == name && vip.authority == authority);
             let warned = status.warnings.iter().any(|line| line.starts_with("DEGRADED"));
-            held && status.quorum == quorum && warned == (authority != "lease")
+            held && status.quorum == expects_quorum && warned == (authority != "lease")
         });
     }
 
@@ -139,14 +145,14 @@ fn arp_responders(watcher: &Watcher, mark: Mark) -> Vec<String> {
 }
 
 /// Kills and restarts all nodes except the holder, then all nodes except the standby, and checks `policy` each time.
-fn lose_and_regain_quorum(attach: &'static str, policy: Policy, is_pair: bool) {
-    let mut site = Site::start_with_attach(attach, policy, is_pair, CLIENT.1);
-    let others: &[&str] = if is_pair { &[LVS_2.0] } else { &[LVS_2.0, RS_1.0] };
+fn lose_and_regain_quorum(attach: &'static str, policy: Policy, topology: Topology) {
+    let mut site = Site::start_with_attach(attach, policy, topology, CLIENT.1);
+    let others: &[&str] = if topology == Topology::Pair { &[LVS_2.0] } else { &[LVS_2.0, RS_1.0] };
     for name in others {
         site.fleet.kill(name);
     }
     if policy.holder_keeps_vip {
-        site.wait_for_holder(LVS_1.0, "sticky", false);
+        site.wait_for_holder(LVS_1.0, "sticky");
         site.assert_keeps_answering(LVS_1.0);
         site.assert_changes_are_rejected();
     } else {
@@ -154,7 +160,7 @@ fn lose_and_regain_quorum(attach: &'static str, policy: Policy, is_pair: bool) {
     }
     site.start_agents(others);
     if policy.holder_keeps_vip {
-        site.wait_for_holder(LVS_1.0, "lease", true);
+        site.wait_for_holder(LVS_1.0, "lease");
         site.assert_answer_order(&[LVS_1.0]);
     } else {
         // Either director may be elected first, so move the VIP manually.
@@ -162,7 +168,7 @@ fn lose_and_regain_quorum(attach: &'static str, policy: Policy, is_pair: bool) {
             status.quorum && status.vips.first().is_some_and(|vip| !vip.holder.is_empty())
         });
         let _moved = site.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
-        site.wait_for_holder(LVS_1.0, "lease", true);
+        site.wait_for_holder(LVS_1.0, "lease");
     }
     site.fleet.wait_for_status("all vote", Duration::from_secs(40), |status| {
         status.nodes.iter().all(|node| node.reachable && node.raft != "learner")
@@ -170,18 +176,18 @@ fn lose_and_regain_quorum(attach: &'static str, policy: Policy, is_pair: bool) {
 
     site.start_mark = site.watcher.mark();
     site.wait_until_answered_by(LVS_1.0);
-    let lost: &[&str] = if is_pair { &[LVS_1.0] } else { &[RS_1.0, LVS_1.0] };
+    let lost: &[&str] = if topology == Topology::Pair { &[LVS_1.0] } else { &[RS_1.0, LVS_1.0] };
     // Kill the holder last, so that the standby's last message from the fleet is the holder's.
     for name in lost {
         site.fleet.kill(name);
     }
     if policy.standby_takes_over {
         site.wait_until_answered_by(LVS_2.0);
-        site.wait_for_holder(LVS_2.0, "vrrp-fallback", false);
+        site.wait_for_holder(LVS_2.0, "vrrp-fallback");
         site.assert_changes_are_rejected();
         site.start_agents(lost);
         // The fallback holder keeps the VIP when the quorum returns.
-        site.wait_for_holder(LVS_2.0, "lease", true);
+        site.wait_for_holder(LVS_2.0, "lease");
         site.assert_keeps_answering(LVS_2.0);
         site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     } else {
@@ -195,64 +201,64 @@ fn lose_and_regain_quorum(attach: &'static str, policy: Policy, is_pair: bool) {
 
 #[test]
 fn strict_pair_drops_the_vip_without_quorum() {
-    lose_and_regain_quorum("responder", STRICT, true);
+    lose_and_regain_quorum("responder", STRICT, Topology::Pair);
 }
 
 #[test]
 fn sticky_pair_keeps_the_vip_but_does_not_fail_over() {
-    lose_and_regain_quorum("responder", STICKY, true);
+    lose_and_regain_quorum("responder", STICKY, Topology::Pair);
 }
 
 #[test]
 fn vrrp_fallback_pair_keeps_the_vip_and_fails_over() {
-    lose_and_regain_quorum("responder", FALLBACK, true);
+    lose_and_regain_quorum("responder", FALLBACK, Topology::Pair);
 }
 
 #[test]
 fn auto_pair_keeps_the_vip_and_fails_over() {
-    lose_and_regain_quorum("responder", AUTO, true);
+    lose_and_regain_quorum("responder", AUTO, Topology::Pair);
 }
 
 #[test]
 fn strict_with_witness_drops_the_vip_without_quorum() {
-    lose_and_regain_quorum("responder", STRICT, false);
+    lose_and_regain_quorum("responder", STRICT, Topology::WithWitness);
 }
 
 #[test]
 fn sticky_with_witness_keeps_the_vip_but_does_not_fail_over() {
-    lose_and_regain_quorum("responder", STICKY, false);
+    lose_and_regain_quorum("responder", STICKY, Topology::WithWitness);
 }
 
 #[test]
 fn vrrp_fallback_with_witness_keeps_the_vip_and_fails_over() {
-    lose_and_regain_quorum("responder", FALLBACK, false);
+    lose_and_regain_quorum("responder", FALLBACK, Topology::WithWitness);
 }
 
 #[test]
 fn auto_with_witness_keeps_the_vip_and_fails_over() {
-    lose_and_regain_quorum("responder", AUTO, false);
+    lose_and_regain_quorum("responder", AUTO, Topology::WithWitness);
 }
 
 /// With `attach: address` the kernel answers ARP, and the address needs a lifetime although there is no lease.
 #[test]
 fn vrrp_fallback_pair_fails_over_with_attach_address() {
-    lose_and_regain_quorum("address", FALLBACK, true);
+    lose_and_regain_quorum("address", FALLBACK, Topology::Pair);
 }
 
 #[test]
 fn sticky_with_witness_keeps_the_vip_with_attach_address() {
-    lose_and_regain_quorum("address", STICKY, false);
+    lose_and_regain_quorum("address", STICKY, Topology::WithWitness);
 }
 
 #[test]
 fn strict_with_witness_drops_the_vip_with_attach_address() {
-    lose_and_regain_quorum("address", STRICT, false);
+    lose_and_regain_quorum("address", STRICT, Topology::WithWitness);
 }
 
 /// Plain VRRP fails this case: the agents cannot reach each other, although the segment itself is intact.
 #[test]
 fn control_plane_partition_does_not_create_two_holders() {
-    let site = Site::start(FALLBACK, false, CLIENT.1);
+    let site = Site::start(FALLBACK, Topology::WithWitness, CLIENT.1);
     site.fleet.lab.cut_control_plane(LVS_1.0, CLIENT.1);
     // The old holder keeps the VIP without a quorum, but only until the new holder announces itself.
     site.wait_until_answered_by(LVS_2.0);
@@ -278,10 +284,10 @@ fn control_plane_partition_does_not_create_two_holders() {
 /// The policy lets both directors hold the VIP, but the isolated director reaches no arbiter and releases it.
 #[test]
 fn isolated_holder_is_replaced_and_releases_the_vip() {
-    let site = Site::start(FALLBACK, true, CLIENT.1);
+    let site = Site::start(FALLBACK, Topology::Pair, CLIENT.1);
     site.fleet.lab.cut_off(LVS_1.0);
     site.wait_until_answered_by(LVS_2.0);
-    site.wait_for_holder(LVS_2.0, "vrrp-fallback", false);
+    site.wait_for_holder(LVS_2.0, "vrrp-fallback");
     site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     eventually("lvs-1 has released", Duration::from_secs(5), || {
         site.fleet
@@ -301,7 +307,7 @@ fn isolated_holder_is_replaced_and_releases_the_vip() {
                     .is_some_and(|vip| vip.authority == "lease" && !vip.holder.is_empty())
         });
     let holder = status.vips[0].holder.as_str();
-    site.wait_for_holder(holder, "lease", true);
+    site.wait_for_holder(holder, "lease");
     site.wait_until_answered_by(holder);
     site.assert_keeps_answering(holder);
     let mut order = vec![LVS_1.0, LVS_2.0, holder];
@@ -312,7 +318,7 @@ fn isolated_holder_is_replaced_and_releases_the_vip() {
 #[test]
 fn director_without_reachable_arbiter_neither_keeps_nor_takes_the_vip() {
     // No host has the arbiter's address.
-    let mut site = Site::start(FALLBACK, true, Ipv4Addr::new(192, 168, 3, 250));
+    let mut site = Site::start(FALLBACK, Topology::Pair, Ipv4Addr::new(192, 168, 3, 250));
     site.fleet.kill(LVS_2.0);
     site.assert_vip_stays_down();
     site.start_agents(&[LVS_2.0]);

@@ -31,6 +31,7 @@ use std::time::Duration;
 use lvsmesh_core::lease::Profile;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
+use lvsmesh_tests::lab::Direction;
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::random::Random;
@@ -156,8 +157,8 @@ impl Site {
             Fault::Unplugged => lab.unplug(holder),
             Fault::TakenDown => lab.set_interface_up(holder, false),
             Fault::Cut => lab.cut_off(holder),
-            Fault::Deaf => lab.cut_one_way(holder, true),
-            Fault::Mute => lab.cut_one_way(holder, false),
+            Fault::Deaf => lab.cut_one_way(holder, Direction::Inbound),
+            Fault::Mute => lab.cut_one_way(holder, Direction::Outbound),
         }
     }
 

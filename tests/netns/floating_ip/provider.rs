@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, GATEWAY, NewClients};
+use lvsmesh_tests::cluster::{Cluster, GATEWAY, NewClients, Topology};
 use lvsmesh_tests::document::{CLIENT, Document};
 use lvsmesh_tests::process::Process;
 use lvsmesh_tests::{eventually, timing};
@@ -73,7 +73,7 @@ fn start_provider(cluster: &Cluster) -> (Arc<MockProvider>, [Process; 2]) {
 
 #[test]
 fn next_script_run_repairs_a_late_api_call_in_a_proxy_arp_network() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     cluster.lab.run_on(GATEWAY.0, &format!("ip address add {FLOATING}/32 dev lo"));
     let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).expect_success();
     let (provider, [runner, _other]) = start_provider(&cluster);
@@ -115,7 +115,7 @@ fn next_script_run_repairs_a_late_api_call_in_a_proxy_arp_network() {
 
 #[test]
 fn an_outage_of_the_provider_is_reported_and_causes_one_handover() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let _applied = cluster.ctl(A).apply(&floating_ip_document(""), &["--yes"]).expect_success();
     let (provider, _runners) = start_provider(&cluster);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);

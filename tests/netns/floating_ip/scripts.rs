@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, Software};
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, Software, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, VIP};
 use lvsmesh_tests::{eventually, timing};
 use nix::sys::signal::Signal;
@@ -27,7 +27,7 @@ fn wait_for_calls(cluster: &Cluster, name: &str, group: &str, expected: &str) {
 
 #[test]
 fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
-    let cluster = Cluster::start_fleet("auto", false);
+    let cluster = Cluster::start_fleet("auto", Topology::Pair);
     let _runners = reload_with(
         &cluster,
         &(recording_script("web", "sleep 300") + &recording_script("second", "test $0 = BACKUP")),
@@ -55,7 +55,7 @@ fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
 
 #[test]
 fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_loss() {
-    let mut cluster = Cluster::start_fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let item = "[track.script.a]\ncommand = ['sleep', '0.5']\ninterval = '100ms'\nfall = 1\nmandatory = true\n";
     let [mut runner, _other] = reload_with(&cluster, &(recording_script("web", "") + item));
@@ -90,7 +90,7 @@ fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_lo
 
 #[test]
 fn reload_applies_checks_and_notify_command_and_reports_rejected_settings() {
-    let cluster = Cluster::start_fleet("auto", false);
+    let cluster = Cluster::start_fleet("auto", Topology::Pair);
     let pool = "{ name: db, real_servers: [{ address: 10.9.0.1, port: 1 }], check: { kind: command, command: db, \
                 interval: 500ms, retries: 0 } }";
     let document =
@@ -121,8 +121,9 @@ fn reload_applies_checks_and_notify_command_and_reports_rejected_settings() {
 
 #[test]
 fn group_without_addresses_has_one_master_and_reruns_master_after_a_split() {
-    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), timing::profile(), true);
-    cluster.boot(false);
+    let mut cluster =
+        Cluster::allowing_double_answers(Software::Lvsmesh("auto"), timing::profile());
+    cluster.boot(Topology::Pair);
     let _runners = reload_with(&cluster, &recording_script("role", ""));
     let add = "vip add role addresses=[] interface=eth0 vrrp.vrid=60 --wait ready";
     cluster.wait_for_output(A, add, 0, "a split runs MASTER twice");

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::Cluster;
+use lvsmesh_tests::cluster::{Cluster, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1};
 use lvsmesh_tests::eventually;
 use lvsmesh_tests::fleet::Fleet;
@@ -132,7 +132,7 @@ fn active_alerts_are_resent_after_alertmanager_restarts() {
 
 #[test]
 fn reload_trusts_a_new_system_ca_and_ca_used_as_server_cert_is_reported() {
-    let mut cluster = Cluster::start_fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     let (node, files, address) =
         (cluster.lab.node(CLIENT.0).clone(), cluster.lab.directory(CLIENT.0), CLIENT.1);
     let new_certificate = format!(
@@ -171,7 +171,7 @@ fn reload_trusts_a_new_system_ca_and_ca_used_as_server_cert_is_reported() {
 
 #[test]
 fn http_discovery_uses_the_proxy_from_the_environment() {
-    let mut cluster = Cluster::start_fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     let proxy = cluster
         .lab
         .node(CLIENT.0)

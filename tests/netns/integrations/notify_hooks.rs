@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, Software};
+use lvsmesh_tests::cluster::{Cluster, Software, Topology};
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
 use lvsmesh_tests::timing;
 use lvsmesh_tests::{Fleet, eventually};
@@ -122,8 +122,9 @@ fn hook_and_fifo_receive_pool_and_real_server_changes_when_enabled() {
 
 #[test]
 fn notify_calls_match_addresses_and_routes_through_restarts_and_a_split() {
-    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), timing::profile(), true);
-    cluster.boot(false);
+    let mut cluster =
+        Cluster::allowing_double_answers(Software::Lvsmesh("auto"), timing::profile());
+    cluster.boot(Topology::Pair);
     let routes = "\n    routes: [{ to: 198.18.0.0/24, via: 192.168.3.1 }]".to_owned();
     let document = Document { attach: "address", extra_vip_keys: routes, ..cluster.document() };
     let _applied = cluster.ctl(LVS_1.0).apply(&document.to_yaml(), &[]).expect_success();

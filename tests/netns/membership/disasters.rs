@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients};
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, Topology};
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{Fleet, eventually, link, timing};
@@ -136,7 +136,7 @@ fn node_with_full_disk_reports_it_and_still_repairs_its_kernel() {
 /// The run directory survives, with the index of the old fleet's last log entry.
 #[test]
 fn a_fleet_that_is_created_again_without_a_reboot_serves() {
-    let mut cluster = Cluster::start_fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     // The old log must be longer than the new one.
     for _ in 0..20 {
         let _token = cluster.create_join_token("director");
@@ -145,6 +145,6 @@ fn a_fleet_that_is_created_again_without_a_reboot_serves() {
         cluster.stop(name);
         std::fs::remove_dir_all(cluster.agents[name].data_directory()).unwrap();
     }
-    cluster.boot(false);
+    cluster.boot(Topology::Pair);
     NewClients::start(cluster.lab.node(CLIENT.0), VIP).wait_until_served_by(LVS_1.0);
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, NewClients};
+use lvsmesh_tests::cluster::{Cluster, NewClients, Topology};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::{eventually, timing};
 
@@ -11,7 +11,7 @@ const D1: &str = LVS_1.0;
 const D2: &str = LVS_2.0;
 
 fn start_strict_pair() -> (Cluster, NewClients) {
-    let cluster = Cluster::start_fleet("strict", false);
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     clients.wait_until_served_by(D1);
     (cluster, clients)

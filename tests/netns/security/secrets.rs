@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::Cluster;
+use lvsmesh_tests::cluster::{Cluster, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::eventually;
 use lvsmesh_tests::fleet::Fleet;
@@ -76,7 +76,7 @@ fn secrets_of_any_revision_appear_in_no_log_event_trace_or_bundle() {
 
 #[test]
 fn control_characters_are_escaped_and_a_removed_node_gets_no_fleet_state() {
-    let cluster = Cluster::start_fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
     let file = cluster.lab.root().join("targets.json");
     std::fs::write(&file, r#"[{"targets": ["10.9.0.1:80"], "\u001b[31m\nforged": 1}]"#)
