@@ -34,22 +34,42 @@ enum Operation {
     Failure,
 }
 
-/// Scheduler, protocol, persistence, slow start.
-type Scenario = (&'static str, &'static str, bool, bool, Operation);
+#[derive(Clone, Copy, Debug)]
+struct Scenario {
+    scheduler: &'static str,
+    protocol: &'static str,
+    persistent: bool,
+    slow_start: bool,
+    operation: Operation,
+}
+
+impl Scenario {
+    const fn new(scheduler: &'static str, protocol: &'static str, operation: Operation) -> Self {
+        Self { scheduler, protocol, persistent: false, slow_start: false, operation }
+    }
+
+    const fn with_persistence(self) -> Self {
+        Self { persistent: true, ..self }
+    }
+
+    const fn with_slow_start(self) -> Self {
+        Self { slow_start: true, ..self }
+    }
+}
 
 const SCENARIOS: [Scenario; 12] = [
-    ("sh", "tcp", false, true, Operation::Drain),
-    ("rr", "udp", false, false, Operation::Failure),
-    ("mh", "udp", true, false, Operation::Drain),
-    ("sh", "udp", false, false, Operation::Discovery),
-    ("wlc", "tcp", true, true, Operation::Discovery),
-    ("mh", "tcp", false, true, Operation::Sorry),
-    ("wrr", "udp", false, false, Operation::Sorry),
-    ("sh", "tcp", true, false, Operation::Rollback),
-    ("mh", "udp", false, true, Operation::Rollback),
-    ("mh", "tcp", false, false, Operation::Failover),
-    ("wrr", "udp", true, true, Operation::Failover),
-    ("sh", "tcp", true, true, Operation::Failure),
+    Scenario::new("sh", "tcp", Operation::Drain).with_slow_start(),
+    Scenario::new("rr", "udp", Operation::Failure),
+    Scenario::new("mh", "udp", Operation::Drain).with_persistence(),
+    Scenario::new("sh", "udp", Operation::Discovery),
+    Scenario::new("wlc", "tcp", Operation::Discovery).with_persistence().with_slow_start(),
+    Scenario::new("mh", "tcp", Operation::Sorry).with_slow_start(),
+    Scenario::new("wrr", "udp", Operation::Sorry),
+    Scenario::new("sh", "tcp", Operation::Rollback).with_persistence(),
+    Scenario::new("mh", "udp", Operation::Rollback).with_slow_start(),
+    Scenario::new("mh", "tcp", Operation::Failover),
+    Scenario::new("wrr", "udp", Operation::Failover).with_persistence().with_slow_start(),
+    Scenario::new("sh", "tcp", Operation::Failure).with_persistence().with_slow_start(),
 ];
 
 /// One scenario's service, on a port of its own.
@@ -82,8 +102,8 @@ impl Service<'_> {
 
     /// Returns the scenario's document. For `Operation::Discovery`, also writes `members` to the discovery file.
     fn document(&self, members: &[(&str, Ipv4Addr)], check_port: u16) -> String {
-        let ((scheduler, protocol, persistent, slow_start, operation), port) =
-            (self.scenario, self.port);
+        let Scenario { scheduler, protocol, persistent, slow_start, operation } = self.scenario;
+        let port = self.port;
         let real_servers_yaml = |members: &[(&str, Ipv4Addr)]| {
             let entries = members
                 .iter()
@@ -147,7 +167,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
     fn send_request(&self, client: SocketAddr) -> std::io::Result<String> {
         let (to, mut name) = (SocketAddr::from((VIP, self.port)), [0; 4]);
         let timeout = timing::scaled(Duration::from_secs(1));
-        if self.scenario.1 == "tcp" {
+        if self.scenario.protocol == "tcp" {
             name = self.connect(SocketAddr::new(client.ip(), 0))?;
         } else {
             let socket = UdpSocket::bind(client)?;
@@ -180,7 +200,9 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
     fn wait_until_served_by(&self, names: &[&str], port: u16) {
         eventually(&format!("{:?}: {names:?} serve", self.scenario), TIMEOUT, || {
             let responders = self.request_from_all_clients(port).ok()?;
-            if self.scenario.2 && (self.scenario.4 != Operation::Failure || names.len() > 1) {
+            if self.scenario.persistent
+                && (self.scenario.operation != Operation::Failure || names.len() > 1)
+            {
                 let status = self.ctl.status()?;
                 let ready =
                     status.services[0].real_servers.iter().filter(|it| it.serving && it.weight > 0);
@@ -194,7 +216,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
 
     fn run_operation(&self) {
         let run = |arguments: &[&str]| drop(self.ctl.run(arguments).expect_success());
-        let (operation, rs_2) = (self.scenario.4, RS_2.1.to_string());
+        let (operation, rs_2) = (self.scenario.operation, RS_2.1.to_string());
         match operation {
             Operation::Drain | Operation::Sorry | Operation::Failover => {
                 run(&["drain", &rs_2]);
@@ -251,9 +273,9 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
             .apply(&self.document(&[RS_1, RS_2], 9), &["--yes", "--wait", "ready"])
             .expect_success();
         let initial_servers =
-            if self.scenario.4 == Operation::Sorry { &[RS_2.0][..] } else { BOTH_SERVERS };
+            if self.scenario.operation == Operation::Sorry { &[RS_2.0][..] } else { BOTH_SERVERS };
         self.wait_until_served_by(initial_servers, 0);
-        if self.scenario.4 == Operation::Failure {
+        if self.scenario.operation == Operation::Failure {
             self.fail_rs_2();
             return self.wait_until_served_by(initial_servers, 0);
         }
@@ -302,7 +324,7 @@ fn remaining_scheduler_and_operation_scenarios_refuse_no_client() {
 #[test]
 fn reused_client_port_reaches_main_pool_after_sorry_server_is_removed() {
     let (cluster, scenario) =
-        (cluster_with_many_clients(), ("rr", "tcp", false, false, Operation::Sorry));
+        (cluster_with_many_clients(), Scenario::new("rr", "tcp", Operation::Sorry));
     let service = Service { cluster: &cluster, ctl: cluster.ctl(LVS_1.0), scenario, port: 100 };
     service.start_servers();
     let _ready = service
@@ -338,7 +360,7 @@ fn wait_ready_fails_when_a_changed_health_check_fails() {
 #[test]
 fn rebuilt_mh_table_matches_holder_while_a_real_server_is_drained() {
     let mut cluster = cluster_with_many_clients();
-    let scenario = ("mh", "tcp", false, false, Operation::Drain);
+    let scenario = Scenario::new("mh", "tcp", Operation::Drain);
     let server_per_client = |cluster: &Cluster| {
         let service = Service { cluster, ctl: cluster.ctl(LVS_1.0), scenario, port: 100 };
         let clients = CLIENT_OCTETS.map(|octet| SocketAddr::from(([192, 168, 3, octet], 0)));

@@ -16,6 +16,24 @@ use lvsmesh_core::model::{Encapsulation, Forwarding, Scheduler, TunnelChecksum};
 use lvsmesh_tests::Lab;
 use site::{ForwardingVariant, Site};
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum IpVersion {
+    V4,
+    V6,
+}
+
+impl IpVersion {
+    const fn is_v6(self) -> bool {
+        matches!(self, Self::V6)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Connections {
+    Close,
+    KeepOpen,
+}
+
 /// A scheduler's expected distribution of connections over two servers with equal weights, or weights 1 and 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Distribution {
@@ -55,14 +73,14 @@ impl Distribution {
     }
 
     /// Returns the number of connections to make, and whether they all stay open until the last one is made.
-    const fn connection_pattern(self) -> (usize, bool) {
+    const fn connection_pattern(self) -> (usize, Connections) {
         match self {
-            Self::Alternate | Self::Same | Self::Highest => (4, false),
-            Self::Proportion => (8, false),
-            Self::Spread => (4, true),
+            Self::Alternate | Self::Same | Self::Highest => (4, Connections::Close),
+            Self::Proportion => (8, Connections::Close),
+            Self::Spread => (4, Connections::KeepOpen),
             // Four go to the server with weight 3, which accepts a connection while it has at most three. One goes to
             // the other.
-            Self::Overflow => (5, true),
+            Self::Overflow => (5, Connections::KeepOpen),
         }
     }
 
@@ -99,8 +117,8 @@ fn test_schedulers(variant: ForwardingVariant, filter: fn(Scheduler) -> bool) {
     for &scheduler in &available {
         let distribution = expected_distribution(scheduler);
         site.deploy_service(scheduler, distribution.weights());
-        let (count, keep_open) = distribution.connection_pattern();
-        let answers = site.connect_repeatedly(count, keep_open).unwrap_or_else(|error| {
+        let (count, connections) = distribution.connection_pattern();
+        let answers = site.connect_repeatedly(count, connections).unwrap_or_else(|error| {
             let counters = site.packet_counters();
             panic!("{} with {}: {error}\n{counters}", variant.name(), scheduler.name());
         });
@@ -125,45 +143,46 @@ fn test_schedulers(variant: ForwardingVariant, filter: fn(Scheduler) -> bool) {
 
 /// Defines two tests for each forwarding variant, one for each attach mode, and a list of the variants for comparison
 /// with the model. The attach mode does not affect scheduling, so only one mode runs all schedulers.
-macro_rules! ways {
-    ($($test:ident: $mode:ident $vip:literal over $real:literal;)*) => {
+macro_rules! forwarding_tests {
+    ($($test:ident: $mode:ident $vip:ident over $real:ident;)*) => {
         $(#[test]
         fn $test() {
-            test_all_schedulers(ForwardingVariant::new(stringify!($mode), $vip == 6, $real == 6));
+            test_all_schedulers(ForwardingVariant::new(stringify!($mode), IpVersion::$vip, IpVersion::$real));
         })*
 
         /// With `attach: responder`: every director has the VIPs on `lo`, and the holder's agent answers ARP for them.
         mod answered {
-            use super::{ForwardingVariant, Scheduler, test_schedulers};
+            use super::{ForwardingVariant, IpVersion, Scheduler, test_schedulers};
 
             $(#[test]
             fn $test() {
-                let variant = ForwardingVariant::new(stringify!($mode), $vip == 6, $real == 6).with_responder();
-                test_schedulers(variant, |scheduler| scheduler == Scheduler::Rr);
+                let variant = ForwardingVariant::new(stringify!($mode), IpVersion::$vip, IpVersion::$real);
+                test_schedulers(variant.with_responder(), |scheduler| scheduler == Scheduler::Rr);
             })*
         }
 
-        const WAYS: &[(&str, bool, bool)] = &[$((stringify!($mode), $vip == 6, $real == 6)),*];
+        const VARIANTS: &[(&str, IpVersion, IpVersion)] =
+            &[$((stringify!($mode), IpVersion::$vip, IpVersion::$real)),*];
     };
 }
 
-ways! {
-    dr_v4: dr 4 over 4;
-    dr_v6: dr 6 over 6;
-    nat_v4: nat 4 over 4;
-    nat_v6: nat 6 over 6;
-    ipip_v4: ipip 4 over 4;
-    ipip_v6: ipip 6 over 6;
-    ipip_v6_in_v4: ipip 6 over 4;
-    ipip_v4_in_v6: ipip 4 over 6;
-    gue_v4: gue 4 over 4;
-    gue_v6: gue 6 over 6;
-    gue_v6_in_v4: gue 6 over 4;
-    gue_v4_in_v6: gue 4 over 6;
-    gre_v4: gre 4 over 4;
-    gre_v6: gre 6 over 6;
-    gre_v6_in_v4: gre 6 over 4;
-    gre_v4_in_v6: gre 4 over 6;
+forwarding_tests! {
+    dr_v4: dr V4 over V4;
+    dr_v6: dr V6 over V6;
+    nat_v4: nat V4 over V4;
+    nat_v6: nat V6 over V6;
+    ipip_v4: ipip V4 over V4;
+    ipip_v6: ipip V6 over V6;
+    ipip_v6_in_v4: ipip V6 over V4;
+    ipip_v4_in_v6: ipip V4 over V6;
+    gue_v4: gue V4 over V4;
+    gue_v6: gue V6 over V6;
+    gue_v6_in_v4: gue V6 over V4;
+    gue_v4_in_v6: gue V4 over V6;
+    gre_v4: gre V4 over V4;
+    gre_v6: gre V6 over V6;
+    gre_v6_in_v4: gre V6 over V4;
+    gre_v4_in_v6: gre V4 over V6;
 }
 
 /// Linux ignores a redirect while the application is in a system call on the socket. On a network without delay, only
@@ -171,12 +190,14 @@ ways! {
 #[test]
 fn ipv6_redirects_do_not_make_nat_replies_bypass_the_director() {
     Lab::require_ipvs();
-    let mut site = Site::new(ForwardingVariant::new("nat", true, true));
+    let mut site = Site::new(ForwardingVariant::new("nat", IpVersion::V6, IpVersion::V6));
     let before = site.observe_all();
     site.deploy_service(Scheduler::Rr, [1, 1]);
     site.idle_until_keepalive().expect("the first connection is answered");
     assert!(site.packet_counters().contains("Icmp6InRedirects"), "a real server got a redirect");
-    let answers = site.connect_repeatedly(2, false).expect("later connections are answered, too");
+    let answers = site
+        .connect_repeatedly(2, Connections::Close)
+        .expect("later connections are answered, too");
     assert!(Distribution::Alternate.matches_answers(&answers), "{answers:?}");
     site.tear_down();
     assert_eq!(site.observe_all(), before, "the machines are as they were");
@@ -190,21 +211,21 @@ fn every_forwarding_variant_is_tested() {
     for mode in Forwarding::WORDS {
         let names: &[&str] = if mode == "tunnel" { &Encapsulation::WORDS } else { &[mode] };
         for &name in names {
-            for vip_ipv6 in [false, true] {
-                for real_ipv6 in [false, true] {
-                    if vip_ipv6 == real_ipv6 || mode == "tunnel" {
-                        expected.insert((name, vip_ipv6, real_ipv6));
+            for vip_version in [IpVersion::V4, IpVersion::V6] {
+                for real_version in [IpVersion::V4, IpVersion::V6] {
+                    if vip_version == real_version || mode == "tunnel" {
+                        expected.insert((name, vip_version, real_version));
                     }
                 }
             }
         }
     }
-    let tested: BTreeSet<_> = WAYS.iter().copied().collect();
+    let tested: BTreeSet<_> = VARIANTS.iter().copied().collect();
     assert_eq!(tested, expected);
-    assert_eq!(tested.len(), WAYS.len(), "each once");
-    for (name, vip_ipv6, real_ipv6) in WAYS {
+    assert_eq!(tested.len(), VARIANTS.len(), "each once");
+    for (name, vip_version, real_version) in VARIANTS {
         // Each name maps to the matching forwarding method.
-        match ForwardingVariant::new(name, *vip_ipv6, *real_ipv6).forwarding() {
+        match ForwardingVariant::new(name, *vip_version, *real_version).forwarding() {
             Forwarding::Dr => assert_eq!(*name, "dr"),
             Forwarding::Nat => assert_eq!(*name, "nat"),
             Forwarding::Tunnel(encapsulation) => assert_eq!(*name, encapsulation.name()),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::{eventually, timing};
-use scene::{Case, PathTestbed};
+use scene::{Case, PathTestbed, case};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const TUNNEL: &str = "forwarding: tunnel";
@@ -18,27 +18,27 @@ const NAT: &str = "forwarding: nat";
 /// Parts of a case's name select its machines, as described at [`Case`].
 #[rustfmt::skip]
 const MISCONFIGURATIONS: [(Case, &str, &str); 18] = [
-    (Case("no-vip", "", ""), "real-server", "vip"),
-    (Case("no-vip-v6", "", ""), "real-server", "vip"),
-    (Case("firewall", "", "vip; drop input ip daddr $VIP"), "real-server", "allow"),
-    (Case("firewall-mark", "", "vip; drop input ip daddr $VIP"), "real-server", "allow"),
-    (Case("rp-filter", "", "vip; filter 1; ip link add m0 up type dummy; ip route add $CLIENT dev m0"),
+    (case("no-vip", "", ""), "real-server", "vip"),
+    (case("no-vip-v6", "", ""), "real-server", "vip"),
+    (case("firewall", "", "vip; drop input ip daddr $VIP"), "real-server", "allow"),
+    (case("firewall-mark", "", "vip; drop input ip daddr $VIP"), "real-server", "allow"),
+    (case("rp-filter", "", "vip; filter 1; ip link add m0 up type dummy; ip route add $CLIENT dev m0"),
         "real-server", "ip link del m0"),
-    (Case("far", "", "vip"), "real-server", "lvs-1: ip route add $SERVER dev eth0"),
-    (Case("bound", "", "vip"), "real-server", ""),
-    (Case("bound-agent", "", ""), "real-server", ""),
-    (Case("subnet-only", "", "vip; drop input ip saddr $CLIENT"), "real-server", "allow"),
-    (Case("input", "", "vip\nlvs-1: drop input ip daddr $VIP tcp dport $PORT"), "director", "lvs-1: allow"),
-    (Case("tunnel-filter", TUNNEL, "tunnel; filter 1"), "real-server", "filter 0"),
-    (Case("tunnel-far", TUNNEL, "tunnel\nrouter: drop forward ip saddr $VIP tcp sport $PORT"),
+    (case("far", "", "vip"), "real-server", "lvs-1: ip route add $SERVER dev eth0"),
+    (case("bound", "", "vip"), "real-server", ""),
+    (case("bound-agent", "", ""), "real-server", ""),
+    (case("subnet-only", "", "vip; drop input ip saddr $CLIENT"), "real-server", "allow"),
+    (case("input", "", "vip\nlvs-1: drop input ip daddr $VIP tcp dport $PORT"), "director", "lvs-1: allow"),
+    (case("tunnel-filter", TUNNEL, "tunnel; filter 1"), "real-server", "filter 0"),
+    (case("tunnel-far", TUNNEL, "tunnel\nrouter: drop forward ip saddr $VIP tcp sport $PORT"),
         "reply", "router: allow"),
-    (Case("tunnel-missing", TUNNEL, "vip"), "real-server", "tunnel"),
+    (case("tunnel-missing", TUNNEL, "vip"), "real-server", "tunnel"),
     // Handshakes complete, so only `doctor` finds these.
-    (Case("mtu", TUNNEL, "tunnel"), "", ""),
-    (Case("mtu-far", TUNNEL, "tunnel"), "", ""),
-    (Case("nat", NAT, ""), "reply", "gateway"),
-    (Case("nat-far", NAT, ""), "reply", "gateway"),
-    (Case("nat-neighbor", NAT, "gateway"), "reply", "ip route add 192.168.3.10 via $VIP"),
+    (case("mtu", TUNNEL, "tunnel"), "", ""),
+    (case("mtu-far", TUNNEL, "tunnel"), "", ""),
+    (case("nat", NAT, ""), "reply", "gateway"),
+    (case("nat-far", NAT, ""), "reply", "gateway"),
+    (case("nat-neighbor", NAT, "gateway"), "reply", "ip route add 192.168.3.10 via $VIP"),
 ];
 
 #[test]
@@ -47,7 +47,7 @@ fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
     let broken: BTreeSet<String> = MISCONFIGURATIONS
         .iter()
         .filter(|(_, hop, _)| !hop.is_empty())
-        .map(|(case, ..)| case.0.to_owned())
+        .map(|(case, ..)| case.name.to_owned())
         .collect();
     let started_at = Instant::now();
     while scene.services_not_serving() != broken {
@@ -60,7 +60,7 @@ fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
         scene.lvsctl("probe no-vip").out
     ));
     assert_eq!(scene.lvsctl("status").code, 3);
-    for (Case(name, ..), hop, _) in MISCONFIGURATIONS {
+    for (Case { name, .. }, hop, _) in MISCONFIGURATIONS {
         assert_eq!(scene.unreachable_services(), broken);
         let run = scene.lvsctl(&format!("probe {name} -o json"));
         let expected = if hop.is_empty() { 0 } else { 3 };
@@ -117,14 +117,14 @@ fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
 
 #[test]
 fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
-    let case = Case("busy", "", "vip");
+    let case = case("busy", "", "vip");
     let scene = PathTestbed::start(&[case]);
     let _established = scene.connect(case, 6000);
     scene.fleet.lab.run_on(LVS_1.0, "test $(wc -l </proc/net/ip_vs_conn) -gt 4200");
     scene.repair(case, "lvs-1: drop input ip daddr $VIP tcp dport $PORT");
     let started_at = Instant::now();
     while scene.services_not_serving().is_empty() {
-        assert!(scene.unreachable_services().contains(case.0));
+        assert!(scene.unreachable_services().contains(case.name));
         assert!(started_at.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
     }
     assert!(scene.lvsctl("status").out.contains("probes fail"));
@@ -132,7 +132,7 @@ fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
 
 #[test]
 fn failing_clients_are_reported_without_a_quorum() {
-    let case = Case("web", "", "vip");
+    let case = case("web", "", "vip");
     let mut scene = PathTestbed::start(&[case]);
     let _set = scene.lvsctl("fleet set no_quorum=sticky --yes --wait").expect_success();
     for name in [LVS_2.0, RS_1.0] {
@@ -143,7 +143,7 @@ fn failing_clients_are_reported_without_a_quorum() {
         let started_at = Instant::now();
         loop {
             let (clients, status) = (scene.unreachable_services(), scene.lvsctl("status"));
-            if [clients.contains(case.0), status.out.contains("new connections do not complete")]
+            if [clients.contains(case.name), status.out.contains("new connections do not complete")]
                 == [fails; 2]
             {
                 break;
@@ -156,22 +156,22 @@ fn failing_clients_are_reported_without_a_quorum() {
 #[test]
 fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
     let scene = PathTestbed::start(&[
-        Case("dr", "", "vip"),
-        Case("dr-v6", "", "vip"),
-        Case("dr-mark", "", "vip"),
-        Case("dr-director", "", ""),
-        Case("nat", NAT, "gateway"),
-        Case("tunnel", TUNNEL, "tunnel"),
-        Case("persistent", "persistence: 10m", "vip"),
-        Case("guarded", "", "vip; drop input ip daddr $VIP ip saddr != $CLIENT"),
-        Case(
+        case("dr", "", "vip"),
+        case("dr-v6", "", "vip"),
+        case("dr-mark", "", "vip"),
+        case("dr-director", "", ""),
+        case("nat", NAT, "gateway"),
+        case("tunnel", TUNNEL, "tunnel"),
+        case("persistent", "persistence: 10m", "vip"),
+        case("guarded", "", "vip; drop input ip daddr $VIP ip saddr != $CLIENT"),
+        case(
             "fenced",
             "",
             "vip\nlvs-1: drop input ip daddr $VIP tcp dport $PORT ip saddr != $CLIENT",
         ),
-        Case("idle-agent", "persistence: 10m", ""),
-        Case("idle-mark-agent", "persistence: 10m", ""),
-        Case("idle-unprobed", "probe: false", ""),
+        case("idle-agent", "persistence: 10m", ""),
+        case("idle-mark-agent", "persistence: 10m", ""),
+        case("idle-unprobed", "probe: false", ""),
     ]);
     for next in [LVS_2.0, LVS_1.0] {
         timing::assert_no_fault_for("all are served", Duration::from_secs(40), || {

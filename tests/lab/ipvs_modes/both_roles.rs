@@ -5,6 +5,7 @@ use lvsmesh_core::model::{Role, Scheduler};
 use lvsmesh_tests::{Lab, link};
 
 use super::site::{ForwardingVariant, Site, v4};
+use super::{Connections, IpVersion};
 
 const BOTH_ROLES: &[Role] = &[Role::Director, Role::RealServer];
 
@@ -16,12 +17,12 @@ fn assert_both_serve_with_either_holder(variant: ForwardingVariant) {
     site.claim_vips(1);
     site.set_document(Scheduler::Rr, [1, 1]);
     for (holder, standby) in [(1, 2), (2, 1), (1, 2)] {
-        site.reconcile(standby, false);
-        site.reconcile(holder, true);
+        site.reconcile(standby, holder);
+        site.reconcile(holder, holder);
         // Once more, now that both have confirmed.
-        site.reconcile(standby, false);
-        site.reconcile(holder, true);
-        let answers = site.connect_repeatedly(6, false).unwrap_or_else(|error| {
+        site.reconcile(standby, holder);
+        site.reconcile(holder, holder);
+        let answers = site.connect_repeatedly(6, Connections::Close).unwrap_or_else(|error| {
             panic!("{mode}, machine {holder} holds: {error}");
         });
         assert!(
@@ -44,7 +45,7 @@ fn assert_both_serve_with_either_holder(variant: ForwardingVariant) {
 }
 
 const fn over_ipv4(mode: &'static str) -> ForwardingVariant {
-    ForwardingVariant::new(mode, false, false)
+    ForwardingVariant::new(mode, IpVersion::V4, IpVersion::V4)
 }
 
 #[test]

@@ -29,6 +29,8 @@ use nix::net::if_::if_nametoindex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncBufReadExt as _;
 
+use super::{Connections, IpVersion};
+
 const SERVICE_PORT: u16 = 80;
 /// Port of the real servers with NAT.
 const NAT_PORT: u16 = 8080;
@@ -53,7 +55,8 @@ pub(super) struct ForwardingVariant {
 }
 
 impl ForwardingVariant {
-    pub(super) const fn new(mode: &'static str, vip_ipv6: bool, real_ipv6: bool) -> Self {
+    pub(super) const fn new(mode: &'static str, vip: IpVersion, real: IpVersion) -> Self {
+        let (vip_ipv6, real_ipv6) = (vip.is_v6(), real.is_v6());
         Self { mode, vip_ipv6, real_ipv6, attach: Attach::Address }
     }
 
@@ -317,10 +320,10 @@ impl Site {
     pub(super) fn deploy_service(&mut self, scheduler: Scheduler, weights: [u32; 2]) {
         self.set_document(scheduler, weights);
         for number in [2, 3, 1] {
-            self.reconcile(number, number == 1);
+            self.reconcile(number, 1);
         }
         // Directors forward only to real servers that have confirmed readiness.
-        self.reconcile(1, true);
+        self.reconcile(1, 1);
         let services = lvsmesh_core::kernel_planner::explain(&self.state);
         assert!(services.iter().all(|service| service.ready() == 2), "{services:#?}");
     }
@@ -336,14 +339,10 @@ impl Site {
         }));
     }
 
-    fn plan(&self, number: usize, holding: bool) -> NodePlan {
-        plan_node(&self.state, node_id(number), holding)
-    }
-
     /// Reconciles a machine as its agent would: observe, plan, apply, read back and report. Runs two passes, because
     /// the first can enable further changes.
-    pub(super) fn reconcile(&mut self, number: usize, holding: bool) {
-        let plan = self.plan(number, holding);
+    pub(super) fn reconcile(&mut self, number: usize, holder: usize) {
+        let plan = plan_node(&self.state, node_id(number), number == holder);
         let mut owned = self.owned.remove(&number).unwrap_or_default();
         let member = self.state.member(node_id(number)).expect("it was admitted");
         let (director, real_server) = (member.is_director(), member.is_real_server());
@@ -447,16 +446,16 @@ impl Site {
     pub(super) fn connect_repeatedly(
         &self,
         count: usize,
-        keep_open: bool,
+        connections: Connections,
     ) -> io::Result<Vec<usize>> {
-        self.connect_to_ports(&vec![SERVICE_PORT; count], keep_open)
+        self.connect_to_ports(&vec![SERVICE_PORT; count], connections)
     }
 
     /// Connects to each of `ports` in turn. Returns the pool index of the real server that answered each connection.
     pub(super) fn connect_to_ports(
         &self,
         ports: &[u16],
-        keep_open: bool,
+        connections: Connections,
     ) -> io::Result<Vec<usize>> {
         let vip = self.variant.vip();
         let names = self.run_on_client(move || {
@@ -465,7 +464,7 @@ impl Site {
             for port in ports {
                 let (name, connection) = connect_and_read_name(SocketAddr::new(vip, *port))?;
                 names.push(name);
-                if keep_open {
+                if connections == Connections::KeepOpen {
                     open_connections.push(connection);
                 }
             }

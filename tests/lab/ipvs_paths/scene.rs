@@ -30,7 +30,15 @@ allow() { nft delete table ip t$PORT; }"#;
 /// `director` (the server runs on that node); `bound` (it listens only on its own address); `neighbor` (the client is
 /// in its subnet); `idle` (no clients).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Case(pub(super) &'static str, pub(super) &'static str, pub(super) &'static str);
+pub(super) struct Case {
+    pub(super) name: &'static str,
+    keys: &'static str,
+    setup: &'static str,
+}
+
+pub(super) const fn case(name: &'static str, keys: &'static str, setup: &'static str) -> Case {
+    Case { name, keys, setup }
+}
 
 struct Service {
     case: Case,
@@ -41,14 +49,14 @@ struct Service {
 
 impl Service {
     fn new((number, case): (u8, &Case)) -> Self {
-        let (machine, server) = match case.0 {
+        let (machine, server) = match case.name {
             name if name.contains("agent") => (RS_1.0.to_owned(), RS_1.1),
             name if name.contains("director") => (LVS_2.0.to_owned(), LVS_2.1),
             name if name.contains("far") => (format!("s{number}"), [10, 8, 0, number].into()),
             _ => (format!("s{number}"), [192, 168, 3, number].into()),
         };
         let to_family = |it: Ipv4Addr| {
-            if case.0.contains("v6") { ipv6_address(it).into() } else { IpAddr::V4(it) }
+            if case.name.contains("v6") { ipv6_address(it).into() } else { IpAddr::V4(it) }
         };
         Self {
             case: *case,
@@ -59,7 +67,7 @@ impl Service {
     }
 
     fn has_option(&self, option: &str) -> bool {
-        self.case.0.contains(option)
+        self.case.name.contains(option)
     }
 
     fn run_script(&self, lab: &Lab, script: &str) {
@@ -87,7 +95,7 @@ impl Service {
 
     /// Returns the YAML entries of the service's pool and of the service.
     fn yaml(&self) -> (String, String) {
-        let (Case(name, keys, _), server, vip, port) =
+        let (Case { name, keys, .. }, server, vip, port) =
             (self.case, self.server, self.endpoint.ip(), self.endpoint.port());
         let listen = if self.has_option("mark") {
             format!("fwmark: {port}, ports: [{port}]")
@@ -142,7 +150,7 @@ fn build_lab(services: &[Service]) -> Lab {
                  ip route replace default via 10.8.0.254",
             );
         }
-        service.run_script(&lab, service.case.2);
+        service.run_script(&lab, service.case.setup);
         service.listen(
             &lab,
             if service.has_option("bound") { service.server } else { Ipv6Addr::UNSPECIFIED.into() },
@@ -206,7 +214,7 @@ impl PathTestbed {
                     .expect("the client has that address");
             }
             let _in_progress = socket.connect(&service.endpoint.into());
-            (service.case.0.to_owned(), socket)
+            (service.case.name.to_owned(), socket)
         };
         let active_services = self.services.iter().filter(|it| !it.has_option("idle"));
         let sockets: Vec<_> =
