@@ -338,7 +338,7 @@ fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
         .clone()
         .chain([RESTORE_SPLIT_BRAIN_SEED, RESTORED_LOG_AHEAD_SEED].into_iter().filter(|_| !trace))
     {
-        let ending = restores::run(RunConfig { trace, ..default_config(seed) }, false);
+        let ending = restores::run(RunConfig { trace, ..default_config(seed) });
         let ending = ending.unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
         reported += usize::from(ending == restores::RunOutcome::RestoreReported);
     }
@@ -348,7 +348,10 @@ fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
 #[test]
 fn sole_voter_campaigning_without_consent_causes_split_brain() {
     let violation = |seed: u64| {
-        restores::run(default_config(seed), true).err().map(|it| it.to_string()).unwrap_or_default()
+        restores::run_trusting_disk(default_config(seed))
+            .err()
+            .map(|it| it.to_string())
+            .unwrap_or_default()
     };
     let found =
         seeds_starting_at(RESTORE_SPLIT_BRAIN_SEED).find(|seed| violation(*seed).contains(MARKER));
@@ -398,5 +401,6 @@ fn disabling_preemption_in_a_pair_is_detected() {
     let fails = |case: &pairs::Case| {
         pairs::run(default_config(0), case, Some(DisabledRule::Preemption)).is_err()
     };
-    assert!(pairs::cases(2, 2, 0, true).iter().any(fails));
+    let all_placements = true;
+    assert!(pairs::cases(2, 2, 0, all_placements).iter().any(fails));
 }

@@ -87,6 +87,15 @@ pub(crate) struct Service {
     pub(crate) answering: [Vec<usize>; NETWORK_COUNT],
 }
 
+/// A director's rank, compared field by field. Greater is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ServingRank {
+    reaches_any: bool,
+    program_passes: bool,
+    networks: usize,
+    can_write: bool,
+}
+
 /// A fleet's topology, `no_quorum` policy and current accidents. Directors have the lowest node indices.
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
@@ -220,21 +229,19 @@ impl Site {
         self.reaches_clients(node, network) && !self.has_accident(Accident::GatewayDown { network })
     }
 
-    /// Returns a director's rank as (reaches any network, tracked program passes, networks reached, disk writable).
-    /// Greater is better.
-    fn serving_rank(&self, node: usize) -> (bool, bool, usize, bool) {
+    fn serving_rank(&self, node: usize) -> ServingRank {
         let networks = (0..NETWORK_COUNT).filter(|it| self.reaches_clients(node, *it)).count();
-        (
-            networks > 0,
-            !self.has_accident(Accident::Program { node }),
+        ServingRank {
+            reaches_any: networks > 0,
+            program_passes: !self.has_accident(Accident::Program { node }),
             networks,
-            self.can_write(node),
-        )
+            can_write: self.can_write(node),
+        }
     }
 
     /// Returns the components of `serving_rank` that affect clients.
     fn client_visible_rank(&self, node: usize) -> (bool, bool, usize) {
-        let (reaches_any, program_passes, networks, _) = self.serving_rank(node);
+        let ServingRank { reaches_any, program_passes, networks, .. } = self.serving_rank(node);
         (reaches_any, program_passes, networks)
     }
 
@@ -253,7 +260,7 @@ impl Site {
             (0..self.directors).filter(|node| can_vote(*node) && self.is_majority(can_vote));
         let best = electable
             .max_by_key(|node| self.serving_rank(*node))
-            .filter(|it| self.serving_rank(*it).0);
+            .filter(|it| self.serving_rank(*it).reaches_any);
         if let Some(best) = best {
             let holder_is_best = current
                 .holder
@@ -273,7 +280,7 @@ impl Site {
                 && self.is_majority(|it| self.is_on_management_network(it))
         };
         let surviving_holder =
-            before.holder.filter(can_renew).filter(|holder| self.serving_rank(*holder).0);
+            before.holder.filter(can_renew).filter(|holder| self.serving_rank(*holder).reaches_any);
         // Under a lease all groups stay together, so no group is left with a director that ranks below the holder.
         let is_outranked = |node: usize| {
             current.holder.is_some_and(|holder| {

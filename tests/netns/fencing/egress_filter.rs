@@ -25,13 +25,20 @@ fn has_egress_filter(fleet: &Fleet, name: &str) -> bool {
     run_tc(fleet, name, &["filter", "show", "dev", "eth0", "egress"]).contains("lvsmesh_gate")
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FilterState {
+    Attached,
+    Detached,
+}
+
 fn wait_for_filter_state(
     fleet: &Fleet,
     name: &str,
-    is_attached: bool,
+    state: FilterState,
     timeout_secs: u64,
     description: &str,
 ) {
+    let is_attached = state == FilterState::Attached;
     eventually(description, Duration::from_secs(timeout_secs), || {
         (has_egress_filter(fleet, name) == is_attached).then_some(())
     });
@@ -45,7 +52,7 @@ fn egress_filter_is_attached_only_where_vips_may_be_held() {
     fleet.apply(&document);
     fleet.wait_until_held_by(LVS_1.0);
     for name in [LVS_1.0, LVS_2.0] {
-        wait_for_filter_state(&fleet, name, true, 20, "every director has one");
+        wait_for_filter_state(&fleet, name, FilterState::Attached, 20, "every director has one");
     }
     let text = fleet.ctl.run(&["vip", "status"]).expect_success();
     assert!(text.contains("the holder's kernel drops ARP and NDP replies"), "{text}");
@@ -53,7 +60,7 @@ fn egress_filter_is_attached_only_where_vips_may_be_held() {
     // Delete the qdisc to which the filter is attached.
     run_tc(&fleet, LVS_1.0, &["qdisc", "del", "dev", "eth0", "clsact"]);
     assert!(!has_egress_filter(&fleet, LVS_1.0));
-    wait_for_filter_state(&fleet, LVS_1.0, true, 60, "the agent has looked again");
+    wait_for_filter_state(&fleet, LVS_1.0, FilterState::Attached, 60, "the agent has looked again");
 
     // Foreign filters on the qdisc remain when the egress filter is removed.
     let foreign_filter = "filter add dev eth0 egress prio 200 bpf direct-action bytecode";
@@ -66,7 +73,7 @@ fn egress_filter_is_attached_only_where_vips_may_be_held() {
     let remaining = run_tc(&fleet, LVS_1.0, &["filter", "show", "dev", "eth0", "egress"]);
     assert!(remaining.contains("pref 200") && !remaining.contains("lvsmesh_gate"), "{remaining}");
     fleet.agent_mut(LVS_1.0).start();
-    wait_for_filter_state(&fleet, LVS_1.0, true, 20, "it is back");
+    wait_for_filter_state(&fleet, LVS_1.0, FilterState::Attached, 20, "it is back");
 
     // The guard of a dead agent removes the filter once the address is gone, so that the filter blocks no other
     // program.
@@ -75,7 +82,13 @@ fn egress_filter_is_attached_only_where_vips_may_be_held() {
     });
     let guard = guard_pid(&fleet, LVS_2.0).expect("a director has a guard");
     fleet.kill(LVS_2.0);
-    wait_for_filter_state(&fleet, LVS_2.0, false, 20, "the guard has taken it away");
+    wait_for_filter_state(
+        &fleet,
+        LVS_2.0,
+        FilterState::Detached,
+        20,
+        "the guard has taken it away",
+    );
     eventually("the guard has ended", Duration::from_secs(20), || kill(guard, None).err());
     assert!(!fleet.nodes_with_address(VIP).contains(&LVS_2.0.to_owned()));
     fleet.wait_until_held_by(LVS_1.0);
@@ -92,7 +105,7 @@ fn egress_filter_is_attached_only_where_vips_may_be_held() {
     let empty_document = "fleet: { name: lab }\n";
     let _printed = fleet.ctl.apply(empty_document, &[]).expect_success();
     for name in [LVS_1.0, LVS_2.0] {
-        wait_for_filter_state(&fleet, name, false, 20, "no group, no gate");
+        wait_for_filter_state(&fleet, name, FilterState::Detached, 20, "no group, no gate");
     }
 }
 
@@ -117,7 +130,7 @@ fn egress_filter_still_covers_a_group_renamed_while_held() {
     let document = Document::vip_only();
     fleet.apply(&document);
     fleet.wait_until_held_by(LVS_1.0);
-    wait_for_filter_state(&fleet, LVS_1.0, true, 20, "there is a gate");
+    wait_for_filter_state(&fleet, LVS_1.0, FilterState::Attached, 20, "there is a gate");
     let renamed = document.to_yaml().replace("- name: web", "- name: www");
     assert_ne!(renamed, document.to_yaml());
     let _printed = fleet.ctl.apply(&renamed, &[]).expect_success();
@@ -172,7 +185,13 @@ fn disabled_egress_filter_is_reported_and_a_hung_holder_is_killed_sooner() {
     kill_with_guard(&mut fleet, LVS_1.0);
     assert!(has_egress_filter(&fleet, LVS_1.0));
     fleet.agent_mut(LVS_1.0).start();
-    wait_for_filter_state(&fleet, LVS_1.0, false, 20, "its successor has taken it away");
+    wait_for_filter_state(
+        &fleet,
+        LVS_1.0,
+        FilterState::Detached,
+        20,
+        "its successor has taken it away",
+    );
     let status = fleet.wait_for_status("somebody holds", Duration::from_secs(30), |status| {
         status.quorum && status.vips.iter().all(|vip| !vip.holder.is_empty())
     });

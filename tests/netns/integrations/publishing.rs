@@ -32,14 +32,20 @@ fn document_with_services(services: &[(&str, u16, u32)], registry: Option<&str>)
 const WEB: (&str, u16, u32) = ("web", 80, 1);
 const MAIL: (&str, u16, u32) = ("mail", 25, 1);
 
-/// Returns an error message unless the registry lists the service at the VIP (if `is_published`) or not at all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Entry {
+    Published,
+    Absent,
+}
+
+/// Returns an error message unless the registry lists the service at the VIP or not at all, as `entry` requires.
 fn lookup_mismatch<R: Registry>(
     registry: &R,
     (name, port, _): (&str, u16, u32),
-    is_published: bool,
+    entry: Entry,
 ) -> Option<String> {
     let found = registry.lookup(name);
-    let expected = is_published.then(|| format!("{VIP}:{port}"));
+    let expected = (entry == Entry::Published).then(|| format!("{VIP}:{port}"));
     (found != expected.iter().cloned().collect::<Vec<_>>())
         .then(|| format!("{name} is at {found:?}, and not at {expected:?}"))
 }
@@ -48,12 +54,13 @@ fn wait_for_registry<R: Registry>(
     registry: &R,
     step: &str,
     service: (&str, u16, u32),
-    is_published: bool,
+    entry: Entry,
 ) {
     let (name, _, _) = service;
-    let description = format!("{step}: {name} is {}", if is_published { "found" } else { "gone" });
+    let state = if entry == Entry::Published { "found" } else { "gone" };
+    let description = format!("{step}: {name} is {state}");
     eventually(&description, Duration::from_secs(40), || {
-        lookup_mismatch(registry, service, is_published).is_none().then_some(())
+        lookup_mismatch(registry, service, entry).is_none().then_some(())
     });
 }
 
@@ -63,7 +70,7 @@ fn assert_services_are_published<R: Registry>() {
     let target = registry.target();
     registry.add_foreign_entry();
     fleet.apply(&document_with_services(&[WEB], Some(&target)));
-    wait_for_registry(&registry, "published", WEB, true);
+    wait_for_registry(&registry, "published", WEB, Entry::Published);
 
     // The entry survives a leader change, and the new leader continues publishing.
     let leader = fleet
@@ -71,18 +78,18 @@ fn assert_services_are_published<R: Registry>() {
     fleet.kill(&leader.leader);
     let longer_than_ttl = TTL + Duration::from_secs(4);
     timing::assert_no_fault_for("after the leader's end", longer_than_ttl, || {
-        lookup_mismatch(&registry, WEB, true)
+        lookup_mismatch(&registry, WEB, Entry::Published)
     });
     fleet.apply(&document_with_services(&[WEB, MAIL], Some(&target)));
-    wait_for_registry(&registry, "by another leader", MAIL, true);
+    wait_for_registry(&registry, "by another leader", MAIL, Entry::Published);
     fleet.agent_mut(&leader.leader).start();
 
     fleet.apply(&document_with_services(&[WEB, (MAIL.0, MAIL.1, 0)], Some(&target)));
     if R::EXPIRES_ENTRIES {
-        wait_for_registry(&registry, "nobody would answer", MAIL, false);
+        wait_for_registry(&registry, "nobody would answer", MAIL, Entry::Absent);
     } else {
         timing::assert_no_fault_for("a name keeps its last address", TTL / 2, || {
-            lookup_mismatch(&registry, MAIL, true)
+            lookup_mismatch(&registry, MAIL, Entry::Published)
         });
     }
 
@@ -92,22 +99,22 @@ fn assert_services_are_published<R: Registry>() {
     });
     fleet.apply(&document_with_services(&[WEB, MAIL], Some(&target)));
     registry.resume(&fleet);
-    wait_for_registry(&registry, "the registry is back", WEB, true);
-    wait_for_registry(&registry, "the registry is back", MAIL, true);
+    wait_for_registry(&registry, "the registry is back", WEB, Entry::Published);
+    wait_for_registry(&registry, "the registry is back", MAIL, Entry::Published);
 
     let _output = fleet.ctl.run(&["service", "remove", "web"]).expect_success();
-    wait_for_registry(&registry, "deleted", WEB, false);
-    assert_eq!(lookup_mismatch(&registry, MAIL, true), None, "the other one stays");
+    wait_for_registry(&registry, "deleted", WEB, Entry::Absent);
+    assert_eq!(lookup_mismatch(&registry, MAIL, Entry::Published), None, "the other one stays");
     fleet.apply(&document_with_services(&[WEB], None));
-    wait_for_registry(&registry, "published no more", MAIL, false);
+    wait_for_registry(&registry, "published no more", MAIL, Entry::Absent);
 
     if R::EXPIRES_ENTRIES {
         fleet.apply(&document_with_services(&[WEB], Some(&target)));
-        wait_for_registry(&registry, "published again", WEB, true);
+        wait_for_registry(&registry, "published again", WEB, Entry::Published);
         for name in fleet.node_names() {
             fleet.kill(&name);
         }
-        wait_for_registry(&registry, "the fleet has ended", WEB, false);
+        wait_for_registry(&registry, "the fleet has ended", WEB, Entry::Absent);
     }
     assert!(registry.has_foreign_entry(), "what is not the fleet's stays");
 }
@@ -140,7 +147,9 @@ fn consul_check_is_critical_while_no_director_can_serve_the_vip() {
         let checks = registry.checks("web");
         (checks.contains("critical") && registry.lookup("web").is_empty()).then_some(())
     });
-    timing::assert_no_fault_for("and stays so", TTL / 2, || lookup_mismatch(&registry, WEB, false));
+    timing::assert_no_fault_for("and stays so", TTL / 2, || {
+        lookup_mismatch(&registry, WEB, Entry::Absent)
+    });
 }
 
 #[test]
@@ -149,10 +158,10 @@ fn preexisting_dns_record_is_kept_when_publishing_ends() {
     let zone =
         DnsZone::with_records(&fleet, &format!("web IN A {VIP}\n_web._tcp IN SRV 0 1 80 web"));
     fleet.apply(&document_with_services(&[WEB, MAIL], Some(&zone.target())));
-    wait_for_registry(&zone, "published", MAIL, true);
+    wait_for_registry(&zone, "published", MAIL, Entry::Published);
     fleet.apply(&document_with_services(&[WEB, MAIL], None));
-    wait_for_registry(&zone, "published no more", MAIL, false);
+    wait_for_registry(&zone, "published no more", MAIL, Entry::Absent);
     timing::assert_no_fault_for("the zone's own records stay", TTL / 2, || {
-        lookup_mismatch(&zone, WEB, true)
+        lookup_mismatch(&zone, WEB, Entry::Published)
     });
 }

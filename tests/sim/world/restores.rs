@@ -44,10 +44,17 @@ pub(crate) enum RunOutcome {
     RestoreReported,
 }
 
-pub(crate) fn run(config: RunConfig, trusts_disk: bool) -> Result<RunOutcome, Violation> {
+pub(crate) fn run(config: RunConfig) -> Result<RunOutcome, Violation> {
+    run_from(config, PairState::default())
+}
+
+pub(crate) fn run_trusting_disk(config: RunConfig) -> Result<RunOutcome, Violation> {
+    run_from(config, PairState { trusts_disk: true, ..PairState::default() })
+}
+
+fn run_from(config: RunConfig, initial: PairState) -> Result<RunOutcome, Violation> {
     let mut world = World::new(config);
-    world.pair_state =
-        Some(PairState { victim: world.rng.index(2), trusts_disk, ..PairState::default() });
+    world.pair_state = Some(PairState { victim: world.rng.index(2), ..initial });
     let result = world.run_pair();
     result
         .map_err(|Violation(message)| Violation(format!("after {} ms: {message}", world.now / MS)))
