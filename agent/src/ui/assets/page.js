@@ -1,101 +1,158 @@
-// Follows the fleet by a stream, says how it is, and logs this browser in.
-import { carry, draw } from "./flow.js";
-import { forget, start, tell, tick } from "./time.js";
-import { ago, count, exact, make } from "./words.js";
+// Entry point of the web UI: logs in, subscribes to the event stream, and renders the fleet's status.
+import { setTraffic, renderTopology } from "./flow.js";
+import { clearEvents, initTimeline, addEvents, setCurrentTime } from "./time.js";
+import { formatAge, pluralize, formatExactTime, element } from "./words.js";
 
-const SILENCE = 8000; // The agent says something every two seconds.
+const STALE_AFTER_MS = 8000; // The agent sends a message every two seconds.
 
-const by = (id) => document.getElementById(id);
-let now = null; // The fleet as it is, whatever moment is shown.
-let then = null; // Which one is, if not now.
-let heard = 0, stream = null;
+const byId = (id) => document.getElementById(id);
+let liveFleet = null; // The latest state, also while a past time is shown.
+let selectedTime = null; // Null in the live view.
+let lastMessageAt = 0,
+  stream = null;
 
-// The token stands behind the # of a link: that part is sent to nobody, and no preview of the link uses it up.
+// The token is in the URL fragment, which is not sent to servers, so a link preview cannot consume it.
 async function login() {
   const token = location.hash.slice(1);
   if (!token) return;
   history.replaceState(null, "", "/");
-  const answer = await fetch("/login", { method: "POST", body: token });
-  if (!answer.ok) by("refused").textContent = await answer.text();
+  const response = await fetch("/login", { method: "POST", body: token });
+  if (!response.ok) byId("refused").textContent = await response.text();
 }
 
-function follow() {
+function openStream() {
   stream?.close();
   stream = new EventSource("/stream");
-  const on = (name, take) => stream.addEventListener(name, (event) => { heard = Date.now(); take(JSON.parse(event.data)); });
-  on("fleet", (fleet) => { now = fleet; if (then === null) show(fleet); });
-  on("traffic", (traffic) => { tick(traffic.now); if (then === null) carry(traffic); alive(); });
-  on("past", ({ events, since, all }) => { if (all) forget(); tell(events, since); });
-  stream.addEventListener("error", ask);
+  const on = (name, handle) =>
+    stream.addEventListener(name, (event) => {
+      lastMessageAt = Date.now();
+      handle(JSON.parse(event.data));
+    });
+  on("fleet", (fleet) => {
+    liveFleet = fleet;
+    if (selectedTime === null) renderFleet(fleet);
+  });
+  on("traffic", (traffic) => {
+    setCurrentTime(traffic.now);
+    if (selectedTime === null) setTraffic(traffic);
+    updateStaleness();
+  });
+  on("past", ({ events, since, all: isFullHistory }) => {
+    if (isFullHistory) clearEvents();
+    addEvents(events, since);
+  });
+  stream.addEventListener("error", handleStreamError);
 }
 
-// A stream that was refused does not say why.
-async function ask() {
-  alive();
+// EventSource does not expose the HTTP status, so a separate request checks whether the browser is logged in.
+async function handleStreamError() {
+  updateStaleness();
   if (stream.readyState !== EventSource.CLOSED) return;
-  const answer = await fetch("/who").catch(() => null);
-  const stranger = answer?.status === 401;
-  by("login").hidden = !stranger;
-  for (const id of ["wrong", "flow", "time"]) by(id).hidden = stranger || (id === "time" && !now);
-  if (stranger) { say("", "Not logged in.", ""); by("seen").textContent = ""; }
-  setTimeout(follow, stranger ? 30000 : 2000);
+  const response = await fetch("/who").catch(() => null);
+  const isLoggedOut = response?.status === 401;
+  byId("login").hidden = !isLoggedOut;
+  for (const id of ["wrong", "flow", "time"]) byId(id).hidden = isLoggedOut || (id === "time" && !liveFleet);
+  if (isLoggedOut) {
+    setHeadline("", "Not logged in.", "");
+    byId("seen").textContent = "";
+  }
+  setTimeout(openStream, isLoggedOut ? 30000 : 2000);
 }
 
-function say(look, first, second, after = look) {
-  const words = `${first} ${second}`.trim(), word = by("word");
-  if (word.textContent !== words) word.replaceChildren(make("span", { class: look }, first), " ", make("b", { class: after }, second));
-  document.title = `${now?.fleet ?? "lvsmesh"}: ${words}`;
-  by("icon").href = `/${after || look || "unknown"}.svg`;
+function setHeadline(firstClass, first, second, secondClass = firstClass) {
+  const text = `${first} ${second}`.trim(),
+    headline = byId("word");
+  if (headline.textContent !== text)
+    headline.replaceChildren(
+      element("span", { class: firstClass }, first),
+      " ",
+      element("b", { class: secondClass }, second),
+    );
+  document.title = `${liveFleet?.fleet ?? "lvsmesh"}: ${text}`;
+  byId("icon").href = `/${secondClass || firstClass || "unknown"}.svg`;
 }
 
-function alive() {
-  const silent = now !== null && Date.now() - heard > SILENCE;
-  if (silent === document.body.classList.contains("silent")) return;
-  document.body.classList.toggle("silent", silent);
-  if (silent) say("", `No data from ${now.node} since ${exact(heard, Date.now())}.`, "Reconnecting.");
-  else if (then === null) show(now);
+function updateStaleness() {
+  const isStale = liveFleet !== null && Date.now() - lastMessageAt > STALE_AFTER_MS;
+  if (isStale === document.body.classList.contains("silent")) return;
+  document.body.classList.toggle("silent", isStale);
+  if (isStale)
+    setHeadline(
+      "",
+      `No data from ${liveFleet.node} since ${formatExactTime(lastMessageAt, Date.now())}.`,
+      "Reconnecting.",
+    );
+  else if (selectedTime === null) renderFleet(liveFleet);
 }
 
-function show(fleet) {
+function renderFleet(fleet) {
   document.body.classList.remove("waiting");
-  by("login").hidden = true;
-  by("flow").hidden = by("wrong").hidden = false;
-  by("fleet").textContent = fleet.fleet;
-  const past = then !== null, wrong = fleet.concerns.filter(({ weight }) => weight !== "note");
-  const outage = wrong.some(({ weight }) => weight === "outage");
-  const [dark, unknown] = ["down", "unknown"].map((word) => fleet.services.filter(({ verdict }) => verdict === word).length);
-  const groups = fleet.vips.filter(({ failing }) => failing).length;
-  const sorry = fleet.services.some(({ stands_in }) => stands_in);
-  const nobody = fleet.vips.length > 0 && fleet.vips.every(({ holder, routes }) => !holder && !routes);
-  const first = !fleet.vips.length && !fleet.services.length ? "No services yet." : nobody || (dark > 0 && !sorry && dark === fleet.services.length) ? (past ? "All services were down." : "All services are down.")
-    : dark ? `${dark} of ${count(fleet.services.length, "service", "services")} ${past ? "was" : "is"} down.`
-    : unknown ? `${unknown} of ${count(fleet.services.length, "service", "services")} may be down.`
-    : groups ? `${groups} of ${count(fleet.vips.length, "VIP group", "VIP groups")} may be down.`
-    : past ? "Was serving." : "Serving.";
-  const second = wrong.length ? `${count(wrong.length, "warning", "warnings")}.` : "No warnings.";
-  say(outage || unknown || groups ? "bad" : "good", first, second, outage ? "bad" : wrong.length ? "odd" : "");
+  byId("login").hidden = true;
+  byId("flow").hidden = byId("wrong").hidden = false;
+  byId("fleet").textContent = fleet.fleet;
+  const isPast = selectedTime !== null,
+    warnings = fleet.concerns.filter(({ weight }) => weight !== "note");
+  const hasOutage = warnings.some(({ weight }) => weight === "outage");
+  const [down, unknown] = ["down", "unknown"].map(
+    (expected) => fleet.services.filter(({ verdict }) => verdict === expected).length,
+  );
+  const failingGroups = fleet.vips.filter(({ failing }) => failing).length;
+  const usesSorryPool = fleet.services.some(({ stands_in }) => stands_in);
+  const hasNoHolder = fleet.vips.length > 0 && fleet.vips.every(({ holder, routes }) => !holder && !routes);
+  const summary =
+    !fleet.vips.length && !fleet.services.length
+      ? "No services yet."
+      : hasNoHolder || (down > 0 && !usesSorryPool && down === fleet.services.length)
+        ? isPast
+          ? "All services were down."
+          : "All services are down."
+        : down
+          ? `${down} of ${pluralize(fleet.services.length, "service", "services")} ${isPast ? "was" : "is"} down.`
+          : unknown
+            ? `${unknown} of ${pluralize(fleet.services.length, "service", "services")} may be down.`
+            : failingGroups
+              ? `${failingGroups} of ${pluralize(fleet.vips.length, "VIP group", "VIP groups")} may be down.`
+              : isPast
+                ? "Was serving."
+                : "Serving.";
+  const warningSummary = warnings.length ? `${pluralize(warnings.length, "warning", "warnings")}.` : "No warnings.";
+  setHeadline(
+    hasOutage || unknown || failingGroups ? "bad" : "good",
+    summary,
+    warningSummary,
+    hasOutage ? "bad" : warnings.length ? "odd" : "",
+  );
   const { number, author, at, message } = fleet.revision;
-  by("seen").textContent = number ? `Revision ${number} by ${author}, ${ago(at, fleet.now)}${message ? `: ${message}` : ""} · seen by ${fleet.node}` : `Seen by ${fleet.node}`;
-  by("concerns").replaceChildren(...wrong.map(({ weight, what, command }) => make("li", { class: weight }, make("span", {}, what), command ? make("code", {}, command) : "")));
+  byId("seen").textContent = number
+    ? `Revision ${number} by ${author}, ${formatAge(at, fleet.now)}${message ? `: ${message}` : ""} · seen by ${fleet.node}`
+    : `Seen by ${fleet.node}`;
+  byId("concerns").replaceChildren(
+    ...warnings.map(({ weight, what, command }) =>
+      element("li", { class: weight }, element("span", {}, what), command ? element("code", {}, command) : ""),
+    ),
+  );
   const notes = fleet.concerns.filter(({ weight }) => weight === "note");
-  by("notes").hidden = !notes.length;
-  by("notes").querySelector("summary").textContent = `${count(notes.length, "thing", "things")} good to know`;
-  by("notes").querySelector("ul").replaceChildren(...notes.map(({ what, command }) => make("li", {}, `${what} `, make("code", {}, command))));
-  draw(fleet);
+  byId("notes").hidden = !notes.length;
+  byId("notes").querySelector("summary").textContent = `${pluralize(notes.length, "thing", "things")} good to know`;
+  byId("notes")
+    .querySelector("ul")
+    .replaceChildren(...notes.map(({ what, command }) => element("li", {}, `${what} `, element("code", {}, command))));
+  renderTopology(fleet);
 }
 
-start(async (at) => {
-  then = at;
+initTimeline(async (at) => {
+  selectedTime = at;
   document.body.classList.toggle("past", at !== null);
-  by("then").hidden = at === null;
-  if (at === null) return show(now);
-  by("then-when").textContent = `This was the fleet at ${exact(at, now.now)}. Traffic history is not kept.`;
-  const answer = await fetch(`/then?at=${Math.round(at)}`);
-  // Somebody who drags has moved on meanwhile.
-  if (then !== at || !answer.ok) return;
-  carry(null);
-  show(await answer.json());
+  byId("then").hidden = at === null;
+  if (at === null) return renderFleet(liveFleet);
+  byId("then-when").textContent =
+    `This was the fleet at ${formatExactTime(at, liveFleet.now)}. Traffic history is not kept.`;
+  const response = await fetch(`/then?at=${Math.round(at)}`);
+  // The slider may have moved during the request.
+  if (selectedTime !== at || !response.ok) return;
+  setTraffic(null);
+  renderFleet(await response.json());
 });
-setInterval(alive, 1000);
+setInterval(updateStaleness, 1000);
 await login();
-follow();
+openStream();

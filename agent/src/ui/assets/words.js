@@ -1,6 +1,7 @@
-// How figures, times and states are said, and how elements are made. Names are users' text: they only ever become text nodes.
+// Formatting and DOM helpers. Names are user input, so they are only ever inserted as text nodes.
 
-export const SIGNS = {
+// Symbol, CSS class and label of each real server state.
+export const STATE_STYLES = {
   serves: ["●", "good", "serving"],
   drains: ["◐", "odd", "drained"],
   down: ["✕", "bad", "gets no traffic"],
@@ -8,45 +9,53 @@ export const SIGNS = {
   "stands-by": ["○", "soft", "standby"],
 };
 
-export function make(tag, about, ...children) {
-  const element = document.createElement(tag);
-  for (const [key, value] of Object.entries(about ?? {})) {
-    if (key === "class") element.className = value;
-    else if (key === "data") Object.assign(element.dataset, value);
-    else element[key] = value;
+export function element(tag, properties, ...children) {
+  const node = document.createElement(tag);
+  for (const [key, value] of Object.entries(properties ?? {})) {
+    if (key === "class") node.className = value;
+    else if (key === "data") Object.assign(node.dataset, value);
+    else node[key] = value;
   }
-  element.append(...children.filter((child) => child !== ""));
-  return element;
+  node.append(...children.filter((child) => child !== ""));
+  return node;
 }
 
-export const soft = (text) => make("span", { class: "soft number" }, text);
+export const mutedText = (text) => element("span", { class: "soft number" }, text);
 
-export const count = (number, one, many) => `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
+export const pluralize = (number, singular, plural) =>
+  `${number.toLocaleString("en")} ${number === 1 ? singular : plural}`;
 
-export function amount(number) {
+export function formatNumber(number) {
   if (number < 10000) return number.toLocaleString("en");
-  const [size, unit] = [[1e12, "T"], [1e9, "G"], [1e6, "M"], [1e3, "k"]].find(([size]) => number >= size);
+  const [size, unit] = [
+    [1e12, "T"],
+    [1e9, "G"],
+    [1e6, "M"],
+    [1e3, "k"],
+  ].find(([size]) => number >= size);
   return `${(number / size).toFixed(number / size < 100 ? 1 : 0)}${unit}`;
 }
 
-// `3.4 MB/s`.
-export const flow = (bytes) => amount(bytes).replace(/[kMGT]?$/, (unit) => ` ${unit}B/s`);
+// Formats bytes per second, such as `3.4 MB/s`.
+export const formatByteRate = (bytes) => formatNumber(bytes).replace(/[kMGT]?$/, (unit) => ` ${unit}B/s`);
 
-const clock = (options) => new Intl.DateTimeFormat("en-GB", options);
-const minutes = clock({ hour: "2-digit", minute: "2-digit" });
-const seconds = clock({ hour: "2-digit", minute: "2-digit", second: "2-digit" });
-const days = clock({ day: "numeric", month: "short" });
+const dateFormat = (options) => new Intl.DateTimeFormat("en-GB", options);
+const minuteFormat = dateFormat({ hour: "2-digit", minute: "2-digit" });
+const secondFormat = dateFormat({ hour: "2-digit", minute: "2-digit", second: "2-digit" });
+const dayFormat = dateFormat({ day: "numeric", month: "short" });
 const isToday = (at, now) => new Date(at).toDateString() === new Date(now).toDateString();
 
-export const hour = (at, now) => (isToday(at, now) ? minutes.format(at) : `${days.format(at)} ${minutes.format(at)}`);
-// With seconds only of the last hour.
-export const time = (at, now) => (now - at < 3600e3 ? seconds.format(at) : hour(at, now));
-export const exact = (at, now) => (isToday(at, now) ? seconds.format(at) : `${days.format(at)}, ${seconds.format(at)}`);
+export const formatHourMinute = (at, now) =>
+  isToday(at, now) ? minuteFormat.format(at) : `${dayFormat.format(at)} ${minuteFormat.format(at)}`;
+// Includes seconds only for times within the last hour.
+export const formatEventTime = (at, now) => (now - at < 3600e3 ? secondFormat.format(at) : formatHourMinute(at, now));
+export const formatExactTime = (at, now) =>
+  isToday(at, now) ? secondFormat.format(at) : `${dayFormat.format(at)}, ${secondFormat.format(at)}`;
 
-export function ago(at, now) {
-  const span = Math.max(0, now - at) / 1000;
-  if (span < 90) return "just now";
-  if (span < 5400) return `${Math.round(span / 60)} min ago`;
-  if (span < 129600) return `${Math.round(span / 3600)} h ago`;
-  return `${Math.round(span / 86400)} days ago`;
+export function formatAge(at, now) {
+  const seconds = Math.max(0, now - at) / 1000;
+  if (seconds < 90) return "just now";
+  if (seconds < 5400) return `${Math.round(seconds / 60)} min ago`;
+  if (seconds < 129600) return `${Math.round(seconds / 3600)} h ago`;
+  return `${Math.round(seconds / 86400)} days ago`;
 }
