@@ -1,4 +1,4 @@
-# One agent for each machine under Docker, with the options that docs/guides/containers.md explains.
+# Runs one agent per machine under Docker. docs/guides/containers.md explains the options.
 services:
   lvsmesh:
     image: localhost/lvsmesh

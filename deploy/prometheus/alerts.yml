@@ -4,7 +4,7 @@ groups:
   - name: lvsmesh
     rules:
       - alert: LvsmeshVipsDark
-        # Unless all VIP groups are routed, and so need no holder.
+        # Does not fire if all VIP groups are routed, because those need no holder.
         expr: (max by (fleet) (lvsmesh_holding) unless on (fleet) (max by (fleet) (lvsmesh_vip_groups{attach="routed"} > 0) unless on (fleet) lvsmesh_vip_groups{attach!="routed"} > 0)) == 0
         for: 10s
         labels: { severity: critical }

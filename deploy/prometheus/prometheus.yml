@@ -1,5 +1,5 @@
 # Finds all agents of a fleet and scrapes them over TLS. Paths are relative to this file.
-# `lvsctl operator create prometheus --role viewer --for 366d --pem lvsmesh` makes the certificate.
+# Create the certificate with `lvsctl operator create prometheus --role viewer --for 366d --pem lvsmesh`.
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: lvsmesh
@@ -10,6 +10,6 @@ scrape_configs:
       cert_file: lvsmesh/cert.pem
       key_file: lvsmesh/key.pem
       server_name: lvsmesh
-    http_sd_configs:                                    # any agent lists all; name two, for when one is down
+    http_sd_configs:                                    # every agent lists all targets; use two for redundancy
       - { url: "https://192.168.3.101:7400/targets", tls_config: *fleet }
       - { url: "https://192.168.3.102:7400/targets", tls_config: *fleet }

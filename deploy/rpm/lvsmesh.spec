@@ -1,4 +1,4 @@
-# Run by deploy/package, which defines `version_` and `files_`: the version, and a directory with the files of the Debian package.
+# Run by deploy/package, which defines `version_`, and `files_`: a directory with the files of the Debian package.
 %global __os_install_post %{nil}
 %global _build_id_links none
 
@@ -25,7 +25,7 @@ fi
 [ "$1" = 1 ] || lvs-agent check-scripts || :
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload || :
-  # An upgrade restarts the agent where it runs: it hands over before it stops.
+  # An upgrade restarts a running agent, which hands over before it stops.
   [ "$1" = 1 ] || systemctl try-restart lvs-scripts.service lvs-agent.service || :
 fi
 
@@ -35,7 +35,7 @@ if [ "$1" = 0 ]; then
     systemctl disable lvs-drain.service lvs-agent.service || :
     systemctl stop lvs-drain.service lvs-handover.service lvs-agent.service lvs-scripts.service || :
   fi
-  # The machine stays in its fleet: it serves again if the package comes back.
+  # The machine stays a member of its fleet, and resumes after a reinstall.
   if lvs-agent in-fleet 2>/dev/null && ! lvs-agent withdraw; then
     echo "cannot remove all lvsmesh state from the kernel; a reboot clears it" >&2
   fi

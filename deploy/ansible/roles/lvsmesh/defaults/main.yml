@@ -1,9 +1,9 @@
 ---
 # Required: lvsmesh_fleet, the fleet's name, and lvsmesh_package, a .deb or .rpm on the control node.
 
-# A template of the document to apply. Empty: the role leaves the document alone.
+# A template of the document to apply. If empty, the role does not change the document.
 lvsmesh_document: ""
-# More text for agent.toml, such as tracked items.
+# Extra text for agent.toml, such as tracked items.
 lvsmesh_config: ""
 
 lvsmesh_name: "{{ inventory_hostname_short | lower }}"
@@ -13,17 +13,17 @@ lvsmesh_address: "{{ ansible_host }}"
 lvsmesh_directors: "{{ groups['lvsmesh_directors'] }}"
 lvsmesh_realservers: "{{ groups['lvsmesh_realservers'] | default([]) }}"
 
-# How often to ask `lvsctl node can-stop`, 2 s apart, before a rolling restart fails.
+# Retries of `lvsctl node can-stop`, 2 s apart, before a rolling restart fails.
 lvsmesh_can_stop_retries: 60
 # Restart a holder although mandatory tracking excludes every other director, as with a database primary. The VIPs are
 # down for a few seconds. The fleet must have a quorum, and every node must be reachable.
 lvsmesh_allow_primary_restart: false
-# Restart without any check, as a fleet with one director must.
+# Restart without any check. Required for a fleet with one director.
 lvsmesh_allow_outage: false
 
 # Fail unless the VIPs and services are served after the play, and roll a changed document back in that case.
 lvsmesh_verify: true
-# How often to check that, 2 s apart.
+# Maximum attempts of the verification, 2 s apart.
 lvsmesh_verify_retries: 30
-# When the fleet rolls back a changed document that the play has not confirmed. It must outlast those checks.
+# Time after which the fleet rolls back an unconfirmed change. It must exceed the duration of the verification.
 lvsmesh_confirm_within: 5m

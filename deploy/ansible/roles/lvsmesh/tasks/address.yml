@@ -1,5 +1,5 @@
 ---
-# Debian resolves a machine's own name to 127.0.1.1, so the control node is asked too.
+# Debian resolves a machine's own name to 127.0.1.1, so the name is also resolved on the control node.
 - name: Find this machine's address among those of its name
   vars:
     lvsmesh_resolver: "import socket, sys; print(*{it[4][0] for it in socket.getaddrinfo(sys.argv[1], 0)})"

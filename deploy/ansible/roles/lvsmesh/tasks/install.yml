@@ -10,7 +10,7 @@
   ansible.builtin.dnf:
     name: "/var/cache/lvsmesh/{{ lvsmesh_file }}"
     allow_downgrade: true
-    # `deploy/package` does not sign it.
+    # `deploy/package` does not sign the RPM.
     disable_gpg_check: true
   when: not lvsmesh_file.endswith('.deb')
 

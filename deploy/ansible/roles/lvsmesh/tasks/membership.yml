@@ -6,7 +6,7 @@
   failed_when: false
   check_mode: false
 
-# Exits with 0 for a working member, and with 10 for one that has no quorum, does not run, or was removed.
+# Exits with 0 for a working member, and with 10 for a member that has no quorum, is not running, or was removed.
 - name: Ask every director, also outside the play
   ansible.builtin.shell: |
     lvs-agent in-fleet || exit 1
@@ -48,7 +48,7 @@
     quiet: true
   when: lvsmesh_members | length == 0
 
-# It prints tokens.
+# The output is discarded because it contains tokens.
 - name: Create the fleet
   ansible.builtin.shell: "lvs-agent init --fleet {{ lvsmesh_fleet | quote }} >/dev/null"
   register: lvsmesh_init

@@ -22,7 +22,7 @@ lvsmesh_superseded: >-
   {{ lvsmesh_applied.trial is defined and lvsmesh_fleet_status.revision > lvsmesh_applied.revision }}
 lvsmesh_problems: "{{ lookup('ansible.builtin.template', role_path ~ '/templates/problems.yml.j2') | from_yaml }}"
 
-# This node is the holder, and all that keeps it from stopping is that a mandatory item excludes every other director.
+# A sole primary is a holder that cannot stop only because mandatory tracking excludes every other director.
 lvsmesh_other_directors: >-
   {{ lvsmesh_fleet_status.nodes | selectattr('roles', 'contains', 'director')
      | rejectattr('name', 'eq', lvsmesh_name) }}
