@@ -27,7 +27,7 @@ jobs:
       options: --privileged
     steps:
       - uses: actions/checkout@v4
-      # The checkout belongs to another user, and the programs embed its commit.
+      # The checkout belongs to another user, and the build reads its commit to embed it in the binaries.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: deploy/release build "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4

@@ -1,4 +1,4 @@
-"""The public items in rustdoc's JSON as lines of text, and their comparison with a record."""
+"""Renders the public items in rustdoc's JSON as lines of text, and compares them with a record."""
 
 import re
 from collections import defaultdict
@@ -8,7 +8,7 @@ from typing import Any
 Json = dict[str, Any]
 # A crate's name and an item's ID in it.
 Key = tuple[str, str]
-# The lines of each item, by one of its public paths.
+# The rendered lines of each item, keyed by one of its public paths.
 Members = dict[str, set[str]]
 
 # Generated from the .proto files, which may gain messages and have a record of their own.
@@ -48,7 +48,7 @@ class Api:
         return {path: lines for path, lines in members.items() if lines}
 
     def normalize(self, line: str) -> str:
-        """Replaces each path by this version's shortest for the same item, so that renames with an alias are equal."""
+        """Replaces each path with the item's shortest current path, so that a rename with an alias compares equal."""
         return re.sub(r"lvsmesh_[\w:]*\w", lambda it: self._shortest(it[0]), line)
 
     def faults(self, released_paths: set[str], released: Members) -> list[str]:
@@ -129,7 +129,7 @@ class Api:
             yield from children(inner["impls"], "")
 
     def _render(self, crate: str, node: Any) -> str:
-        """Writes a type, signature or list of generics much as Rust does, without lifetimes and argument names."""
+        """Renders a type, signature or list of generics in Rust-like syntax, without lifetimes and argument names."""
 
         def text(child: Any) -> str:
             return self._render(crate, child)

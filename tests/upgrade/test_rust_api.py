@@ -1,4 +1,4 @@
-"""Shows on a small crate which changes the comparison of public items reports."""
+"""Tests the comparison of public items on a small crate."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""An Ansible connection to a test machine. `$MACHINES/ADDRESS` has the ID of its first process."""
+"""An Ansible connection plugin for test machines. `$MACHINES/ADDRESS` contains the PID of a machine's init."""
 
 import os
 import shutil
@@ -36,8 +36,8 @@ class Connection(ConnectionBase):
     def exec_command(self, cmd: str, in_data: bytes | None = None, sudoable: bool = True) -> tuple[int, bytes, bytes]:
         command = ["nsenter", "-m", "-u", "-i", "-n", "-p", "-r", "-w", "-t", self._pid(), "sh", "-c", cmd]
         environment = {"HOME": "/root", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
-        done = subprocess.run(command, input=in_data or b"", capture_output=True, env=environment, check=False)
-        return done.returncode, done.stdout, done.stderr
+        result = subprocess.run(command, input=in_data or b"", capture_output=True, env=environment, check=False)
+        return result.returncode, result.stdout, result.stderr
 
     def put_file(self, in_path: str, out_path: str) -> None:
         shutil.copyfile(in_path, f"/proc/{self._pid()}/root{out_path}")

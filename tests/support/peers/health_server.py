@@ -1,4 +1,4 @@
-"""A gRPC server that says that it is well, and that the service `shop.Orders` is not. Arguments: address, port, port for TLS, certificate, key."""
+"""A gRPC health server that is SERVING, except for `shop.Orders`. Arguments: address, port, TLS port, cert, key."""
 
 import sys
 from concurrent import futures
@@ -13,7 +13,7 @@ servicer.set("shop.Orders", health_pb2.HealthCheckResponse.NOT_SERVING)
 server = grpc.server(futures.ThreadPoolExecutor(max_workers=4))
 health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
 server.add_insecure_port(f"{address}:{port}")
-pair = (Path(key).read_bytes(), Path(certificate).read_bytes())
-server.add_secure_port(f"{address}:{tls_port}", grpc.ssl_server_credentials([pair]))
+key_pair = (Path(key).read_bytes(), Path(certificate).read_bytes())
+server.add_secure_port(f"{address}:{tls_port}", grpc.ssl_server_credentials([key_pair]))
 server.start()
 server.wait_for_termination()

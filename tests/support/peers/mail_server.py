@@ -1,4 +1,4 @@
-"""An SMTP server that writes each mail into a file. While there is a file `hold`, it takes mail and never says so.
+"""An SMTP server that appends each mail to a file. While the file `hold` exists, it withholds the acknowledgement.
 
 Arguments: a directory, an address, and for STARTTLS with a password (`lvs`, `secret`) a certificate and its key.
 """
@@ -13,13 +13,13 @@ from email import policy
 
 from aiosmtpd.smtp import SMTP, AuthResult
 
-directory, address, *pair = sys.argv[1:]
+directory, address, *cert_and_key = sys.argv[1:]
 
 
-class Keep:
+class Recorder:
     async def handle_DATA(self, server, session, envelope):
         mail = email.message_from_bytes(envelope.content, policy=policy.default)
-        kept = {
+        record = {
             "id": mail["message-id"],
             "subject": mail["subject"],
             "from": envelope.mail_from,
@@ -28,23 +28,28 @@ class Keep:
             "encrypted": session.ssl is not None,
         }
         with open(os.path.join(directory, "mails"), "a") as file:
-            file.write(json.dumps(kept) + "\n")
+            file.write(json.dumps(record) + "\n")
         while os.path.exists(os.path.join(directory, "hold")):
             await asyncio.sleep(0.1)
         return "250 OK"
 
 
-def known(server, session, envelope, mechanism, data):
+def authenticate(server, session, envelope, mechanism, data):
     return AuthResult(success=(data.login, data.password) == (b"lvs", b"secret"))
 
 
 async def serve():
-    more = {}
-    if pair:
+    options = {}
+    if cert_and_key:
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        context.load_cert_chain(*pair)
-        more = {"tls_context": context, "require_starttls": True, "authenticator": known, "auth_required": True}
-    server = await asyncio.get_running_loop().create_server(lambda: SMTP(Keep(), **more), address, 25)
+        context.load_cert_chain(*cert_and_key)
+        options = {
+            "tls_context": context,
+            "require_starttls": True,
+            "authenticator": authenticate,
+            "auth_required": True,
+        }
+    server = await asyncio.get_running_loop().create_server(lambda: SMTP(Recorder(), **options), address, 25)
     await server.serve_forever()
 
 

@@ -1,6 +1,6 @@
-"""Keeps the pool `web` filled with what a file says, and sends it again whenever the file changes: a JSON list of address, port and weight of each real server.
+"""Syncs the pool `web` with a file, again on every change. The file is a JSON list of [address, port, weight].
 
-Arguments: an agent's address, authority, certificate, key, the descriptors of lvsmesh's protos, the file.
+Arguments: agent address, CA certificate, certificate, key, lvsmesh's descriptor set, the file.
 """
 
 import json
@@ -11,7 +11,7 @@ from pathlib import Path
 import grpc
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-agent, authority, certificate, key, descriptors, wanted = sys.argv[1:]
+agent, ca, certificate, key, descriptors, servers_file = sys.argv[1:]
 pool = descriptor_pool.DescriptorPool()
 for file in descriptor_pb2.FileDescriptorSet.FromString(Path(descriptors).read_bytes()).file:
     pool.Add(file)
@@ -19,16 +19,16 @@ request, response = (
     message_factory.GetMessageClass(pool.FindMessageTypeByName(f"lvsmesh.v1.SyncPool{name}"))
     for name in ("Request", "Response")
 )
-files = [Path(file).read_bytes() for file in (authority, key, certificate)]
+files = [Path(file).read_bytes() for file in (ca, key, certificate)]
 
 
-def changes():
-    told = None
+def sync_requests():
+    last_sent = None
     while True:
-        said = Path(wanted).read_text()
-        if said != told:
-            told = said
-            servers = [{"address": at, "port": port, "weight": weight} for at, port, weight in json.loads(said)]
+        contents = Path(servers_file).read_text()
+        if contents != last_sent:
+            last_sent = contents
+            servers = [{"address": ip, "port": port, "weight": weight} for ip, port, weight in json.loads(contents)]
             yield request(pool="web", real_servers=servers)
         time.sleep(0.05)
 
@@ -42,8 +42,8 @@ while True:
             response_deserializer=response.FromString,
         )
         try:
-            for answer in sync(changes()):
-                print(answer.state, answer.real_servers, answer.reason, flush=True)
+            for reply in sync(sync_requests()):
+                print(reply.state, reply.real_servers, reply.reason, flush=True)
         except grpc.RpcError as error:
             print(error.code(), error.details(), flush=True)
     time.sleep(0.5)

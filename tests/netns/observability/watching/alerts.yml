@@ -64,7 +64,7 @@ tests:
       - { series: 'up{fleet="NodeDown",instance="n2",job="lvsmesh"}', values: 1+0x20 }
       - { series: 'up{fleet="FleetUnreachable",instance="n1",job="lvsmesh"}', values: 0+0x20 }
       - { series: 'lvsmesh_notify_scripts_failing{fleet="NotifyScriptFails",instance="n1"}', values: 1+0x20 }
-      # Routed groups need no holder, and a drained director is no alarm.
+      # Routed groups need no holder, and a drained director raises no alert.
       - { series: 'lvsmesh_holding{fleet="routed",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_vip_groups{fleet="routed",instance="n1",attach="routed"}', values: 1+0x20 }
       - { series: 'lvsmesh_vip_groups{fleet="routed",instance="n1",attach="responder"}', values: 0+0x20 }
