@@ -29,6 +29,7 @@ use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 
 use self::state::{DirectiveSink, LeaseThread};
+use self::state_machine_step::Release;
 use super::commands::{LeaseCommand, LeaseReceiver};
 use super::config::{LeaseStartError, LeaseThreadConfig};
 use super::handle::LeaseHandle;
@@ -101,7 +102,7 @@ impl LeaseThread {
         }
         // Release all VIPs, whatever ended the loop.
         self.for_each_group(Group::release_unleased_on_shutdown);
-        self.release_vips(false, false);
+        self.release_vips(Release::Immediate);
         self.for_each_group(Group::remove_leftovers);
         // If a VIP could not be removed from its interface, the egress filter stays attached and keeps fencing it.
         if self.groups.iter().all(|group| group.armed_filter().is_none()) {

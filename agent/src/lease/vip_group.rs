@@ -108,7 +108,7 @@ impl Group {
         }
         if self.coexist.should_hand_back() {
             tracing::warn!(vip = %self.vip.name, "releasing the VIPs so that an external VRRP backup can take over");
-            old.release(true, context);
+            old.release_with_priority_zero(context);
             return;
         }
         if let (Ok(old_segment), Ok(new_segment)) = (&mut old.segment, &self.segment) {

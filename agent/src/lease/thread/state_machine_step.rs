@@ -18,6 +18,15 @@ use crate::raft::Directive;
 /// finite because the holder's log may be behind.
 const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Release {
+    /// The lease is still valid, so each group sends a priority-0 advert.
+    Planned,
+    /// The lease expired and no other node can have one yet, so a `no_quorum` policy may keep a group.
+    JustExpired,
+    Immediate,
+}
+
 impl LeaseThread {
     /// Steps the lease state machine, updates the guard and the promise record, and then performs the effects.
     pub(super) fn step_lease(&mut self, input: Input) {
@@ -111,7 +120,14 @@ impl LeaseThread {
                 }
                 let no_other_holder_possible = previous_until
                     .is_some_and(|previous_until| now < previous_until.after(safe_overrun));
-                self.release_vips(is_planned, why == Loss::Expired && no_other_holder_possible);
+                let release = if is_planned {
+                    Release::Planned
+                } else if why == Loss::Expired && no_other_holder_possible {
+                    Release::JustExpired
+                } else {
+                    Release::Immediate
+                };
+                self.release_vips(release);
             }
         }
     }
@@ -130,7 +146,8 @@ impl LeaseThread {
     fn claim_vips(&mut self, epoch: u64, is_persisted: bool) {
         // Record for the next run that VIPs may be left. On failure claim anyway, because the addresses expire.
         if is_persisted {
-            self.persist_promise_record(Mono(0), true);
+            let is_holding = true;
+            self.persist_promise_record(Mono(0), is_holding);
         }
         self.set_holding(true);
         self.hold_state.is_leased = true;
@@ -187,17 +204,16 @@ impl LeaseThread {
         }
     }
 
-    /// Releases the VIPs at the end of a tenure. With `may_keep_unleased`, the lease expired and no other node can have
-    /// one yet, so a `no_quorum` policy may keep a group.
-    pub(super) fn release_vips(&mut self, send_priority_zero: bool, may_keep_unleased: bool) {
+    /// Releases the VIPs at the end of a tenure.
+    pub(super) fn release_vips(&mut self, release: Release) {
         self.hold_state.unpublished_epoch = None;
         if std::mem::take(&mut self.hold_state.is_leased) {
             self.outputs.counters.releases.add();
             let members = std::mem::take(&mut self.fleet.member_addresses);
-            self.for_each_group(|group, context| {
-                if !(may_keep_unleased && group.try_keep_without_lease(&members, context)) {
-                    group.release(send_priority_zero, context);
-                }
+            self.for_each_group(|group, context| match release {
+                Release::Planned => group.release_with_priority_zero(context),
+                Release::JustExpired if group.try_keep_without_lease(&members, context) => {}
+                Release::JustExpired | Release::Immediate => group.release(context),
             });
             self.fleet.member_addresses = members;
         }

@@ -158,7 +158,7 @@ impl LeaseThread {
         // Release removed groups first, because one of their addresses may now belong to another group.
         let mut removed: Vec<Group> = old.into_values().collect();
         std::mem::swap(&mut self.groups, &mut removed);
-        self.for_each_group(|group, context| group.release(true, context));
+        self.for_each_group(Group::release_with_priority_zero);
         std::mem::swap(&mut self.groups, &mut removed);
         removed.into_iter().for_each(close_in_background);
         self.kernel.egress_filter.clear_arm_errors();

@@ -10,7 +10,13 @@ use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
 use super::no_quorum_policy::NodeFallbackConfig;
 use super::send_context::GroupContext;
-use super::state::Group;
+use super::state::{Group, OtherMasters};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AdvertSender {
+    Member,
+    Foreign,
+}
 
 impl Group {
     /// Passes one input to the no-quorum state machine and performs its effect.
@@ -56,7 +62,8 @@ impl Group {
                 if segment.send_advert().is_ok() {
                     context.counters.adverts_sent.add();
                 }
-                self.send_fallback_probes(true);
+                let probe_vips = true;
+                self.send_fallback_probes(probe_vips);
             }
         }
     }
@@ -79,9 +86,10 @@ impl Group {
 
     /// Records another active master. Each split brain counts once, and makes a holder repeat its MASTER notification.
     pub(crate) fn record_other_master(&mut self, now: Mono) {
-        let (count, last) = self.other_masters;
-        let is_new = last.is_none_or(|last| !self.is_advert_recent(now, last));
-        self.other_masters = (count + u64::from(is_new), Some(now));
+        let OtherMasters { count, last_advert_at } = self.other_masters;
+        let is_new = last_advert_at.is_none_or(|last| !self.is_advert_recent(now, last));
+        self.other_masters =
+            OtherMasters { count: count + u64::from(is_new), last_advert_at: Some(now) };
     }
 
     /// Passes an advert from any sender to the no-quorum state machine.
@@ -89,10 +97,11 @@ impl Group {
         &mut self,
         advert: &Advert,
         source: IpAddr,
-        from_member: bool,
+        sender: AdvertSender,
         context: &mut GroupContext<'_>,
     ) {
         let priority = advert.priority;
+        let from_member = sender == AdvertSender::Member;
         if priority != PRIORITY_GOODBYE {
             self.record_other_master(context.clock.now());
         }

@@ -8,8 +8,9 @@ use lvsmesh_core::vrrp::foreign_master_coexistence::{Foreign, Input, State};
 use lvsmesh_core::vrrp::no_quorum_fallback::{self, Policy};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, TTL};
 
+use super::hold_without_quorum::AdvertSender;
 use super::send_context::GroupContext;
-use super::state::Group;
+use super::state::{Group, UnrelatedRouter};
 use super::warnings::{DisplayMac, UNRELATED_ROUTER_WARNING};
 use crate::lease::advert_mismatch::Reason;
 use crate::lease::sockets::{ForeignClaim, NeighbourEvent};
@@ -109,10 +110,12 @@ impl Group {
                 advert.as_ref().filter(|advert| !from_agent && self.shares_only_vrid(advert))
             {
                 self.record_mismatch(source, Reason::Addresses, UNRELATED_ROUTER_WARNING, context);
-                changed |= self
-                    .unrelated_router
-                    .replace((source, advert.priority, context.clock.now()))
-                    .is_none();
+                let router = UnrelatedRouter {
+                    source,
+                    priority: advert.priority,
+                    last_advert_at: context.clock.now(),
+                };
+                changed |= self.unrelated_router.replace(router).is_none();
                 continue;
             }
             changed |= self.is_missing_adverts(context.clock.now());
@@ -148,7 +151,12 @@ impl Group {
                         && self.recognize_member_advert(source, &received.advert) =>
                 {
                     self.coexist.require_probes();
-                    self.pass_advert_to_fallback(&received.advert, source, true, context);
+                    self.pass_advert_to_fallback(
+                        &received.advert,
+                        source,
+                        AdvertSender::Member,
+                        context,
+                    );
                 }
                 Ok(received) => {
                     if let Some((reason, text)) =
@@ -160,7 +168,12 @@ impl Group {
                         Foreign::from_advert(&received.advert, source),
                         context,
                     );
-                    self.pass_advert_to_fallback(&received.advert, source, false, context);
+                    self.pass_advert_to_fallback(
+                        &received.advert,
+                        source,
+                        AdvertSender::Foreign,
+                        context,
+                    );
                 }
                 Err(error) => {
                     self.record_mismatch(source, Reason::Malformed, &error.to_string(), context)
@@ -265,7 +278,7 @@ impl Group {
             self.coexist.record_member_ownership(now);
         }
         if let Some(advert) = &advert {
-            self.pass_advert_to_fallback(advert, source, true, context);
+            self.pass_advert_to_fallback(advert, source, AdvertSender::Member, context);
         }
         true
     }

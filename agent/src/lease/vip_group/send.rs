@@ -4,7 +4,7 @@
 use crate::lease::advert_schedule::DueActions;
 
 use super::send_context::GroupContext;
-use super::state::Group;
+use super::state::{Group, PendingAnnouncement};
 
 /// Limit on ARP and NDP requests handled in one loop iteration, so that a flood cannot delay adverts.
 const MAX_REQUESTS_PER_ITERATION: usize = 32;
@@ -46,10 +46,11 @@ impl Group {
             }
         }
         if due.announcement {
-            self.pending_announcement = Some((0, context.clock.now()));
+            self.pending_announcement =
+                Some(PendingAnnouncement { index: 0, due_at: context.clock.now() });
         }
         let is_announcement_due =
-            self.pending_announcement.is_some_and(|(_, at)| at <= context.clock.now());
+            self.pending_announcement.is_some_and(|pending| pending.due_at <= context.clock.now());
         if is_announcement_due && let Some(fault) = self.continue_announcement(context) {
             failure = Some(fault);
         }
@@ -67,10 +68,11 @@ impl Group {
         let Ok(segment) = &self.segment else { return None };
         let min_interval = self.vip.garp.interval;
         let mut failure = None;
-        while let Some((index, _)) = self.pending_announcement.take() {
+        while let Some(PendingAnnouncement { index, .. }) = self.pending_announcement.take() {
             let Some(address) = segment.addresses.get(index) else { break };
             if self.conflicts.contains(address.address()) {
-                self.pending_announcement = Some((index + 1, context.clock.now()));
+                self.pending_announcement =
+                    Some(PendingAnnouncement { index: index + 1, due_at: context.clock.now() });
                 continue;
             }
             let now = context.clock.now();
@@ -78,7 +80,8 @@ impl Group {
             let next_allowed_at =
                 last_sent_at.map_or(now, |last_sent_at| last_sent_at.after(min_interval));
             if !min_interval.is_zero() && next_allowed_at > now {
-                self.pending_announcement = Some((index, next_allowed_at));
+                self.pending_announcement =
+                    Some(PendingAnnouncement { index, due_at: next_allowed_at });
                 break;
             }
             if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
@@ -89,7 +92,7 @@ impl Group {
                 Err(error) => failure = Some(format!("announcing {}: {error}", address.address())),
             }
             context.last_announced_at.insert(segment.interface.index, now);
-            self.pending_announcement = Some((index + 1, now));
+            self.pending_announcement = Some(PendingAnnouncement { index: index + 1, due_at: now });
         }
         failure
     }

@@ -39,8 +39,7 @@ pub(crate) struct Group {
     pub(super) schedule: Option<Schedule>,
     /// The group's egress filter state, kept while the group is claimed or its VIPs could not be removed.
     pub(super) armed_filter: Option<ArmedFilter>,
-    /// The announcement in progress: the index of the next address, and when it is due.
-    pub(super) pending_announcement: Option<(usize, Mono)>,
+    pub(super) pending_announcement: Option<PendingAnnouncement>,
     pub(super) logged_foreign_masters: BTreeSet<IpAddr>,
     /// A VIP that another program on this machine has on the group's interface.
     pub(super) local_conflict: Option<IpAddr>,
@@ -57,15 +56,35 @@ pub(crate) struct Group {
     pub(super) leased_priority: u8,
     pub(super) stance: TakeoverPolicy,
     pub(super) last_member_advert_at: Option<Mono>,
-    /// A router with this VRID but other addresses: its address, its priority, and when it last advertised.
-    pub(super) unrelated_router: Option<(IpAddr, u8, Mono)>,
-    /// How many times another master has started advertising, and when it last advertised.
-    pub(super) other_masters: (u64, Option<Mono>),
+    /// A router with this VRID but other addresses.
+    pub(super) unrelated_router: Option<UnrelatedRouter>,
+    pub(super) other_masters: OtherMasters,
     pub(super) conflicts: AddressConflicts,
     /// When to probe the addresses in `conflicts` again.
     pub(super) conflict_recheck_at: Mono,
     /// The error from the last refresh, if the kernel rejected one of the addresses.
     pub(super) address_error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingAnnouncement {
+    /// Index of the next address to announce.
+    pub(super) index: usize,
+    pub(super) due_at: Mono,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UnrelatedRouter {
+    pub(super) source: IpAddr,
+    pub(super) priority: u8,
+    pub(super) last_advert_at: Mono,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct OtherMasters {
+    /// How many times another master has started advertising.
+    pub(super) count: u64,
+    pub(super) last_advert_at: Option<Mono>,
 }
 
 impl Group {
@@ -109,7 +128,7 @@ impl Group {
             stance: TakeoverPolicy::default(),
             last_member_advert_at: None,
             unrelated_router: None,
-            other_masters: (0, None),
+            other_masters: OtherMasters::default(),
             conflicts: AddressConflicts::default(),
             conflict_recheck_at: now,
             address_error: None,
@@ -244,7 +263,7 @@ impl Group {
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        let announcing = self.pending_announcement.map(|(_, at)| at);
+        let announcing = self.pending_announcement.map(|pending| pending.due_at);
         let emission =
             self.schedule.as_ref().map(|schedule| schedule.deadline(announcing.is_some()));
         let announcing = announcing.filter(|_| emission.is_some());

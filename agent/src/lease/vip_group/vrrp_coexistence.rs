@@ -56,15 +56,18 @@ impl Group {
         }
     }
 
-    /// Releases the group. `send_priority_zero`, only for a valid lease, lets foreign backups take over immediately.
-    pub(crate) fn release(&mut self, send_priority_zero: bool, context: &mut GroupContext<'_>) {
-        if send_priority_zero
-            && self.is_claimed()
+    /// Releases the group after a priority-0 advert, so foreign backups take over immediately. Only for a valid lease.
+    pub(crate) fn release_with_priority_zero(&mut self, context: &mut GroupContext<'_>) {
+        if self.is_claimed()
             && let Ok(segment) = &mut self.segment
             && let Err(error) = segment.send_priority_zero_advert()
         {
             tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
         }
+        self.release(context);
+    }
+
+    pub(crate) fn release(&mut self, context: &mut GroupContext<'_>) {
         let _ = self.coexist.step(context.clock.now(), Input::Lost);
         self.leased_since = None;
         self.release_vips(context);

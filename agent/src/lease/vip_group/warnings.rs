@@ -9,7 +9,7 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::foreign_master_coexistence::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::{self, Policy};
 
-use super::state::Group;
+use super::state::{Group, UnrelatedRouter};
 use crate::lease::egress_filter::FilterManager;
 use crate::lease::sockets::ForeignClaim;
 use crate::lease::status::{FilterFault, Foreign, LeaseStatus, Unleased};
@@ -55,7 +55,7 @@ impl Group {
         status.faults.extend(self.advert_warnings(now));
         self.add_fallback_to_status(now, status);
         let claim = match (self.is_claimed(), self.is_probing_with_lease()) {
-            (true, _) => Claim::Held(self.other_masters.0),
+            (true, _) => Claim::Held(self.other_masters.count),
             (false, true) => Claim::Pending,
             (false, false) => Claim::Released,
         };
@@ -68,8 +68,8 @@ impl Group {
         status.yielding |= self.coexist.state() == State::Yielding;
         status.hears_member |=
             self.last_member_advert_at.is_some_and(|at| self.is_advert_recent(now, at));
-        if let Some((source, priority, _)) =
-            self.unrelated_router.filter(|(.., at)| self.is_advert_recent(now, *at))
+        if let Some(UnrelatedRouter { source, priority, .. }) =
+            self.unrelated_router.filter(|router| self.is_advert_recent(now, router.last_advert_at))
         {
             let (vip, mismatch) =
                 (self.vip.name.clone(), Some(UNRELATED_ROUTER_WARNING.to_owned()));
