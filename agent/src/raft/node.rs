@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::sole_voter::LogPosition;
 use prost::Message as _;
 use raft::eraftpb::{
     ConfChange, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot,
@@ -52,7 +53,7 @@ pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS}
 pub(crate) use message_kind::has_leader_message;
 use message_kind::{is_from_leader, is_peer_message, is_vote_request};
 use pending_proposals::{PendingProposals, ProposalKind};
-use vote_withholding::{GatedStep, VoteGate};
+use vote_withholding::{GatedStep, Permission, VoteGate};
 
 /// Interval of Raft heartbeats, which propagate the commit index. Failure detection uses the lease's own heartbeats.
 const HEARTBEAT_TICKS: usize = 10;
@@ -83,10 +84,6 @@ const MAX_UNCOMMITTED_BYTES: u64 = 16 << 20;
 /// Maximum size of the committed entries in one `Ready`.
 const MAX_APPLY_BYTES: u64 = 1 << 20;
 
-/// Cache key of the published status: role, term, leader, commit index, applied index and number of configuration
-/// changes. `None` forces a refresh.
-type StatusKey = Option<(StateRole, u64, u64, u64, u64, u64)>;
-
 /// Callback for log write failures. Gets each error, waits, and returns whether to retry. Gets `None` when a retry has
 /// succeeded.
 pub type OnFailure = Box<dyn FnMut(Option<&StoreError>) -> bool + Send>;
@@ -107,8 +104,8 @@ pub struct Node<S: LogStore> {
     /// Index, data and `keep` of a [`NodeInput::Snapshot`] that is not stored yet.
     pending_snapshot: Option<(u64, Vec<u8>, u64)>,
     conf_change_count: u64,
-    /// Detects when the status must be republished. Omits `matched`, which is refreshed once a tick.
-    status_key: StatusKey,
+    /// Detects when the status must be republished. `None` forces a refresh.
+    status_key: Option<view::StatusKey>,
     /// Tick since which the commit or applied index has been ahead of the store.
     unsaved_since: Option<u64>,
     /// The term whose leadership is being transferred.
@@ -178,7 +175,7 @@ impl<S: LogStore> Node<S> {
             snapshot_deadlines: BTreeMap::new(),
             pending_snapshot: None,
             conf_change_count: 0,
-            status_key: StatusKey::default(),
+            status_key: None,
             unsaved_since: None,
             handover_term: None,
             election_backoff: election_backoff::ElectionBackoff::default(),
@@ -235,7 +232,7 @@ impl<S: LogStore> Node<S> {
                 self.pending_snapshot = Some((index, data, keep))
             }
             NodeInput::Committed { index, term } => {
-                if index <= self.last_log().1 {
+                if index <= self.position().index {
                     self.raw.raft.raft_log.maybe_commit(index, term);
                 }
             }
@@ -320,7 +317,7 @@ impl<S: LogStore> Node<S> {
         self.ticks += 1;
         if self.is_leader() {
             self.raw.tick();
-            self.status_key = StatusKey::default();
+            self.status_key = None;
         }
         self.step_down_if_transfer_ended();
         let overdue: Vec<u64> = self
@@ -351,13 +348,9 @@ impl<S: LogStore> Node<S> {
             return;
         }
         match vote_withholding::required_permission(&self.raw, &message) {
-            Some((candidate, term, binding)) => {
-                let request = self.vote_gate.park(
-                    GatedStep::Message(Box::new(message)),
-                    candidate,
-                    term,
-                    binding,
-                );
+            Some(permission) => {
+                let request =
+                    self.vote_gate.park(GatedStep::Message(Box::new(message)), permission);
                 effects.push(NodeEffect::Gate(request));
             }
             None => self.step_message(message, effects),
@@ -368,9 +361,10 @@ impl<S: LogStore> Node<S> {
     fn step_message(&mut self, mut message: Message, effects: &mut Vec<NodeEffect>) {
         let kind = message.get_msg_type();
         let (from, term) = (message.from, message.term);
-        let sender_last_log = (message.log_term, message.index);
+        let sender_last_log = LogPosition { term: message.log_term, index: message.index };
         // A heartbeat's commit index never exceeds what the follower has acknowledged.
-        self.regressed |= kind == MessageType::MsgHeartbeat && message.commit > self.last_log().1;
+        self.regressed |=
+            kind == MessageType::MsgHeartbeat && message.commit > self.position().index;
         let backed_off = kind == MessageType::MsgRequestPreVote
             && self.election_backoff.should_delay(self.ticks, from, &self.raw.raft);
         if self.regressed || backed_off || self.should_ignore(&message) {
@@ -380,7 +374,7 @@ impl<S: LogStore> Node<S> {
         if is_append_ack
             && self.is_leader()
             && term == self.raw.raft.term
-            && message.index > self.last_log().1
+            && message.index > self.position().index
         {
             self.followers_ahead.insert(NodeId(from), term);
             return;
@@ -396,7 +390,7 @@ impl<S: LogStore> Node<S> {
             }
         }
         let is_transfer = message.context == raft::CAMPAIGN_TRANSFER;
-        if is_vote_request(kind) && (is_transfer || sender_last_log.0 > self.last_log().0) {
+        if is_vote_request(kind) && (is_transfer || sender_last_log.term > self.position().term) {
             message.priority = i64::MAX;
         }
         let rejected_before = self.queued_pre_vote_rejections();
@@ -412,7 +406,7 @@ impl<S: LogStore> Node<S> {
             self.start_election();
         }
         let rejected = self.queued_pre_vote_rejections() > rejected_before;
-        if kind == MessageType::MsgRequestPreVote && rejected && sender_last_log < self.last_log() {
+        if kind == MessageType::MsgRequestPreVote && rejected && sender_last_log < self.position() {
             self.campaign_if_leaderless(effects);
         }
     }
@@ -443,8 +437,12 @@ impl<S: LogStore> Node<S> {
         if !self.may_campaign() || matches!(raft.state, StateRole::Leader | StateRole::Candidate) {
             return;
         }
-        let (term, binding) = (raft.term + 1, raft.prs().is_singleton());
-        let request = self.vote_gate.park(GatedStep::Campaign, self.id, term, binding);
+        let permission = Permission {
+            candidate: self.id,
+            term: raft.term + 1,
+            binding: raft.prs().is_singleton(),
+        };
+        let request = self.vote_gate.park(GatedStep::Campaign, permission);
         effects.push(NodeEffect::Gate(request));
     }
 
@@ -573,12 +571,6 @@ impl<S: LogStore> Node<S> {
     fn leader(&self) -> Option<NodeId> {
         let id = self.raw.raft.leader_id;
         (id != raft::INVALID_ID).then_some(NodeId(id))
-    }
-
-    /// Returns the term and index of the last entry, in the order in which Raft compares logs.
-    fn last_log(&self) -> (u64, u64) {
-        let log = &self.raw.raft.raft_log;
-        (log.last_term(), log.last_index())
     }
 
     /// Counts the pre-vote rejections that are queued for sending.

@@ -29,8 +29,8 @@ impl<S: LogStore> Node<S> {
     /// Returns the term and index of the last log entry.
     #[must_use]
     pub fn position(&self) -> LogPosition {
-        let (term, index) = self.last_log();
-        LogPosition { term, index }
+        let log = &self.raw.raft.raft_log;
+        LogPosition { term: log.last_term(), index: log.last_index() }
     }
 
     /// Returns the log position to record for the rest of this boot, or `None` if the record must be deleted.
@@ -109,7 +109,7 @@ impl<S: LogStore> Node<S> {
         let kind = message.msg_type();
         let from_demoted_node = is_vote_request(kind)
             && self.is_sole_voter()
-            && (message.log_term, message.index) <= self.last_log();
+            && LogPosition { term: message.log_term, index: message.index } <= self.position();
         from_demoted_node
             || (kind == MessageType::MsgTimeoutNow
                 && (self.stopping || !self.awaited_directors().is_empty()))

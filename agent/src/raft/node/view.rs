@@ -3,22 +3,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::model::NodeId;
+use raft::StateRole;
 
 use super::{Node, NodeEffect};
 use crate::raft::status::RaftStatus;
 use crate::raft::storage::LogStore;
 
+/// Cache key of the published status. Omits `matched`, which is refreshed once a tick.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct StatusKey {
+    role: StateRole,
+    term: u64,
+    leader_id: u64,
+    committed: u64,
+    applied: u64,
+    conf_change_count: u64,
+}
+
 impl<S: LogStore> Node<S> {
     pub(super) fn publish_status(&mut self, effects: &mut Vec<NodeEffect>) {
         let raft = &self.raw.raft;
-        let status_key = Some((
-            raft.state,
-            raft.term,
-            raft.leader_id,
-            raft.raft_log.committed,
-            raft.raft_log.applied(),
-            self.conf_change_count,
-        ));
+        let status_key = Some(StatusKey {
+            role: raft.state,
+            term: raft.term,
+            leader_id: raft.leader_id,
+            committed: raft.raft_log.committed,
+            applied: raft.raft_log.applied(),
+            conf_change_count: self.conf_change_count,
+        });
         if self.status_key == status_key {
             return;
         }

@@ -22,6 +22,14 @@ pub(super) enum GatedStep {
     Campaign,
 }
 
+/// The permission that a step needs. See [`GateRequest`] for the fields.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Permission {
+    pub(super) candidate: NodeId,
+    pub(super) term: u64,
+    pub(super) binding: bool,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct VoteGate {
     /// Parked steps by ticket, each with the term of its gate request.
@@ -31,13 +39,8 @@ pub(super) struct VoteGate {
 
 impl VoteGate {
     /// Parks a step, and returns the request for the lease thread.
-    pub(super) fn park(
-        &mut self,
-        step: GatedStep,
-        candidate: NodeId,
-        term: u64,
-        binding: bool,
-    ) -> GateRequest {
+    pub(super) fn park(&mut self, step: GatedStep, permission: Permission) -> GateRequest {
+        let Permission { candidate, term, binding } = permission;
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         self.parked.insert(ticket, (step, term));
@@ -67,7 +70,7 @@ impl VoteGate {
     }
 }
 
-/// If `message` could elect a leader, returns the candidate, the term, and whether the step is binding.
+/// Returns the permission that `message` needs if it could elect a leader.
 #[allow(
     clippy::wildcard_enum_match_arm,
     reason = "raft-rs's list; the node has refused what peers may not send"
@@ -75,16 +78,16 @@ impl VoteGate {
 pub(super) fn required_permission<S: LogStore>(
     raw: &RawNode<S>,
     message: &Message,
-) -> Option<(NodeId, u64, bool)> {
+) -> Option<Permission> {
     let raft = &raw.raft;
     let local_id = NodeId(raft.id);
     match message.get_msg_type() {
         // raft-rs rejects or ignores requests from older terms anyway.
         MessageType::MsgRequestPreVote if message.term >= raft.term => {
-            Some((NodeId(message.from), message.term, false))
+            Some(Permission { candidate: NodeId(message.from), term: message.term, binding: false })
         }
         MessageType::MsgRequestVote if message.term >= raft.term => {
-            Some((NodeId(message.from), message.term, true))
+            Some(Permission { candidate: NodeId(message.from), term: message.term, binding: true })
         }
         // Only the response that could complete the majority makes this node a candidate.
         MessageType::MsgRequestPreVoteResponse
@@ -94,13 +97,19 @@ pub(super) fn required_permission<S: LogStore>(
             let majority = conf.voters.len() / 2 + 1;
             let joint = !conf.voters_outgoing.is_empty();
             let (granted, _, _) = raft.prs().tally_votes();
-            (joint || granted + 1 >= majority).then_some((local_id, message.term, true))
+            (joint || granted + 1 >= majority).then_some(Permission {
+                candidate: local_id,
+                term: message.term,
+                binding: true,
+            })
         }
         // Do not gate a TimeoutNow that raft-rs would ignore. The lease thread would record a vote in a term beyond the
         // one that this node may be about to win, and the node could then never hold in the term that it won.
-        MessageType::MsgTimeoutNow if would_obey_timeout_now(raft, message) => {
-            Some((local_id, campaign_term(raft.term, message), true))
-        }
+        MessageType::MsgTimeoutNow if would_obey_timeout_now(raft, message) => Some(Permission {
+            candidate: local_id,
+            term: campaign_term(raft.term, message),
+            binding: true,
+        }),
         _ => None,
     }
 }
