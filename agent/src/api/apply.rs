@@ -33,7 +33,7 @@ pub(super) async fn apply(
     let message = request.into_inner();
     let document = validate_request(&message)?;
     // Check here as well as on the leader, because an older leader would silently drop unknown keys.
-    changes.fleet.check_member_levels(&required_feature(&document, false)).await?;
+    changes.fleet.check_member_levels(&required_feature(&document)).await?;
     changes
         .fleet
         .leader
@@ -108,11 +108,13 @@ fn stale_announcement_warnings(state: &State, document: &Document) -> Vec<String
 }
 
 /// Returns the key or command of a change that requires the highest feature level.
-pub(super) fn required_feature(document: &Document, needs_confirmation: bool) -> Need {
-    let command = match needs_confirmation {
-        true => cluster_version::command_requirement("apply --confirm-within", Feature::Rollback),
-        false => Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST },
-    };
+pub(super) fn required_feature(document: &Document) -> Need {
+    let command = Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST };
+    newest_unsupported_key(document, command.level).unwrap_or(command)
+}
+
+pub(super) fn required_feature_with_confirmation(document: &Document) -> Need {
+    let command = cluster_version::command_requirement("apply --confirm-within", Feature::Rollback);
     newest_unsupported_key(document, command.level).unwrap_or(command)
 }
 
@@ -202,7 +204,10 @@ async fn commit(
     mut warnings: Vec<String>,
 ) -> Result<v1::ApplyResponse, CallError> {
     let author = context.author.as_str();
-    let need = required_feature(&apply.document, within_ms.is_some());
+    let need = match within_ms {
+        Some(_) => required_feature_with_confirmation(&apply.document),
+        None => required_feature(&apply.document),
+    };
     warnings.extend(document_warnings(&changes.fleet, &apply.document).await);
     let state = changes.fleet.applied_state();
     let confirms =

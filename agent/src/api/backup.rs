@@ -27,14 +27,14 @@ pub(super) async fn save(
     stale: bool,
 ) -> Result<ChunkStream, CallError> {
     if stale {
-        return Ok(into_chunks(&encode_local_state(fleet, context, true)));
+        return Ok(into_chunks(&encode_local_state(fleet, context, stale)));
     }
     let started = Instant::now();
     let response = fleet.leader.call(
         context,
         || async {
             fleet.leader.confirm().await?;
-            Ok(into_chunks(&encode_local_state(fleet, context, false)))
+            Ok(into_chunks(&encode_local_state(fleet, context, stale)))
         },
         async |channels, address| {
             let request = context.request(SaveSnapshotRequest { stale: false });

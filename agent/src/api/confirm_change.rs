@@ -9,7 +9,8 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::{
-    apply_on_leader, is_repeatable, required_feature, validate_request, validate_request_id,
+    apply_on_leader, is_repeatable, required_feature_with_confirmation, validate_request,
+    validate_request_id,
 };
 use super::pending_change::ChangeHandles;
 use crate::fleet::call_error::CallError;
@@ -31,7 +32,7 @@ pub(super) async fn apply(
     let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
     let document = validate_request(&change)?;
     let message = request.into_inner();
-    changes.fleet.check_member_levels(&required_feature(&document, true)).await?;
+    changes.fleet.check_member_levels(&required_feature_with_confirmation(&document)).await?;
     let on_leader = async || {
         let response =
             apply_on_leader(changes, document.clone(), &change, &context, Some(within_ms)).await?;

@@ -8,6 +8,7 @@ use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::handler_state::Handles;
+use super::remove_node::Removal;
 use super::{
     apply, backup, ca, change_trace, confirm_change, diagnostics, drain, events, explain_weights,
     failover, ipvs, operator_certificates, overrides, plan, push_pool_members, read_desired_state,
@@ -32,11 +33,6 @@ impl ControlService {
         let traffic_cache = traffic::TrafficCache::new(status_cache.clone());
         Self { handles, status_cache, traffic_cache }
     }
-
-    /// Builds the call context of a request that has no unverified author.
-    fn context<T>(request: &Request<T>, repeatable: bool) -> CallContext {
-        CallContext::from_call(request, "", repeatable)
-    }
 }
 
 #[tonic::async_trait]
@@ -59,7 +55,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::PlanRequest>,
     ) -> Result<Response<v1::PlanResponse>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         Ok(Response::new(plan::plan(&self.handles.kernel, &context, request.into_inner()).await?))
     }
 
@@ -74,7 +70,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let (requested, context) = (request.get_ref().revision, Self::context(&request, true));
+        let (requested, context) = (request.get_ref().revision, CallContext::repeatable(&request));
         let client_level = context.level;
         let (response, stale) = read_desired_state::read(
             &self.handles.fleet,
@@ -100,7 +96,7 @@ impl Control for ControlService {
         let limit = request.get_ref().limit;
         let (response, stale) = read_desired_state::read(
             &self.handles.fleet,
-            Self::context(&request, true),
+            CallContext::repeatable(&request),
             |state| Ok(read_desired_state::history(state, limit)),
             async |channels, address, context| {
                 let request = context.request(v1::HistoryRequest { limit });
@@ -118,7 +114,7 @@ impl Control for ControlService {
         let limit = request.get_ref().limit;
         let (response, stale) = read_desired_state::read(
             &self.handles.fleet,
-            Self::context(&request, true),
+            CallContext::repeatable(&request),
             |state| Ok(events::list(state, limit)),
             async |channels, address, context| {
                 let request = context.request(v1::ListEventsRequest { limit });
@@ -206,7 +202,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         Ok(Response::new(
             change_trace::trace(&self.handles.traces, &context, request.into_inner()).await?,
         ))
@@ -230,7 +226,9 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove_node::remove(&self.handles.handover, request, false).await?))
+        Ok(Response::new(
+            remove_node::remove(&self.handles.handover, request, Removal::Normal).await?,
+        ))
     }
 
     async fn force_remove_node(
@@ -244,7 +242,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListIpvsRequest>,
     ) -> Result<Response<v1::ListIpvsResponse>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         let name = request.into_inner().node;
         let response = self.handles.fleet.call_node(
             &context,
@@ -263,7 +261,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListIpvsConnectionsRequest>,
     ) -> Result<Response<Self::ListIpvsConnectionsStream>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         let name = request.into_inner().node;
         let chunks = self.handles.fleet.call_node(
             &context,
@@ -283,7 +281,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::GetIpvsConfigRequest>,
     ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         let name = request.into_inner().node;
         let response = self.handles.fleet.call_node(
             &context,
@@ -300,7 +298,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
         let response = self.handles.fleet.call_node(
@@ -324,7 +322,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::DescribeRequest>,
     ) -> Result<Response<v1::DescribeResponse>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
         let response = self.handles.fleet.call_node(
@@ -342,7 +340,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ZeroIpvsRequest>,
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
-        let context = Self::context(&request, false);
+        let context = CallContext::unrepeatable(&request);
         let message = request.into_inner();
         let response = self.handles.fleet.call_node(
             &context,
@@ -360,7 +358,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RestoreIpvsRequest>,
     ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
-        let context = Self::context(&request, false);
+        let context = CallContext::unrepeatable(&request);
         let message = request.into_inner();
         let response = self.handles.fleet.call_node(
             &context,
@@ -394,7 +392,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
-        let context = Self::context(&request, true);
+        let context = CallContext::repeatable(&request);
         let chunks = backup::save(&self.handles.fleet, &context, request.get_ref().stale).await?;
         Ok(Response::new(Box::pin(
             chunks.take_until(self.handles.shutdown.clone().cancelled_owned()),

@@ -26,7 +26,7 @@ pub(super) async fn drain(
     request: Request<v1::DrainRequest>,
 ) -> Result<v1::DrainResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let context = CallContext::from_call(&request, &unverified, true);
+    let context = CallContext::repeatable_with_author(&request, &unverified);
     let message = request.into_inner();
     validate_message(&message.message)?;
     fleet
@@ -65,8 +65,8 @@ async fn execute_drain(
     let nothing_drained = request.undo && !state.allows(Feature::Drains);
     if nothing_drained || for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
         if let Some(node) = &context.only {
-            places =
-                restrict_to_own_places(&state, node, places, false, author).unwrap_or_default();
+            places = restrict_to_own_places(&state, node, places, DrainsByOthers::Skip, author)
+                .unwrap_or_default();
         }
         if request.undo && !places.is_empty() {
             response.warnings.extend(
@@ -83,8 +83,9 @@ async fn execute_drain(
     }
     if let Some(node) = &context.only {
         // Ending reboot drains needs no ownership check, because the state machine leaves other drains in place.
-        let undo = request.undo && !for_reboot;
-        places = restrict_to_own_places(&state, node, places, undo, author)?;
+        let drains_by_others =
+            if request.undo && !for_reboot { DrainsByOthers::Reject } else { DrainsByOthers::Skip };
+        places = restrict_to_own_places(&state, node, places, drains_by_others, author)?;
     }
     let need = cluster_version::command_requirement("drain", Feature::Drains);
     response.warnings.extend(fleet.require_feature_level(context, &need).await?);
@@ -208,27 +209,34 @@ pub(super) fn resolve_places(state: &State, target: &str) -> Result<Vec<Place>, 
     Ok(member.addresses.iter().copied().map(Place::all_ports).collect())
 }
 
-/// Restricts a machine's request to its own addresses. Places that another author has drained are skipped, because
-/// draining them again would hide that author; undraining them is an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DrainsByOthers {
+    /// Leave out a place that another author has drained, because draining it again would hide that author.
+    Skip,
+    Reject,
+}
+
+/// Restricts a machine's request to its own addresses. It may not undrain a place that another author has drained.
 fn restrict_to_own_places(
     state: &State,
     node: &str,
     places: Vec<Place>,
-    undo: bool,
+    drains_by_others: DrainsByOthers,
     author: &str,
 ) -> Result<Vec<Place>, CallError> {
+    let rejects = drains_by_others == DrainsByOthers::Reject;
     let addresses = state.member_by_name(node).map_or(&[][..], |member| &member.addresses);
     if let Some(place) = places.iter().find(|place| !addresses.contains(&place.address)) {
         return Err(CallError::NotOwn { node: node.to_owned(), what: place.to_string() });
     }
     let drain_by_other = |place: &Place| {
         state.drains().find(|(drained, drain)| {
-            let is_affected = *drained == place || (undo && place.covers(drained));
+            let is_affected = *drained == place || (rejects && place.covers(drained));
             is_affected && drain.author != author
         })
     };
     match places.iter().find_map(drain_by_other) {
-        Some((place, drain)) if undo => {
+        Some((place, drain)) if rejects => {
             Err(CallError::DrainedByOthers { what: place.to_string(), drain: drain.to_string() })
         }
         Some(_) | None => {
@@ -331,12 +339,20 @@ mod tests {
     use super::*;
     use crate::fixtures::TestFleet;
 
-    fn sample_drain(author: &str, for_reboot: bool) -> Drain {
-        Drain { author: author.into(), unix_ms: 1, message: "old disk".into(), for_reboot }
+    fn sample_drain(author: &str) -> Drain {
+        Drain { author: author.into(), unix_ms: 1, message: "old disk".into(), for_reboot: false }
     }
 
-    fn drain_request(what: &str, undo: bool, for_reboot: bool) -> v1::DrainRequest {
-        v1::DrainRequest { what: what.into(), undo, for_reboot, ..v1::DrainRequest::default() }
+    fn drain_request(what: &str) -> v1::DrainRequest {
+        v1::DrainRequest { what: what.into(), ..v1::DrainRequest::default() }
+    }
+
+    fn undo(request: v1::DrainRequest) -> v1::DrainRequest {
+        v1::DrainRequest { undo: true, ..request }
+    }
+
+    fn reboot_request(what: &str) -> v1::DrainRequest {
+        v1::DrainRequest { for_reboot: true, ..drain_request(what) }
     }
 
     /// Returns the number of real servers that a request selects.
@@ -363,16 +379,19 @@ mod tests {
         let unknown = resolve_places(&fleet.state, "web-9").unwrap_err();
         assert_eq!(unknown.to_string(), "node `web-9` not found");
 
-        let count =
-            |state: &State, what, undo| count_selected(state, &drain_request(what, undo, false));
-        assert_eq!(count(&fleet.state, "web-1", false), Ok(1));
-        let unknown = count(&fleet.state, "192.0.2.9:80", false).unwrap_err();
+        assert_eq!(count_selected(&fleet.state, &drain_request("web-1")), Ok(1));
+        let unknown = count_selected(&fleet.state, &drain_request("192.0.2.9:80")).unwrap_err();
         assert_eq!(unknown, "real server 192.0.2.9:80 is not in any pool");
-        assert_eq!(count(&fleet.state, "web-1", true), Ok(0), "it is not drained");
-        let drain = Some(sample_drain("ann", false));
+        assert_eq!(
+            count_selected(&fleet.state, &undo(drain_request("web-1"))),
+            Ok(0),
+            "it is not drained"
+        );
+        let drain = Some(sample_drain("ann"));
         fleet.apply_command(Command::Drain { places: vec![place], drain });
-        assert_eq!(count(&fleet.state, "web-1", true), Ok(1));
-        let port = count(&fleet.state, "192.168.3.3:80", true).unwrap_err();
+        assert_eq!(count_selected(&fleet.state, &undo(drain_request("web-1"))), Ok(1));
+        let port =
+            count_selected(&fleet.state, &undo(drain_request("192.168.3.3:80"))).unwrap_err();
         assert_eq!(
             port,
             "192.168.3.3:80 is not drained individually; the drain applies to every real server at its IP address"
@@ -382,31 +401,24 @@ mod tests {
     #[test]
     fn service_drain_is_ended_by_service_or_full_undrain() {
         let mut fleet = TestFleet::new();
-        let service_request = |service: &str, undo| {
+        let service_request = |service: &str| {
             let service = service.to_owned();
-            v1::DrainRequest {
-                service,
-                message: "trial".into(),
-                ..drain_request("web-1", undo, false)
-            }
+            v1::DrainRequest { service, message: "trial".into(), ..drain_request("web-1") }
         };
+        assert_eq!(audit_description(&service_request("web")), "drain web-1 --service web: trial");
+        assert_eq!(audit_description(&undo(service_request("web"))), "undrain web-1 --service web");
+        assert_eq!(count_selected(&fleet.state, &service_request("web")), Ok(1));
         assert_eq!(
-            audit_description(&service_request("web", false)),
-            "drain web-1 --service web: trial"
-        );
-        assert_eq!(audit_description(&service_request("web", true)), "undrain web-1 --service web");
-        assert_eq!(count_selected(&fleet.state, &service_request("web", false)), Ok(1));
-        assert_eq!(
-            count_selected(&fleet.state, &service_request("wbe", false)),
+            count_selected(&fleet.state, &service_request("wbe")),
             Err("service `wbe` not found".into())
         );
-        let elsewhere = v1::DrainRequest { what: "lvs-1".into(), ..service_request("web", false) };
+        let elsewhere = v1::DrainRequest { what: "lvs-1".into(), ..service_request("web") };
         let refused = "service `web` has no real server lvs-1".to_owned();
         assert_eq!(count_selected(&fleet.state, &elsewhere), Err(refused));
-        let reboot = v1::DrainRequest { for_reboot: true, ..service_request("web", false) };
+        let reboot = v1::DrainRequest { for_reboot: true, ..service_request("web") };
         assert!(count_selected(&fleet.state, &reboot).unwrap_err().starts_with("service: "));
 
-        let web_only = parse_targets(&fleet.state, &service_request("web", false)).unwrap();
+        let web_only = parse_targets(&fleet.state, &service_request("web")).unwrap();
         let all = resolve_places(&fleet.state, "web-1").unwrap();
         let drained_for_all_error =
             "web-1 is drained for all services, not only for service web".to_owned();
@@ -421,16 +433,16 @@ mod tests {
         for (drained, for_web, for_all) in cases {
             fleet.apply_command(Command::Drain { places: all.clone(), drain: None });
             for places in &drained {
-                let drain = Some(sample_drain("ann", false));
+                let drain = Some(sample_drain("ann"));
                 fleet.apply_command(Command::Drain { places: (*places).clone(), drain });
             }
             assert_eq!(
-                count_selected(&fleet.state, &service_request("web", true)),
+                count_selected(&fleet.state, &undo(service_request("web"))),
                 for_web,
                 "{drained:?}"
             );
             assert_eq!(
-                count_selected(&fleet.state, &service_request("", true)),
+                count_selected(&fleet.state, &undo(service_request(""))),
                 for_all,
                 "{drained:?}"
             );
@@ -440,31 +452,34 @@ mod tests {
     #[test]
     fn reboot_is_noop_without_real_servers_and_keeps_other_drains() {
         let mut fleet = TestFleet::new();
-        assert_eq!(count_selected(&fleet.state, &drain_request("lvs-1", false, true)), Ok(0));
-        let is_noop = |state: &State, undo| {
-            let (request, places) =
-                (drain_request("web-1", undo, true), resolve_places(state, "web-1").unwrap());
+        assert_eq!(count_selected(&fleet.state, &reboot_request("lvs-1")), Ok(0));
+        let is_noop = |state: &State, request: v1::DrainRequest| {
+            let places = resolve_places(state, "web-1").unwrap();
             is_reboot_noop(
                 state,
                 &places,
                 &select_real_servers(state, &places, &request).unwrap(),
-                undo,
+                request.undo,
             )
         };
-        assert!(!is_noop(&fleet.state, false));
-        assert!(is_noop(&fleet.state, true), "nothing was drained");
+        assert!(!is_noop(&fleet.state, reboot_request("web-1")));
+        assert!(is_noop(&fleet.state, undo(reboot_request("web-1"))), "nothing was drained");
         let places = resolve_places(&fleet.state, "web-1").unwrap();
         for (author, for_reboot) in [("operator/ann", false), ("local/web-1", true)] {
             let places = places.clone();
             fleet.apply_command(Command::Drain { places: places.clone(), drain: None });
             fleet.apply_command(Command::Drain {
                 places,
-                drain: Some(sample_drain(author, for_reboot)),
+                drain: Some(Drain { for_reboot, ..sample_drain(author) }),
             });
-            assert_eq!(is_noop(&fleet.state, true), !for_reboot, "{author}");
+            assert_eq!(
+                is_noop(&fleet.state, undo(reboot_request("web-1"))),
+                !for_reboot,
+                "{author}"
+            );
             let expected = usize::from(for_reboot);
             assert_eq!(
-                count_selected(&fleet.state, &drain_request("web-1", true, true)),
+                count_selected(&fleet.state, &undo(reboot_request("web-1"))),
                 Ok(expected),
                 "{author}"
             );
@@ -474,32 +489,35 @@ mod tests {
     #[test]
     fn node_can_drain_only_itself_and_undrain_only_its_own_drains() {
         let mut fleet = TestFleet::new();
-        let restrict = |state: &State, what: &str, undo| {
+        let restrict = |state: &State, what: &str, drains_by_others| {
             restrict_to_own_places(
                 state,
                 "web-1",
                 resolve_places(state, what).unwrap(),
-                undo,
+                drains_by_others,
                 "local/web-1",
             )
             .map(|places| places.len())
             .map_err(|error| error.to_string())
         };
-        assert_eq!(restrict(&fleet.state, "web-1", false), Ok(1));
-        let refused = restrict(&fleet.state, "lvs-2", false).unwrap_err();
+        assert_eq!(restrict(&fleet.state, "web-1", DrainsByOthers::Skip), Ok(1));
+        let refused = restrict(&fleet.state, "lvs-2", DrainsByOthers::Skip).unwrap_err();
         assert_eq!(
             refused,
             "node `web-1` may change only its own real servers, and 192.168.3.102 is not one of them"
         );
         for (author, can_undrain) in [("local/web-1", true), ("operator/ann", false)] {
             let places = resolve_places(&fleet.state, "web-1").unwrap();
-            fleet
-                .apply_command(Command::Drain { places, drain: Some(sample_drain(author, false)) });
-            assert_eq!(restrict(&fleet.state, "web-1", true).is_ok(), can_undrain, "{author}");
+            fleet.apply_command(Command::Drain { places, drain: Some(sample_drain(author)) });
+            assert_eq!(
+                restrict(&fleet.state, "web-1", DrainsByOthers::Reject).is_ok(),
+                can_undrain,
+                "{author}"
+            );
         }
-        assert_eq!(restrict(&fleet.state, "web-1", false), Ok(0), "it stays ann's");
+        assert_eq!(restrict(&fleet.state, "web-1", DrainsByOthers::Skip), Ok(0), "it stays ann's");
         assert_eq!(
-            restrict(&fleet.state, "192.168.3.3", true).unwrap_err(),
+            restrict(&fleet.state, "192.168.3.3", DrainsByOthers::Reject).unwrap_err(),
             "192.168.3.3 was drained by operator/ann: old disk"
         );
     }

@@ -18,7 +18,8 @@ pub(super) async fn drain(
     fleet: &FleetHandle,
     request: Request<v1::DrainDirectorRequest>,
 ) -> Result<v1::DrainDirectorResponse, CallError> {
-    let context = CallContext::from_call(&request, &request.get_ref().unverified_author, true);
+    let context =
+        CallContext::repeatable_with_author(&request, &request.get_ref().unverified_author);
     let message = request.into_inner();
     validate_message(&message.message)?;
     let call = fleet.leader.call(

@@ -61,16 +61,18 @@ pub(super) async fn preview_command(
     let id = kernel.fleet.identity.id;
     let holding = *kernel.fleet.lease.tenure.borrow() != Tenure::None;
     let is_director = state.member(id).is_some_and(Member::is_director);
-    let ahead = move || {
+    let compute_plans = move || {
         let current_plan = if state.document().routed().next().is_some() {
             plan_node(&state, id, holding)
         } else {
             NodePlan::default()
         };
-        ProjectedState::new(&state, command).map(|ahead| (current_plan, ahead.plans(id, holding)))
+        ProjectedState::new(&state, command)
+            .map(|projected| (current_plan, projected.plans(id, holding)))
     };
-    let plans =
-        tokio::task::spawn_blocking(ahead).await.map_err(|error| internal_error(chain(&error)))?;
+    let plans = tokio::task::spawn_blocking(compute_plans)
+        .await
+        .map_err(|error| internal_error(chain(&error)))?;
     let (current_plan, plans) = plans?;
 
     let owned = kernel.owner_record.load().map_err(|error| internal_error(chain(&error)))?;
@@ -88,12 +90,12 @@ pub(super) async fn preview_command(
         Err(error) => return Err(kernel_error(error)),
     };
 
-    let operation = |op: &Op, later| v1::PlannedOperation {
+    let operation = |op: &Op| v1::PlannedOperation {
         what: op.action.to_string(),
         kind: op.action.kind().to_owned(),
         reason: op.reason.clone(),
         connections_cut: dropped_connections(&op.action, &counters),
-        later,
+        later: false,
     };
     let routed: BTreeSet<&ServiceKey> = current_plan.director.routed_services().collect();
     let routed_ops = preview
@@ -104,9 +106,9 @@ pub(super) async fn preview_command(
         .filter(|op| op.action.service().is_some_and(|key| routed.contains(key)));
     let routed_connections_cut =
         routed_ops.map(|op| dropped_connections(&op.action, &counters)).sum();
-    let first = preview.first.ops.iter().map(|op| operation(op, false));
-    let operations: Vec<_> =
-        first.chain(preview.then.iter().map(|op| operation(op, true))).collect();
+    let first = preview.first.ops.iter().map(operation);
+    let later = preview.then.iter().map(|op| v1::PlannedOperation { later: true, ..operation(op) });
+    let operations: Vec<_> = first.chain(later).collect();
     Ok(v1::PlannedNode {
         node: kernel.fleet.identity.name.clone(),
         fault: String::new(),

@@ -32,7 +32,7 @@ pub(super) async fn enrol(
     let keys = key_store(pki)?;
     let caller = request.extensions().get::<Caller>().cloned();
     // Not safe to retry, because a second admission would consume another use of the token.
-    let context = CallContext::from_call(&request, "", false);
+    let context = CallContext::unrepeatable(&request);
     let is_forwarded = context.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
     let source = source_address(&request);
     let mut message = request.into_inner();

@@ -40,7 +40,7 @@ pub(super) async fn explain(
     kernel: &KernelReader,
     request: Request<v1::ExplainRequest>,
 ) -> Result<v1::ExplainResponse, CallError> {
-    let context = CallContext::from_call(&request, "", true);
+    let context = CallContext::repeatable(&request);
     let v1::ExplainRequest { service, real_server } = request.into_inner();
     // Reject an unknown name before querying any node.
     select_chains(&kernel.fleet.applied_state(), &service, &real_server)?;

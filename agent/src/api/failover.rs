@@ -12,7 +12,7 @@ pub(super) async fn failover(
     handover: &Handover,
     request: Request<v1::FailoverRequest>,
 ) -> Result<v1::FailoverResponse, CallError> {
-    let context = CallContext::from_call(&request, "", false);
+    let context = CallContext::unrepeatable(&request);
     let message = request.into_inner();
     handover
         .fleet

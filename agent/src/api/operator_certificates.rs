@@ -64,7 +64,7 @@ pub(super) async fn create(
     request: Request<v1::CreateOperatorRequest>,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoOperators)?;
-    let context = CallContext::from_call(&request, "", false);
+    let context = CallContext::unrepeatable(&request);
     let message = request.into_inner();
     let certificate_request = CertificateRequest::parse(&message)?;
     pki.fleet
@@ -176,7 +176,7 @@ pub(super) async fn list(
     }
     let (response, stale) = read_desired_state::read(
         &pki.fleet,
-        CallContext::from_call(&request, "", true),
+        CallContext::repeatable(&request),
         |state| {
             let now = unix_ms();
             let valid = state.operators().all().filter(|operator| now < operator.end_ms);
@@ -199,7 +199,7 @@ pub(super) async fn revoke(
     if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
-    let context = CallContext::from_call(&request, "", false);
+    let context = CallContext::unrepeatable(&request);
     let message = request.into_inner();
     pki.fleet
         .leader
@@ -233,7 +233,8 @@ pub(super) fn who_am_i(
     fleet: &FleetHandle,
     request: &Request<v1::WhoAmIRequest>,
 ) -> v1::WhoAmIResponse {
-    let context = CallContext::from_call(request, &request.get_ref().unverified_author, true);
+    let context =
+        CallContext::repeatable_with_author(request, &request.get_ref().unverified_author);
     // A machine may perform some operations on itself that its role does not allow.
     let own_node = match request.extensions().get::<Caller>() {
         Some(Caller::Local(node)) => Some(node.as_str()),

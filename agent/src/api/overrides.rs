@@ -26,7 +26,7 @@ pub(super) async fn set(
     request: Request<v1::SetOverrideRequest>,
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let context = CallContext::from_call(&request, &unverified, true);
+    let context = CallContext::repeatable_with_author(&request, &unverified);
     let message = request.into_inner();
     let verdict = parse_verdict(&message)?;
     fleet

@@ -49,7 +49,7 @@ impl PeerService {
         let caller = request.extensions().get::<Caller>().cloned();
         // Not safe to retry: a second admission would assign another ID, leaving the first as a voter that never
         // starts.
-        let context = CallContext::from_call(&request, "", false);
+        let context = CallContext::unrepeatable(&request);
         let message = request.into_inner();
         let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
             .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })?;
@@ -187,7 +187,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::ReportRequest>,
     ) -> Result<Response<wire::ReportResponse>, Status> {
-        let context = CallContext::from_call(&request, "", true);
+        let context = CallContext::repeatable(&request);
         let readiness = Readiness::from(request.get_ref().readiness.clone().unwrap_or_default());
         if !(context.forwarded
             && request.extensions().get::<Identified>().is_some_and(|it| it.is_director()))
@@ -276,7 +276,7 @@ impl Peer for PeerService {
         request: Request<wire::ResignRequest>,
     ) -> Result<Response<wire::ResignResponse>, Status> {
         check_sender(&request, request.get_ref().id)?;
-        let deadline = CallContext::from_call(&request, "", true).deadline;
+        let deadline = CallContext::repeatable(&request).deadline;
         self.handles
             .fleet
             .handle_shutdown_notice(&self.handles.resignations, request.into_inner(), deadline)

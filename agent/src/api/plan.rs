@@ -48,7 +48,7 @@ pub(super) async fn plan(
         let mut document = Document::try_from(document)
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
         let mut warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
-        let need = required_feature(&document, false);
+        let need = required_feature(&document);
         kernel.fleet.check_member_levels(&need).await?;
         warnings.extend(document_warnings(&kernel.fleet, &document).await);
         warnings.extend(cluster_version::dry_run_raise_warning(&need, &state));

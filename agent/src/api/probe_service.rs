@@ -13,7 +13,7 @@ pub(super) async fn probe(
     data_path: &DataPath,
     request: Request<v1::ProbeServiceRequest>,
 ) -> Result<v1::ProbeServiceResponse, CallError> {
-    let (context, request) = (CallContext::from_call(&request, "", true), request.into_inner());
+    let (context, request) = (CallContext::repeatable(&request), request.into_inner());
     let state = data_path.fleet.applied_state();
     select_chains(&state, &request.service, &request.real_server)?;
     let service = state.document().services.iter().find(|it| it.name == request.service);

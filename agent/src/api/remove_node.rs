@@ -26,12 +26,19 @@ const VOTER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time that a leader has to hand over before its own removal.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Removal {
+    Normal,
+    Forced,
+}
+
 pub(super) async fn remove(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
-    forced: bool,
+    removal: Removal,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
-    let context = CallContext::from_call(&request, "", false);
+    let forced = removal == Removal::Forced;
+    let context = CallContext::unrepeatable(&request);
     let message = request.into_inner();
     let name = message.name.clone();
     handover
@@ -108,7 +115,7 @@ pub(super) async fn force_remove(
             return Err(CallError::Field { field: "name", reason });
         }
     }
-    remove(handover, request, true).await
+    remove(handover, request, Removal::Forced).await
 }
 
 /// Removes the member's vote if it is the other of two voters and is unreachable. Returns whether the vote was removed.

@@ -31,7 +31,7 @@ pub(super) async fn create(
 ) -> Result<v1::CreateTokenResponse, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
     // Not safe to retry, because the first token would stay valid although its text was lost.
-    let context = CallContext::from_call(&request, "", false);
+    let context = CallContext::unrepeatable(&request);
     let message = request.into_inner();
     let template = parse_token_template(&message)?;
     pki.fleet
@@ -209,7 +209,7 @@ pub(super) async fn list(
     }
     let (response, stale) = read_desired_state::read(
         &pki.fleet,
-        CallContext::from_call(&request, "", true),
+        CallContext::repeatable(&request),
         |state| {
             let tokens = state.join_tokens().tokens().map(Into::into).collect();
             Ok(v1::ListTokensResponse { tokens, stale: false })
@@ -230,7 +230,7 @@ pub(super) async fn revoke(
     if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
-    let context = CallContext::from_call(&request, "", false);
+    let context = CallContext::unrepeatable(&request);
     let message = request.into_inner();
     pki.fleet
         .leader

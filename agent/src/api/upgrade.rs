@@ -42,7 +42,8 @@ pub(super) async fn finalize(
     fleet: &FleetHandle,
     request: Request<v1::FinalizeUpgradeRequest>,
 ) -> Result<v1::FinalizeUpgradeResponse, CallError> {
-    let context = CallContext::from_call(&request, &request.get_ref().unverified_author, true);
+    let context =
+        CallContext::repeatable_with_author(&request, &request.get_ref().unverified_author);
     let message = request.into_inner();
     let need =
         Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };

@@ -114,7 +114,7 @@ pub(crate) async fn compare_order(
     if own_orders.is_empty() {
         return Ok(Some(Comparison { rank: OrderRank::Ready, reinsertions: Vec::new() }));
     }
-    let services = own_orders.iter().map(|(key, order)| encode_order(key, order, false)).collect();
+    let services = own_orders.iter().map(|(key, order)| encode_digest(key, order)).collect();
     let request =
         OrderRequest { services, routed_group: routed_group.unwrap_or_default().to_owned() };
     let mut peer = task.fleet.channels.peer_client(other);
@@ -199,18 +199,21 @@ fn services_with_different_order(
                 .get(key.to_string().as_str())
                 .is_some_and(|digest| *digest != order_digest(order))
         })
-        .map(|(key, order)| encode_order(key, order, true))
+        .map(|(key, order)| encode_order(key, order))
         .collect()
 }
 
-fn encode_order(
-    key: &ServiceKey,
-    order: &[SocketAddr],
-    include_real_servers: bool,
-) -> OrderedService {
-    let real_servers =
-        order.iter().filter(|_| include_real_servers).map(ToString::to_string).collect();
-    OrderedService { service: key.to_string(), digest: order_digest(order), real_servers }
+fn encode_digest(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
+    OrderedService {
+        service: key.to_string(),
+        digest: order_digest(order),
+        real_servers: Vec::new(),
+    }
+}
+
+fn encode_order(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
+    let real_servers = order.iter().map(ToString::to_string).collect();
+    OrderedService { real_servers, ..encode_digest(key, order) }
 }
 
 /// Reads the kernel's order of real servers for the services that this agent created and that use a hash scheduler.
@@ -259,12 +262,12 @@ mod tests {
             (service_key(81), real_server_order([1, 2])),
             (service_key(82), real_server_order([2, 1])),
         ]);
-        let services = standby.iter().map(|(key, order)| encode_order(key, order, false)).collect();
+        let services = standby.iter().map(|(key, order)| encode_digest(key, order)).collect();
         let returned = services_with_different_order(
             &holder,
             &OrderRequest { services, routed_group: String::new() },
         );
-        assert_eq!(returned, [encode_order(&service_key(80), &real_server_order([1, 2, 3]), true)]);
+        assert_eq!(returned, [encode_order(&service_key(80), &real_server_order([1, 2, 3]))]);
         assert_eq!(
             plan_reinsertions(&standby, &returned),
             [(service_key(80), real_server_order([2, 1]))]

@@ -117,6 +117,18 @@ impl CallContext {
         }
     }
 
+    pub(crate) fn repeatable<T>(request: &Request<T>) -> Self {
+        Self::repeatable_with_author(request, "")
+    }
+
+    pub(crate) fn repeatable_with_author<T>(request: &Request<T>, claimed_author: &str) -> Self {
+        Self::from_call(request, claimed_author, true)
+    }
+
+    pub(crate) fn unrepeatable<T>(request: &Request<T>) -> Self {
+        Self::from_call(request, "", false)
+    }
+
     /// Returns the context for a write that this node makes on its own behalf.
     #[must_use]
     pub fn for_node(node: &str) -> Self {

@@ -70,8 +70,8 @@ async fn maintain_certificate(pki: &Pki, keys: &KeyStore, credentials: &Credenti
         let is_outdated = sync_result.as_ref().is_ok_and(|is_outdated| *is_outdated);
         let mut failure = sync_result.err();
         let missing_key = missing_ca_key(&state, pki.fleet.identity.id, keys);
-        if let Some(authority) = missing_key {
-            failure = fetch_ca_key(&pki.fleet, keys, credentials, authority).await.err();
+        if let Some(missing) = missing_key {
+            failure = fetch_ca_key(&pki.fleet, keys, credentials, missing).await.err();
         }
         if credentials.expiry() != expiry {
             expiry = credentials.expiry();
@@ -183,16 +183,22 @@ async fn detect_missed_rotation(fleet: &FleetHandle, keys: &KeyStore) -> Option<
     None
 }
 
-/// Returns the CA key that this director lacks: `Some(None)` for the signing CA's key, `Some(Some(pin))` for the new
-/// CA's key during a rotation. Returns `None` if no key is missing or this node is not a director.
-fn missing_ca_key(state: &State, own_id: NodeId, keys: &KeyStore) -> Option<Option<Pin>> {
+#[derive(Clone, Copy, Debug)]
+enum MissingCaKey {
+    Signer,
+    /// The new CA's key during a rotation.
+    Next(Pin),
+}
+
+/// Returns the CA key that this director lacks, or `None` if no key is missing or this node is not a director.
+fn missing_ca_key(state: &State, own_id: NodeId, keys: &KeyStore) -> Option<MissingCaKey> {
     state.member(own_id).filter(|own_id| own_id.is_director())?;
     let held = keys.issuers();
     if held.is_empty() {
-        return Some(None);
+        return Some(MissingCaKey::Signer);
     }
     let next = Pin::from(state.authorities().rotation.as_ref()?.next.pin);
-    held.iter().all(|issuer| issuer.pin() != next).then_some(Some(next))
+    held.iter().all(|issuer| issuer.pin() != next).then_some(MissingCaKey::Next(next))
 }
 
 /// Returns a random byte, so that nodes do not all send requests at once.
@@ -286,13 +292,17 @@ async fn request_certificate(
     }
 }
 
-/// Fetches and stores a CA key from another director. If `wanted` is `None`, fetches the signing CA's key.
+/// Fetches and stores a CA key from another director.
 async fn fetch_ca_key(
     fleet: &FleetHandle,
     keys: &KeyStore,
     credentials: &Credentials,
-    wanted: Option<Pin>,
+    missing: MissingCaKey,
 ) -> Result<(), String> {
+    let wanted = match missing {
+        MissingCaKey::Signer => None,
+        MissingCaKey::Next(pin) => Some(pin),
+    };
     let authority = wanted.map_or_else(Vec::new, |pin| pin.bytes().to_vec());
     let is_acceptable = |pin| {
         credentials.certificate_info().trusts(pin) && wanted.is_none_or(|wanted| wanted == pin)

@@ -148,7 +148,8 @@ impl<K: Kernel> RoundRunner<K> {
 
     /// Replans as holder and returns whether that IPVS table was already in place when the kernel was last read.
     pub(super) fn is_holder_table_ready(&mut self, applied: &Applied) -> bool {
-        self.update_plan(applied, true);
+        let is_holder = true;
+        self.update_plan(applied, is_holder);
         self.pending_change.services.is_empty()
             && self
                 .last_round

@@ -122,19 +122,24 @@ pub struct Findings {
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, id, fleet, epoch, term, last, commit, revisions, voters, members } = self;
-        let unconfirmed = last.1.saturating_sub(*commit);
+        let (last_term, last_index) = last;
+        let (committed_revision, last_revision) = revisions;
+        let unconfirmed = last_index.saturating_sub(*commit);
         writeln!(f, "fleet      {fleet}, epoch {epoch}")?;
         writeln!(f, "node       {node} (id {id})")?;
         writeln!(
             f,
-            "log        ends at term {} entry {}; recover from the node with the highest term, then the highest entry",
-            last.0, last.1
+            "log        ends at term {last_term} entry {last_index}; \
+             recover from the node with the highest term, then the highest entry"
         )?;
         writeln!(
             f,
             "committed  up to entry {commit}; {unconfirmed} later entries may or may not be committed"
         )?;
-        writeln!(f, "revision   {}, or {} with the uncommitted entries", revisions.0, revisions.1)?;
+        writeln!(
+            f,
+            "revision   {committed_revision}, or {last_revision} with the uncommitted entries"
+        )?;
         writeln!(f, "term       {term}")?;
         for member in members {
             let votes = if voters.contains(&member.id.0) { "voter" } else { "learner" };
@@ -287,14 +292,15 @@ pub async fn force_new_fleet(
     if !reachable.is_empty() {
         return Err(RecoverError::Alive(reachable));
     }
-    let index = findings.last.1 + 1;
+    let (_, last_index) = findings.last;
+    let index = last_index + 1;
     let new_state = single_node_state(state, identity.id, index)?;
     let left_behind =
         findings.members.iter().filter(|member| member.id != identity.id).map(|m| m.name.clone());
     let forced = Forced {
         epoch: identity.epoch + 1,
         revision: new_state.revision(),
-        unconfirmed: findings.last.1.saturating_sub(findings.commit),
+        unconfirmed: last_index.saturating_sub(findings.commit),
         left_behind: left_behind.collect(),
     };
 

@@ -173,9 +173,9 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     }
     // A machine that previously had this name has a different key from the one on record.
     let (own, other) = (der("spiffe://web/node/lvs-1"), der("spiffe://web/node/lvs-1"));
-    let mut doors = JoinTokens::default();
-    doors.record_key(LVS_1, fingerprint_of(&own).unwrap());
-    let state_with_key = Arc::new(fleet.state.clone().with_join_tokens(doors));
+    let mut join_tokens = JoinTokens::default();
+    join_tokens.record_key(LVS_1, fingerprint_of(&own).unwrap());
+    let state_with_key = Arc::new(fleet.state.clone().with_join_tokens(join_tokens));
     sender.send_modify(|applied| applied.state = state_with_key);
     assert!(authorization.authorize_legacy(status_path, Some(&own), None).is_ok());
     assert!(authorization.authorize_legacy(control, Some(&own), forwarded_as(Admin)).is_ok());
@@ -214,8 +214,8 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     for rpc in RPCS {
         let is_allowed =
             authorization.authorize_legacy(rpc.path, None, forwarded_as(Admin)).is_ok();
-        let doors = ["Enrol", "Renew"].iter().any(|call| rpc.path.ends_with(call));
-        assert_eq!(is_allowed, doors, "{} without a certificate", rpc.path);
+        let is_open_to_anybody = ["Enrol", "Renew"].iter().any(|call| rpc.path.ends_with(call));
+        assert_eq!(is_allowed, is_open_to_anybody, "{} without a certificate", rpc.path);
     }
     let (caller, ..) = Authorization::Anybody.authorize_legacy(peer, None, None).unwrap();
     assert_eq!(caller, Caller::Unverified);
