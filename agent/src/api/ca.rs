@@ -55,7 +55,7 @@ pub(super) async fn rotate(
         return Err(CallError::NotItsOwn);
     }
     // Safe to retry, because a repeated request finds the rotation in progress.
-    let context = CallContext::from_call(&request, "", true);
+    let context = CallContext::repeatable(&request);
     let message = request.into_inner();
     pki.fleet
         .leader

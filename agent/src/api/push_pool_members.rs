@@ -43,7 +43,7 @@ pub(super) async fn sync(
     pools: &PoolSync,
     request: Request<Streaming<SyncPoolRequest>>,
 ) -> Result<ResponseStream, Status> {
-    let context = CallContext::from_call(&request, "", false);
+    let context = CallContext::unrepeatable(&request);
     let mut messages = request.into_inner();
     let leader = pools.fleet.leader.call(
         &context,

@@ -199,7 +199,6 @@ impl Protocol {
 
 /// IPVS schedulers by the names of their modules (`ip_vs_NAME`), Linux 6.1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "the kernel's names say it; ipvsadm(8) explains each")]
 pub enum Scheduler {
     Rr,
     Wrr,
