@@ -34,12 +34,6 @@ mod tokens;
 mod upgrade;
 mod vip_interface_check;
 
-#[doc(hidden)]
-pub use peer_service as peer;
-
-#[doc(hidden)]
-pub use control_service as control;
-
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -64,9 +58,7 @@ use crate::raft::transport::MAX_BATCH_BYTES;
 use crate::transport::incoming_connections;
 use crate::transport::unix_socket::LocalSocket;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {crate::released_paths::in_api::*, crate::status::ipvs_table as table, crate::ui as page};
+pub use crate::released_paths::aliases::api::*;
 
 /// Maximum size of a `Peer` request, in bytes. A Raft message may carry a snapshot with 200 revisions.
 const MAX_PEER_REQUEST_LEN: usize = MAX_BATCH_BYTES + (1 << 20);

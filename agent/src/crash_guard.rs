@@ -312,9 +312,4 @@ pub fn wait_for_previous_guard(run_dir: &Path, timeout: Duration) -> io::Result<
     liveness_lock::acquire_guard_lock(run_dir, timeout).map(drop)
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use SharedMemory as Page;
-
-#[doc(hidden)]
-pub use wait_for_previous_guard as wait_for_old;
+pub use crate::released_paths::aliases::crash_guard::*;

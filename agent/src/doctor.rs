@@ -12,8 +12,7 @@ mod routes;
 pub(crate) mod state_consistency;
 mod sysctl_files;
 
-#[doc(hidden)]
-pub use listen_addresses as listen;
+pub use crate::released_paths::aliases::doctor::*;
 
 pub use agent_self_check::Doctor;
 

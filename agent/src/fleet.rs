@@ -30,23 +30,4 @@ pub mod timeouts;
 pub mod voter_shutdown_notices;
 pub(crate) mod watch_channel;
 
-#[doc(hidden)]
-pub use leader_forwarding as leader;
-
-// Module paths of earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use {
-    crate::discovery::push_queue as pushed, crate::discovery::warnings as remarks,
-    crate::external_clients::delivery_failures as undelivered, crate::fleet::audit as acts,
-    crate::fleet::clone_detection as roster, crate::fleet::node_status as answers,
-    crate::fleet::peer_authentication as judge, crate::fleet::removal_detection as belonging,
-    crate::fleet::timeouts as pace, crate::pki::ca_replacement as authorities,
-    crate::released_paths::in_fleet::levels, crate::status::diagnostics as portrait,
-    crate::transport::rate_limit as tries, crate::ui::sessions as door,
-};
-
-#[doc(hidden)]
-pub mod context {
-    pub use super::failback_handle::FailbackHandle;
-    pub use super::handle::FleetHandle as Context;
-}
+pub use crate::released_paths::aliases::fleet::*;

@@ -42,10 +42,6 @@ pub use command::AllowedPrograms;
 use pending_results::Progress;
 use running_probes::InFlight;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {crate::health::probe_server as agent, crate::health::standby_probing as opinion};
-
 /// Health changes within this window are batched, because real servers on one machine fail together.
 const BATCH_WINDOW: Duration = Duration::from_millis(20);
 
@@ -156,6 +152,4 @@ async fn run_checks<P: Proposer>(
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {AllowedPrograms as Allowed, CheckResources as Means};
+pub use crate::released_paths::aliases::health::*;

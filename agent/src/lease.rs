@@ -49,12 +49,4 @@ pub use realtime::{Demotion, RealTimeHandle};
 pub use status::{FilterFault, Foreign, LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {crate::transport::lease_hmac::LeaseKey, LeaseStatus as Outlook};
-
-#[doc(hidden)]
-pub use {
-    FilterFault as Ungated, LeaseCommand as Order, RealTimeHandle as Favoured,
-    remove_egress_filters as remove_gates,
-};
+pub use crate::released_paths::aliases::lease::*;

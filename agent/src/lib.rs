@@ -85,6 +85,4 @@ pub mod tls;
 pub mod transport;
 pub mod ui;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {crash_guard as guard, released_paths::*};
+pub use crate::released_paths::aliases::root::*;

@@ -10,9 +10,6 @@ mod sample;
 pub mod scrape_targets;
 mod traffic;
 
-#[doc(hidden)]
-pub use scrape_targets as targets;
-
 use std::sync::{Arc, Once};
 use std::time::Duration;
 use std::time::SystemTime;
@@ -43,9 +40,7 @@ pub use sample::Sample;
 use sample::{bool_sample, count_sample, labelled_sample, value_sample};
 pub use traffic::Traffic;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use crate::metrics::endpoint as page;
+pub use crate::released_paths::aliases::metrics::*;
 
 /// Handles from which the metrics are read.
 #[derive(Clone, Debug)]

@@ -36,10 +36,6 @@ pub use handle::RaftHandle;
 pub use inbox::Directive;
 pub use status::{Applied, RaftStatus};
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {Directive as Verdict, initial_log as start};
-
 /// Startup configuration of the Raft thread.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
@@ -75,5 +71,4 @@ pub fn spawn(
     )
 }
 
-#[doc(hidden)]
-pub use NotifyLease as TellLease;
+pub use crate::released_paths::aliases::raft::*;

@@ -43,10 +43,6 @@ use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
 
-// Aliases for paths from earlier releases.
-#[doc(hidden)]
-pub use crate::released_paths::seen;
-
 /// Capacity of the [`Reconciler::news`] channel.
 pub const KERNEL_EVENT_CAPACITY: usize = 256;
 
@@ -280,5 +276,4 @@ fn lease_warnings(lease: &mut LeaseHandle) -> Vec<String> {
     status.faults.iter().cloned().chain(foreign).collect()
 }
 
-#[doc(hidden)]
-pub use {KERNEL_EVENT_CAPACITY as NEWS, ReorderRequest as PutBack};
+pub use crate::released_paths::aliases::reconcile::*;

@@ -1,5 +1,6 @@
 //! Names and paths of earlier releases. Nothing in this repository uses them.
 
+pub(crate) mod aliases;
 mod methods;
 pub(crate) mod tasks;
 
@@ -133,6 +134,11 @@ pub(crate) mod in_api {
 }
 
 pub(crate) mod in_fleet {
+    pub mod context {
+        pub use crate::fleet::failback_handle::FailbackHandle;
+        pub use crate::fleet::handle::FleetHandle as Context;
+    }
+
     pub mod levels {
         /// The released type had no public fields or methods.
         #[derive(Clone, Debug, Default)]

@@ -19,5 +19,4 @@ pub use program::Ended;
 pub use protocol::Request;
 pub use runner::{RunnerError, config_errors, serve};
 
-#[doc(hidden)]
-pub use config_errors as refused;
+pub use crate::released_paths::aliases::scripts::*;

@@ -10,6 +10,4 @@ pub mod machine_config;
 pub mod recover;
 pub(crate) mod rejoin;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {crate::setup::initial_ca as authority, crate::setup::machine_config as machine};
+pub use crate::released_paths::aliases::setup::*;

@@ -521,8 +521,7 @@ fn hash_table_warnings(state: &State, responses: &NodeResponses) -> Vec<String> 
         .collect()
 }
 
-#[doc(hidden)]
-pub use add_non_member_warning as cast_out;
+pub use crate::released_paths::aliases::status::*;
 
 #[cfg(test)]
 mod tests;

@@ -43,10 +43,6 @@ use crate::config::{LogFormat, Telemetry as Config};
 pub use exemplars::Exemplars;
 pub use log_buffer::LogBuffer;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {crate::metrics, crate::metrics::endpoint as page, trace_buffer as memory};
-
 /// A batch is dropped if its export takes longer than this.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for flushing the exporters at shutdown.
@@ -322,12 +318,7 @@ where
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use LogBuffer as Recent;
-
-#[doc(hidden)]
-pub use MAX_SERIES as MOST_SERIES;
+pub use crate::released_paths::aliases::telemetry::*;
 
 #[cfg(test)]
 mod tests {

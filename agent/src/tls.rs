@@ -7,10 +7,4 @@ pub mod fingerprint;
 pub(crate) mod member_verifier;
 pub mod peer_identity;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    crate::transport::dial::Connector,
-    credentials::{Credentials, TlsError},
-    peer_identity::{Peer, PeerError, PeerKind, SERVER_NAME},
-};
+pub use crate::released_paths::aliases::tls::*;

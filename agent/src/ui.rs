@@ -192,9 +192,7 @@ async fn get_icon(Path(name): Path<String>) -> Response {
     ([(CONTENT_TYPE, "image/svg+xml")], disc).into_response()
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {ListenError as PageError, UiListener as Page};
+pub use crate::released_paths::aliases::ui::*;
 
 #[cfg(test)]
 mod tests {

@@ -95,9 +95,4 @@ impl Endpoint {
     }
 }
 
-// Aliases from earlier releases.
-#[doc(hidden)]
-pub use Endpoint as Way;
-
-#[doc(hidden)]
-pub use InvalidEnvVar as Unusable;
+pub use crate::released_paths::aliases::otlp::*;

@@ -219,8 +219,7 @@ fn count_newlines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|&&byte| byte == b'\n').count()
 }
 
-#[doc(hidden)]
-pub use SyntaxError as Syntax;
+pub use crate::released_paths::aliases::text::*;
 
 #[cfg(test)]
 mod tests;

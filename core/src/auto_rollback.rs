@@ -136,11 +136,7 @@ fn group_down_reason(facts: &Facts, group: &str) -> Option<Reason> {
     facts.of_group(group).filter(|reason| reason.level() == Level::Down)
 }
 
-#[doc(hidden)]
-pub use {
-    CountdownAction as Due, first_regression as shortage, healthy_targets as well,
-    regressions as broken,
-};
+pub use crate::released_paths::aliases::auto_rollback::*;
 
 #[cfg(test)]
 mod tests;

@@ -127,8 +127,4 @@ pub fn dropped_connections(
     }
 }
 
-#[doc(hidden)]
-pub use {
-    NodePreview as Foreseen, ProjectedState as Ahead, dropped_connections as cut,
-    preview_ops as foresee,
-};
+pub use crate::released_paths::aliases::change_preview::*;

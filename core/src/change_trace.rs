@@ -107,8 +107,7 @@ pub fn steps_for_revision(steps: Vec<Step>, revision: u64) -> Vec<(u32, Step)> {
     ordered
 }
 
-#[doc(hidden)]
-pub use steps_for_revision as story;
+pub use crate::released_paths::aliases::change_trace::*;
 
 #[cfg(test)]
 mod tests {

@@ -423,8 +423,4 @@ pub struct RevisionSummary {
     pub changes: Vec<String>,
 }
 
-#[doc(hidden)]
-pub use {
-    AuditRecord as Act, ConfirmationUpdate as Fate, DynamicWeight as Rating,
-    FULL_WEIGHT_TENTHS as WHOLE, SlowStartStep as Share, TentativeChange as Try,
-};
+pub use crate::released_paths::aliases::command::*;

@@ -271,5 +271,4 @@ pub fn rank<T>(directors: &mut Vec<(T, Fitness)>, group_count: usize) {
     directors.extend(ranked.into_iter().map(|(_, director)| director));
 }
 
-#[doc(hidden)]
-pub use CONFIRM_DELAY as CONFIRM;
+pub use crate::released_paths::aliases::director_ranking::*;

@@ -109,12 +109,7 @@ pub fn note_unhealthy(
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {SafeguardedResult as Taken, Safeguards as Intake};
-
-#[doc(hidden)]
-pub use {filter_usable_real_servers as usable, merge_discovery_result as digest};
+pub use crate::released_paths::aliases::discovery::*;
 
 #[cfg(test)]
 mod tests {

@@ -15,9 +15,6 @@ pub mod process_privileges;
 pub mod state_consistency;
 pub mod sysctls;
 
-#[doc(hidden)]
-pub use process_privileges as process;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use finding::{Check, Finding, Severity};
@@ -32,9 +29,7 @@ use ports::Port;
 use process_privileges::Process;
 use sysctls::Setting;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use crate::doctor::clocks as times;
+pub use crate::released_paths::aliases::doctor::*;
 
 /// The observed state of a machine. A field is `None` or empty if it could not be read or does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -19,7 +19,9 @@ mod ipvs;
 mod notifications;
 mod pool;
 mod real_server;
-mod released_paths;
+#[doc(hidden)]
+#[path = "released_paths/document.rs"]
+pub(crate) mod released_paths;
 mod routed_vips;
 mod routes_and_rules;
 mod service;
@@ -29,9 +31,6 @@ mod tls;
 mod vip;
 mod vrrp;
 mod warnings;
-
-#[doc(hidden)]
-pub use {faults as check, released_paths::level, released_paths::schema};
 
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, write_list, write_object};
@@ -191,8 +190,7 @@ fn collect_findings(document: &Document) -> Findings {
     findings
 }
 
-#[doc(hidden)]
-pub use {STRICT_PAIR_WARNING as STRICT_PAIR, dh_zero_weight_warning as refused_by_dh};
+pub use crate::released_paths::aliases::document::*;
 
 #[cfg(test)]
 mod tests;

@@ -13,10 +13,6 @@ pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use crate::notify::batching::{BatchAction as Turn, BatchTiming as Patience, Batcher};
-
 /// An entry in the fleet's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
@@ -291,15 +287,7 @@ impl fmt::Display for Event {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {Batcher as Rhythm, NodeMonitor as Lookout};
-
-#[doc(hidden)]
-pub use {
-    ClusterSample as Look, FailureTracker as Partners, Leadership as Leads,
-    MonitoredComponent as Partner,
-};
+pub use crate::released_paths::aliases::events::*;
 
 #[cfg(test)]
 mod tests {

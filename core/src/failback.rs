@@ -312,11 +312,7 @@ fn wait(to: NodeId, until: Until) -> Verdict {
     Verdict::Wait(Waiting { to, until })
 }
 
-#[doc(hidden)]
-pub use {
-    FLAP_WINDOW as RELAPSE, MANUAL_MOVE_TIMEOUT as ANNOUNCED, MAX_POLL_GAP as BLIND,
-    Observation as Sight, POLL_INTERVAL as LOOK, check_sync_ratio as enough,
-};
+pub use crate::released_paths::aliases::failback::*;
 
 #[cfg(test)]
 mod tests;

@@ -229,9 +229,4 @@ fn format_fault(failure: &str, probes: u32) -> String {
     format!("{failure} ({times} in a row)")
 }
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use crate::released_paths::{ITS_AGENT, UNPROBED};
-
-#[doc(hidden)]
-pub use max_detection_time as bound;
+pub use crate::released_paths::aliases::health::*;

@@ -25,9 +25,4 @@ pub use second_opinion::SecondOpinion;
 pub use slow_start::SlowStart;
 pub use standby_results::{Differing, HealthView, HealthViewTracker};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {
-    ForwardingPath as Way, HealthView as Opinion, HealthViewTracker as Opinions,
-    ProbeScheduler as Rounds, SlowStart as Easing,
-};
+pub use crate::released_paths::aliases::health_probes::*;

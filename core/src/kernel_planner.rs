@@ -40,16 +40,4 @@ pub use weight_explanation::{
     service_keys_by_name, service_names_by_key,
 };
 
-// Aliases for names from earlier releases.
-#[doc(hidden)]
-pub use ListenAddress as Door;
-
-#[doc(hidden)]
-pub use {
-    ExplanationStep as Link, IncrementalPlanner as Placer, PoolExplanation as PoolChains,
-    RealServerAvailability as Standing, WeightExplanation as Chain,
-    desired_service_table as wanted, election_rank as standing, explain_weights as chains,
-    plan_node as place, preferred_directors as preferred, real_server_availability as standings,
-    required_listen_addresses as doors, service_keys as listened, service_keys_by_name as listens,
-    service_names_by_key as named, socket_accepts as takes, sorry_pool_activity as on_sorry,
-};
+pub use crate::released_paths::aliases::kernel_planner::*;

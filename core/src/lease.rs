@@ -39,9 +39,7 @@ pub use state_machine::Status;
 pub use timing::{Adaptive, Profile, RuleBroken, Span, Timing};
 pub use wire::Message;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use crate::lease::timing as profile;
+pub use crate::released_paths::aliases::lease::*;
 
 /// Maximum number of voters: five, plus room for membership changes in progress. With more, no node gets a lease.
 pub const VOTERS_MAX: usize = 9;

@@ -30,8 +30,6 @@ pub mod document;
 pub mod events;
 pub mod failback;
 pub mod failover;
-#[doc(hidden)]
-pub mod fault_tolerance;
 pub mod fleet_id;
 pub mod health;
 pub mod health_probes;
@@ -55,14 +53,4 @@ pub mod time;
 pub mod version;
 pub mod vrrp;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    crate::auto_rollback as trial, crate::change_preview as foresight,
-    crate::change_trace as trace, crate::notify::hooks as notices,
-    crate::notify::mail_text as letter, crate::packet::arp, crate::packet::ndp,
-    crate::pki::ca_rotation as authorities, crate::pki::join_tokens as tokens,
-    crate::pki::lease_keys, crate::pki::operators, crate::released_paths::check,
-    crate::released_paths::placement, crate::released_paths::probing,
-    crate::service_registration as publishing,
-};
+pub use crate::released_paths::aliases::root::*;

@@ -202,11 +202,7 @@ impl Configuration<'_> {
     }
 }
 
-#[doc(hidden)]
-pub use {
-    MAX_PROMOTION_LAG as CAUGHT_UP, MAX_VOTING_DIRECTORS as MOST_DIRECTORS,
-    UnavailableMembers as Away,
-};
+pub use crate::released_paths::aliases::membership::*;
 
 #[cfg(test)]
 mod tests {

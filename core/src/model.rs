@@ -175,5 +175,4 @@ impl Failback {
     }
 }
 
-#[doc(hidden)]
-pub use {DocumentDelta as Amendment, HttpCheck as Page, PoolDelta as Filled};
+pub use crate::released_paths::aliases::model::*;

@@ -18,9 +18,6 @@ mod ipvs_table;
 mod observed_kernel_state;
 pub mod restore_ipvs_table;
 
-#[doc(hidden)]
-pub use restore_ipvs_table as restore;
-
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
 pub(crate) use addresses_and_sysctls::arp_sysctls;
 pub use addresses_and_sysctls::{Address, LOOPBACK, SettingChange, Sysctl, Want};
@@ -35,11 +32,4 @@ pub use ipvs_table::{
 };
 pub use observed_kernel_state::{Observed, Owned};
 
-// Aliases for module paths from earlier releases.
-#[doc(hidden)]
-pub use {crate::released_paths::plan::*, hash_schedulers as hashed};
-
-#[doc(hidden)]
-pub use {
-    DirectorSettings as DirectorSide, RealServerConfig as RealServerSide, SettingChange as Raised,
-};
+pub use crate::released_paths::aliases::plan::*;

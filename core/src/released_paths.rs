@@ -1,5 +1,7 @@
 //! Names and paths of earlier releases. Nothing in this repository uses them.
 
+pub(crate) mod aliases;
+pub mod fault_tolerance;
 mod methods;
 
 pub const UNPROBED: &str = "no check has passed yet";

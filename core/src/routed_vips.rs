@@ -24,5 +24,4 @@ pub use hash_order::{OrderRank, OrderSurvey};
 pub use kernel_state_lag::{Freshness, MAX_STALENESS};
 pub use packet_meter::{PacketCounters, PacketMeter, PacketRate};
 
-#[doc(hidden)]
-pub use {MAX_STALENESS as PATIENCE, has_other_ready_director as is_relieved};
+pub use crate::released_paths::aliases::routed_vips::*;

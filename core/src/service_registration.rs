@@ -190,8 +190,7 @@ impl Ledger {
     }
 }
 
-#[doc(hidden)]
-pub use desired_entries as wanted;
+pub use crate::released_paths::aliases::service_registration::*;
 
 #[cfg(test)]
 mod tests;

@@ -678,17 +678,7 @@ const fn discovery_source(pool: &Pool) -> Option<&Discovery> {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {crate::document::changes, AuditLog as Acts, IdempotencyCache as Answered};
-
-#[doc(hidden)]
-pub use {
-    CachedOutcome as Answer, EarlierRevision as Earlier, HistoricalState as Past,
-    MAX_AUDIT_RECORDS as ACTS, MAX_EVENTS as EVENTS, MAX_FORMER_MEMBERS as DEPARTED,
-    MAX_REVISIONS as HISTORY, NotificationProgress as Told, PendingChange as Trial,
-    ReportedState as Known, is_drain_or_override as is_operators,
-};
+pub use crate::released_paths::aliases::state::*;
 
 #[cfg(test)]
 mod tests;

@@ -15,11 +15,7 @@ pub mod foreign_master_coexistence;
 pub mod no_quorum_fallback;
 pub mod packet;
 
-#[doc(hidden)]
-pub use crate::released_paths::fallback;
-
-#[doc(hidden)]
-pub use foreign_master_coexistence as coexist;
+pub use crate::released_paths::aliases::vrrp::*;
 
 pub use foreign_master_coexistence::Coexist;
 pub use no_quorum_fallback::Fallback;

@@ -406,5 +406,4 @@ fn parse_endpoint(text: &str) -> Result<(IpAddr, Option<u16>), String> {
     Ok((address, port))
 }
 
-#[doc(hidden)]
-pub use parse_service_selector as named;
+pub use crate::released_paths::aliases::ipvsadm::*;

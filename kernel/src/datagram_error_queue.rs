@@ -34,5 +34,4 @@ pub async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize>
     socket.async_io(Interest::READABLE | Interest::ERROR, receive).await
 }
 
-#[doc(hidden)]
-pub use enable_icmp_errors as hear_errors;
+pub use crate::released_paths::aliases::datagram_error_queue::*;

@@ -263,5 +263,4 @@ impl EgressFilter {
     }
 }
 
-#[doc(hidden)]
-pub use EgressFilter as Gate;
+pub use crate::released_paths::aliases::egress_filter::*;

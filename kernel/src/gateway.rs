@@ -90,8 +90,7 @@ fn parse_ipv6_gateway(line: &str, interface: &str) -> Option<IpAddr> {
         .then(|| Ipv6Addr::from(gateway).into())
 }
 
-#[doc(hidden)]
-pub use {RouteSummary as Way, route_summaries as ways};
+pub use crate::released_paths::aliases::gateway::*;
 
 #[cfg(test)]
 mod tests {

@@ -46,15 +46,6 @@ mod tunnels_and_routes;
 pub mod vip_netlink_socket;
 pub mod vip_probe;
 
-#[doc(hidden)]
-pub use socket_listing as sockets;
-
-#[doc(hidden)]
-pub use vip_netlink_socket as route_socket;
-
-#[doc(hidden)]
-pub use datagram_error_queue as datagram;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::IpAddr;
@@ -68,12 +59,7 @@ use lvsmesh_core::plan::{
 };
 pub use netlink_backend::Linux;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    crate::egress_filter as gate, crate::icmp_echo as echo, crate::poll as wait,
-    crate::runtime_state_file as record, crate::vip_probe as through,
-};
+pub use crate::released_paths::aliases::root::*;
 
 /// Protocol mark (`IFA_PROTO`) on the addresses that lvsmesh adds: ASCII `L`. Linux 5.18 and later store and report it,
 /// and older kernels ignore it. `rt_addrprotos(5)` reserves only 0 to 3 for the kernel.

@@ -155,5 +155,4 @@ fn ignore_eexist(outcome: Result<(), KernelError>) -> Result<(), KernelError> {
     outcome.or_else(|error| if error.errno() == Some(Errno::EEXIST) { Ok(()) } else { Err(error) })
 }
 
-#[doc(hidden)]
-pub use foreign_interfaces as foreign;
+pub use crate::released_paths::aliases::macvlan::*;

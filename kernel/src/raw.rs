@@ -224,9 +224,4 @@ fn set_default_scheduler(thread: Pid) -> Result<(), Errno> {
     set_scheduler(thread, libc::SCHED_OTHER, 0)
 }
 
-#[doc(hidden)]
-pub use {
-    NeighbourRequestSocket as QuestionSocket, PacketSender as Outlet,
-    ProbeReplySocket as AnswerSocket, set_highest_nice_priority as favour,
-    set_real_time_priority as real_time,
-};
+pub use crate::released_paths::aliases::raw::*;

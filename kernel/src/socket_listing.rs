@@ -145,8 +145,7 @@ fn find_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
     owners
 }
 
-#[doc(hidden)]
-pub use port_owner as holder;
+pub use crate::released_paths::aliases::socket_listing::*;
 
 #[cfg(test)]
 mod tests {

@@ -302,8 +302,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-#[doc(hidden)]
-pub use {ProbeChannel as Passage, ProbeChannels as Passages};
+pub use crate::released_paths::aliases::vip_probe::*;
 
 #[cfg(test)]
 mod tests {

@@ -24,5 +24,4 @@ mod arbitrary;
 #[cfg(test)]
 use lvsmesh_core::model;
 
-#[doc(hidden)]
-pub use {InvalidIpvsEntry as Impossible, uses_delta_history as is_amended};
+pub use crate::released_paths::aliases::convert::*;

@@ -9,11 +9,11 @@
 pub mod backup;
 pub mod convert;
 pub mod json;
+#[doc(hidden)]
+mod released_paths;
 pub mod version;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {lvsmesh_common::otlp as receiver, lvsmesh_common::text};
+pub use crate::released_paths::aliases::root::*;
 
 /// `lvsmesh.v1`: the public API.
 #[allow(

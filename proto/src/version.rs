@@ -48,5 +48,4 @@ pub fn client_level(metadata: &MetadataMap) -> u32 {
     level.unwrap_or(UNDECLARED).max(UNDECLARED)
 }
 
-#[doc(hidden)]
-pub use {client_level as declared, set_client_level as declare};
+pub use crate::released_paths::aliases::version::*;

@@ -534,9 +534,7 @@ fn record_grpc_status<R>(response: &Response<R>) {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use Authorization as Authority;
+pub use crate::released_paths::aliases::api_authorization::*;
 
 #[cfg(test)]
 mod tests;

@@ -25,8 +25,7 @@ use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
 use crate::fleet::local_service_health::FailoverState;
 use crate::lease::{LeaseCommand, Tenure};
 
-#[doc(hidden)]
-pub use crate::released_paths::tasks::run_director_ranking as run;
+pub use crate::released_paths::aliases::controllers_director_ranking::*;
 
 /// Below cluster version 5: interval at which a holder without faults polls the other voters' status.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

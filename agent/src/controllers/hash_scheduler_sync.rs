@@ -234,8 +234,7 @@ async fn read_kernel_orders(
     Ok(orders)
 }
 
-#[doc(hidden)]
-pub use handle_order_request as told;
+pub use crate::released_paths::aliases::controllers_hash_scheduler_sync::*;
 
 #[cfg(test)]
 mod tests {

@@ -22,8 +22,7 @@ use crate::raft::RaftHandle;
 use probe::{Probe, Target};
 use reception::ReceiveMonitor;
 
-#[doc(hidden)]
-pub use crate::released_paths::tasks::run_uplink_probes as run;
+pub use crate::released_paths::aliases::controllers_uplinks::*;
 
 /// Interval between probes. Shorter than [`lvsmesh_core::director_ranking::CONFIRM_DELAY`], so that all directors
 /// detect a dead gateway before one of them acts.

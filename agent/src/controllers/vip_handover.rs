@@ -530,12 +530,7 @@ async fn query_tenure(fleet: &FleetHandle, member: &Member) -> Option<u64> {
         .map(|response| response.epoch)
 }
 
-// Names of earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use Trigger as Wish;
-
-#[doc(hidden)]
-pub use move_vips as to;
+pub use crate::released_paths::aliases::controllers_vip_handover::*;
 
 #[cfg(test)]
 mod tests {

@@ -79,9 +79,7 @@ impl Drop for PushClient {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {PushQueues as Pushed, PushedPool as Said};
+pub use crate::released_paths::aliases::discovery_push_queue::*;
 
 #[cfg(test)]
 mod tests {

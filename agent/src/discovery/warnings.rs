@@ -51,9 +51,7 @@ impl SourceWarnings {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use SourceWarnings as Remarks;
+pub use crate::released_paths::aliases::discovery_warnings::*;
 
 #[cfg(test)]
 mod tests {

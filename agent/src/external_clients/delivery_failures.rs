@@ -68,6 +68,4 @@ impl Drop for ClearOnDrop {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use DeliveryFailures as Undelivered;
+pub use crate::released_paths::aliases::external_clients_delivery_failures::*;

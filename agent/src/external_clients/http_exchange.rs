@@ -188,12 +188,7 @@ pub fn percent_encode(text: &str) -> String {
     })
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use HttpResponse as Answer;
-
-#[doc(hidden)]
-pub use {BodyLimit as Extent, percent_encode as encoded};
+pub use crate::released_paths::aliases::external_clients_http_exchange::*;
 
 #[cfg(test)]
 mod tests {

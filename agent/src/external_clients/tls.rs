@@ -249,8 +249,7 @@ fn config_with_roots(roots: RootCertStore) -> ClientConfig {
         .with_no_client_auth()
 }
 
-#[doc(hidden)]
-pub use HandshakeError as Unencrypted;
+pub use crate::released_paths::aliases::external_clients_tls::*;
 
 #[cfg(test)]
 mod tests {

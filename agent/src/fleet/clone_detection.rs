@@ -84,9 +84,7 @@ impl CloneDetector {
     }
 }
 
-// Names of earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use CloneDetector as Roster;
+pub use crate::released_paths::aliases::fleet_clone_detection::*;
 
 #[cfg(test)]
 mod tests {

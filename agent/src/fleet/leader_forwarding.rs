@@ -403,9 +403,7 @@ fn is_connect_error(status: &Status) -> bool {
     std::iter::successors(first, |error| error.source()).any(|error| error.is::<ConnectError>())
 }
 
-// Names of earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use CallContext as Errand;
+pub use crate::released_paths::aliases::fleet_leader_forwarding::*;
 
 #[cfg(test)]
 mod tests {

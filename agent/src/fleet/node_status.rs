@@ -194,5 +194,4 @@ pub(crate) fn format_listen_address(address: &ListenAddress) -> String {
     format_service_key(&ServiceKey::Address { protocol, address: at.ip(), port: at.port() })
 }
 
-#[doc(hidden)]
-pub use NodeResponses as Answers;
+pub use crate::released_paths::aliases::fleet_node_status::*;

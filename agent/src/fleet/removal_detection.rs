@@ -330,12 +330,7 @@ pub(crate) async fn query_incarnation(
     (is_same_node && response.incarnation != 0).then_some(response.incarnation)
 }
 
-// Names of earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use {
-    MembershipCheck as Inquiry, MembershipState as Belonging, NonMember as Outcast,
-    NonMemberKind as OutcastKind,
-};
+pub use crate::released_paths::aliases::fleet_removal_detection::*;
 
 #[cfg(test)]
 mod tests {

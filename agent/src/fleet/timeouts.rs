@@ -28,6 +28,4 @@ impl From<&Timing> for Timeouts {
     }
 }
 
-// Names of earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use Timeouts as Pace;
+pub use crate::released_paths::aliases::fleet_timeouts::*;

@@ -110,5 +110,4 @@ fn invalid_pool(reason: String) -> CallError {
     CallError::Field { field: "pool", reason }
 }
 
-#[doc(hidden)]
-pub use handle_probe_request as answer;
+pub use crate::released_paths::aliases::health_probe_server::*;

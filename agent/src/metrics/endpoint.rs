@@ -225,9 +225,7 @@ fn encode_counter_with_exemplar(
     counter.encode(metric)
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {Endpoint as Page, EndpointError as PageError};
+pub use crate::released_paths::aliases::metrics_endpoint::*;
 
 #[cfg(test)]
 mod tests {

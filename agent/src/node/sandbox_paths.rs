@@ -32,8 +32,7 @@ fn find_hiding_setting<'a>(mounts: &'a str, path: &Path) -> Option<(&'a str, &'s
     })
 }
 
-#[doc(hidden)]
-pub use hidden_path_hint as why;
+pub use crate::released_paths::aliases::node_sandbox_paths::*;
 
 #[cfg(test)]
 mod tests {

@@ -266,6 +266,4 @@ async fn run_command(
     if status.success() { Ok(()) } else { Err(status.to_string()) }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {Sink as Way, Subscriber as Ear};
+pub use crate::released_paths::aliases::notify_hooks::*;

@@ -99,5 +99,4 @@ pub(crate) fn rotation_status(state: &State, answers: &NodeResponses) -> Option<
     })
 }
 
-#[doc(hidden)]
-pub use member_progress as said;
+pub use crate::released_paths::aliases::pki_ca_replacement::*;

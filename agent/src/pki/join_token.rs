@@ -121,9 +121,7 @@ fn decode_base32<const N: usize>(text: &str) -> Result<[u8; N], InvalidToken> {
     bytes.try_into().map_err(|_| InvalidToken)
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {InvalidToken as NoTicket, JoinToken as Ticket};
+pub use crate::released_paths::aliases::pki_join_token::*;
 
 #[cfg(test)]
 mod tests {

@@ -276,12 +276,7 @@ fn read_if_exists(path: &Path) -> Result<Option<String>, KeysError> {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {CertificateBundle as Papers, KeyStore as Keys};
-
-#[doc(hidden)]
-pub use WEB_UI_DIR as PAGE;
+pub use crate::released_paths::aliases::pki_key_store::*;
 
 #[cfg(test)]
 mod tests {

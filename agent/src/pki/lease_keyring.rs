@@ -103,9 +103,7 @@ impl LeaseKeyring {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use LeaseKeyring as LeaseRing;
+pub use crate::released_paths::aliases::pki_lease_keyring::*;
 
 #[cfg(test)]
 mod tests {

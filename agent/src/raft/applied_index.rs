@@ -75,9 +75,7 @@ fn parse_record(text: &str, owner: &str) -> Option<(u64, u64)> {
     (format_record(owner, index, term) == text).then_some((index, term))
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use AppliedIndex as Seen;
+pub use crate::released_paths::aliases::raft_applied_index::*;
 
 #[cfg(test)]
 mod tests {

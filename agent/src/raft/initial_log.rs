@@ -93,5 +93,4 @@ fn bootstrap_with_state<S: LogStore>(store: &mut S, mut state: State) -> Result<
     store.install(FIRST_NODE, Some(&snapshot))
 }
 
-#[doc(hidden)]
-pub use {bootstrap as found, bootstrap_in as found_in};
+pub use crate::released_paths::aliases::raft_initial_log::*;

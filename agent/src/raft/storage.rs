@@ -187,5 +187,4 @@ impl StoreError {
     }
 }
 
-#[doc(hidden)]
-pub use LogMetadata as Outline;
+pub use crate::released_paths::aliases::raft_storage::*;

@@ -84,47 +84,47 @@ impl Config {
 #[doc(hidden)]
 impl Guard {
     pub fn empower(&self, credentials: Credentials) {
-        self.set_credentials(credentials)
+        self.set_credentials(credentials);
     }
 
     pub fn peers(&self, peers: BTreeSet<SocketAddr>) {
-        self.set_peers(peers)
+        self.set_peers(peers);
     }
 
     pub fn watch(&self) {
-        self.start_hang_detection()
+        self.start_hang_detection();
     }
 
     pub fn routing(&self) {
-        self.register_routing()
+        self.register_routing();
     }
 
     pub fn announced(&self, group: &str, adverts: Vec<Goodbye>) {
-        self.register_adverts(group, adverts)
+        self.register_adverts(group, adverts);
     }
 
     pub fn quiet(&self, group: &str) {
-        self.unregister_adverts(group)
+        self.unregister_adverts(group);
     }
 
     pub fn hold(&self, vips: impl IntoIterator<Item = Vip>) {
-        self.register_vips(vips)
+        self.register_vips(vips);
     }
 
     pub fn drop(&self, vips: impl IntoIterator<Item = Vip>) {
-        self.unregister_vips(vips)
+        self.unregister_vips(vips);
     }
 
     pub fn gate(&self, ifindex: u32) {
-        self.register_filter(ifindex)
+        self.register_filter(ifindex);
     }
 
     pub fn ungate(&self, ifindex: u32) {
-        self.unregister_filter(ifindex)
+        self.unregister_filter(ifindex);
     }
 
     pub fn serve(&self, services: &BTreeSet<ServiceKey>) {
-        self.set_services(services)
+        self.set_services(services);
     }
 
     pub fn tend(&self) -> io::Result<()> {
@@ -132,14 +132,14 @@ impl Guard {
     }
 
     pub fn done(&self) {
-        self.shut_down()
+        self.shut_down();
     }
 }
 
 #[doc(hidden)]
 impl SharedMemory {
     pub fn turn(&self) {
-        self.count_iteration()
+        self.count_iteration();
     }
 }
 
@@ -212,7 +212,7 @@ impl Encryption {
 #[doc(hidden)]
 impl CloneDetector {
     pub fn note(&self, node: NodeId, incarnation: u64, claimant: Claimant, now: Instant) {
-        self.record(node, incarnation, claimant, now)
+        self.record(node, incarnation, claimant, now);
     }
 
     pub fn copied(&self, now: Instant) -> BTreeMap<NodeId, SocketAddr> {
@@ -223,7 +223,7 @@ impl CloneDetector {
 #[doc(hidden)]
 impl FailbackHandle {
     pub fn announce(&self) {
-        self.record_manual_failover()
+        self.record_manual_failover();
     }
 
     pub fn shown(&self) -> Option<FailbackStatus> {
@@ -263,7 +263,7 @@ impl NonMember {
 #[doc(hidden)]
 impl MembershipState {
     pub fn cast_out(&self, non_member: &NonMember) {
-        self.mark_non_member(non_member)
+        self.mark_non_member(non_member);
     }
 }
 
@@ -277,18 +277,18 @@ impl Tracked {
 #[doc(hidden)]
 impl LeaseInputs {
     pub fn order(&self, order: LeaseCommand) {
-        self.send_command(order)
+        self.send_command(order);
     }
 }
 
 #[doc(hidden)]
 impl Sources {
     pub async fn count(&self) {
-        self.refresh_traffic().await
+        self.refresh_traffic().await;
     }
 
     pub async fn keep_counting(self, shutdown: CancellationToken) {
-        self.run_traffic_refresh(shutdown).await
+        self.run_traffic_refresh(shutdown).await;
     }
 }
 
@@ -350,7 +350,7 @@ impl KeyStore {
     }
 
     pub fn prefer(&self, pin: Pin) {
-        self.set_signer(pin)
+        self.set_signer(pin);
     }
 
     pub fn forget(dir: &Path) -> Result<(), KeysError> {
@@ -376,7 +376,7 @@ impl LeaseKeyring {
 #[doc(hidden)]
 impl RaftHandle {
     pub fn introduce(&self, peer: NodeId, address: &str) {
-        self.record_peer_address(peer, address)
+        self.record_peer_address(peer, address);
     }
 
     pub fn introduced(&self) -> watch::Receiver<BTreeMap<NodeId, SocketAddr>> {
@@ -384,7 +384,7 @@ impl RaftHandle {
     }
 
     pub fn direct(&self, directive: Directive) {
-        self.send_directive(directive)
+        self.send_directive(directive);
     }
 
     pub fn leader_heard(&self) -> u64 {
@@ -392,18 +392,18 @@ impl RaftHandle {
     }
 
     pub fn doubt(&self) {
-        self.report_membership_rejected()
+        self.report_membership_rejected();
     }
 
     pub async fn doubted(&self) {
-        self.wait_for_membership_rejection().await
+        self.wait_for_membership_rejection().await;
     }
 }
 
 #[doc(hidden)]
 impl<S: LogStore> Node<S> {
     pub fn flushed(&mut self, latency: Duration) {
-        self.record_flush_latency(latency)
+        self.record_flush_latency(latency);
     }
 }
 
@@ -443,7 +443,7 @@ impl Machine {
     }
 
     pub fn take_roles(&mut self, roles: &BTreeSet<Role>) {
-        self.set_roles(roles)
+        self.set_roles(roles);
     }
 
     pub fn settle(&self) -> Result<(), MachineError> {
@@ -476,7 +476,7 @@ impl crate::tls::credentials::Credentials {
     }
 
     pub fn know_members(&self, join_tokens: &JoinTokens) {
-        self.set_member_keys(join_tokens)
+        self.set_member_keys(join_tokens);
     }
 
     pub fn ending(&self) -> Expiry {

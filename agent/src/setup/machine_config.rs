@@ -445,9 +445,7 @@ fn choose_address(
     candidates.min_by_key(IpAddr::is_ipv6)
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use MachineOptions as Said;
+pub use crate::released_paths::aliases::setup_machine_config::*;
 
 #[cfg(test)]
 mod tests {

@@ -41,6 +41,4 @@ impl fmt::Debug for Diagnostics {
     }
 }
 
-// Names of earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use Diagnostics as Portrait;
+pub use crate::released_paths::aliases::status_diagnostics::*;

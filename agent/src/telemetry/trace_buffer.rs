@@ -210,9 +210,7 @@ impl SpanProcessor for TraceBuffer {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use TraceBuffer as Memory;
+pub use crate::released_paths::aliases::telemetry_trace_buffer::*;
 
 #[cfg(test)]
 mod tests {

@@ -98,12 +98,7 @@ fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>
         && certificate.verify_signature(Some(authority.public_key())).is_ok()
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use CertificateInfo as Shown;
-
-#[doc(hidden)]
-pub use TrustedCa as Known;
+pub use crate::released_paths::aliases::tls_certificate_info::*;
 
 #[cfg(test)]
 mod tests {

@@ -132,9 +132,7 @@ fn format_rough_duration(seconds: u64) -> String {
     format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use Expiry as Ending;
+pub use crate::released_paths::aliases::tls_expiry::*;
 
 #[cfg(test)]
 mod tests {

@@ -175,5 +175,4 @@ pub async fn connect_tls(
     timeout(step_timeout, tls).await.map_err(timeout_error("the TLS handshake"))?
 }
 
-#[doc(hidden)]
-pub use {connect_tls as shake_hands, is_untrusted_ca_error as is_by_another_authority};
+pub use crate::released_paths::aliases::transport_dial::*;

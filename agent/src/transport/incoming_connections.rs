@@ -103,8 +103,7 @@ fn is_per_connection_error(error: &io::Error) -> bool {
     )
 }
 
-#[doc(hidden)]
-pub use tls_connections as certified;
+pub use crate::released_paths::aliases::transport_incoming_connections::*;
 
 #[cfg(test)]
 mod tests {

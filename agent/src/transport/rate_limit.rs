@@ -58,9 +58,7 @@ fn source_key(address: IpAddr) -> IpAddr {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use RateLimiter as Tries;
+pub use crate::released_paths::aliases::transport_rate_limit::*;
 
 #[cfg(test)]
 mod tests {

@@ -216,9 +216,7 @@ fn generate_self_signed(
         .map_err(|reason| CertificateError::Unusable { path: files.cert.clone(), reason })
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {CertificateError as BrowsersError, UiCertificate as Shown};
+pub use crate::released_paths::aliases::ui_certificate::*;
 
 #[cfg(test)]
 mod tests {

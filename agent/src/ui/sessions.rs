@@ -171,12 +171,7 @@ impl Sessions {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {Session as Visitor, Sessions as Door};
-
-#[doc(hidden)]
-pub use LOGIN_TOKEN_LIFETIME as PATIENCE;
+pub use crate::released_paths::aliases::ui_sessions::*;
 
 #[cfg(test)]
 mod tests {

@@ -235,5 +235,4 @@ const fn overhead(tunnel: &Tunnel) -> u32 {
     }
 }
 
-#[doc(hidden)]
-pub use vip_conflict_message as lodged;
+pub use crate::released_paths::aliases::doctor_network::*;

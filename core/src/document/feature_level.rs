@@ -115,8 +115,7 @@ as_old_as_its_parent! {
     DnsZone => DnsZone { zone: _, server: _, key_file: _ },
 }
 
-#[doc(hidden)]
-pub use newest_unsupported_key as beyond;
+pub use crate::released_paths::aliases::document_feature_level::*;
 
 #[cfg(test)]
 mod tests;

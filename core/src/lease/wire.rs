@@ -367,8 +367,7 @@ impl Reader<'_> {
     }
 }
 
-#[doc(hidden)]
-pub use RelinquishSender as Speaker;
+pub use crate::released_paths::aliases::lease_wire::*;
 
 #[cfg(test)]
 mod tests {

@@ -14,12 +14,6 @@ pub use group::{Action, GroupScripts, Observation, ScriptState, Trigger};
 pub use quorum::NotifiedQuorums;
 pub use real_server::NotifiedRealServers;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {
-    NotifiedGroups as Told, NotifiedQuorums as ToldQuorums, NotifiedRealServers as ToldStandings,
-};
-
 use crate::model::Vip;
 
 /// This node's state for a VIP group, as reported to notify hooks.
@@ -145,8 +139,7 @@ impl NotifiedGroups {
     }
 }
 
-#[doc(hidden)]
-pub use {NotifyState as Part, RealServerAvailability as Standing};
+pub use crate::released_paths::aliases::notify_hooks::*;
 
 #[cfg(test)]
 mod tests {

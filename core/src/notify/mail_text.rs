@@ -335,12 +335,7 @@ fn real_server_count_text(count: usize) -> String {
     format!("{count} real servers")
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use MailText as Letter;
-
-#[doc(hidden)]
-pub use compose_mail as letter;
+pub use crate::released_paths::aliases::notify_mail_text::*;
 
 #[cfg(test)]
 mod tests {

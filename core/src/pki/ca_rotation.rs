@@ -197,9 +197,7 @@ impl Authorities {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use {NodeProgress as Said, RotationBlocker as Lack, RotationStep as Turn};
+pub use crate::released_paths::aliases::pki_ca_rotation::*;
 
 #[cfg(test)]
 mod tests {

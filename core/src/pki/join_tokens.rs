@@ -264,12 +264,7 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
     remaining.ends_with(suffix)
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use JoinTokens as Doors;
-
-#[doc(hidden)]
-pub use MAX_TOKENS as MOST_TOKENS;
+pub use crate::released_paths::aliases::pki_join_tokens::*;
 
 #[cfg(test)]
 mod tests {

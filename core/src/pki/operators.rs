@@ -143,8 +143,7 @@ impl FromIterator<Operator> for Operators {
     }
 }
 
-#[doc(hidden)]
-pub use MAX_OPERATORS as MOST_OPERATORS;
+pub use crate::released_paths::aliases::pki_operators::*;
 
 #[cfg(test)]
 mod tests {

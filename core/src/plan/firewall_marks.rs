@@ -62,5 +62,4 @@ impl std::fmt::Display for MarkRule {
     }
 }
 
-#[doc(hidden)]
-pub use ObservedMarks as Seen;
+pub use crate::released_paths::aliases::plan_firewall_marks::*;

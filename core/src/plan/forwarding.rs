@@ -113,5 +113,4 @@ impl OwnedPaths {
     }
 }
 
-#[doc(hidden)]
-pub use {ObservedPaths as Seen, OwnedPaths as Ours};
+pub use crate::released_paths::aliases::plan_forwarding::*;

@@ -118,8 +118,7 @@ impl RestingWeights {
     }
 }
 
-#[doc(hidden)]
-pub use {RestingWeights as Resting, servers_to_reinsert as put_back};
+pub use crate::released_paths::aliases::plan_hash_schedulers::*;
 
 #[cfg(test)]
 mod tests {

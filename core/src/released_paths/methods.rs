@@ -89,7 +89,7 @@ impl Place {
 #[doc(hidden)]
 impl Monitor {
     pub fn probed(&mut self, now: Mono, index: usize, probe: Option<Probe>) {
-        self.record_probe(now, index, probe)
+        self.record_probe(now, index, probe);
     }
 }
 
@@ -147,7 +147,7 @@ impl NodeMonitor {
 #[doc(hidden)]
 impl Machine {
     pub fn announce(&mut self, now: Mono) {
-        self.announce_manual_move(now)
+        self.announce_manual_move(now);
     }
 
     pub fn look(
@@ -166,18 +166,18 @@ impl Machine {
     }
 
     pub fn moved(&mut self, to: NodeId, now: Mono) {
-        self.record_move(to, now)
+        self.record_move(to, now);
     }
 
     pub fn failed(&mut self, to: NodeId, now: Mono) {
-        self.record_failure(to, now)
+        self.record_failure(to, now);
     }
 }
 
 #[doc(hidden)]
 impl Sample {
     pub fn take(&mut self, digest: u64) {
-        self.insert(digest)
+        self.insert(digest);
     }
 }
 
@@ -224,7 +224,7 @@ impl ProbeScheduler {
     }
 
     pub fn not_told(&mut self, changes: Vec<HealthChange>) {
-        self.requeue_changes(changes)
+        self.requeue_changes(changes);
     }
 
     pub fn askers(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
@@ -249,7 +249,7 @@ impl HealthViewTracker {
 #[doc(hidden)]
 impl HealthView {
     pub fn discount(&mut self, uncommitted: &[Command]) {
-        self.subtract_uncommitted(uncommitted)
+        self.subtract_uncommitted(uncommitted);
     }
 
     pub fn told(&self) -> Option<String> {
@@ -267,7 +267,7 @@ impl ServiceView {
 #[doc(hidden)]
 impl Change {
     pub fn and(&mut self, later: Self) {
-        self.merge(later)
+        self.merge(later);
     }
 }
 
@@ -385,7 +385,7 @@ impl NotifiedRealServers {
     }
 
     pub fn told(&mut self, status: &RealServerAvailability) {
-        self.mark_notified(status)
+        self.mark_notified(status);
     }
 }
 
@@ -406,11 +406,11 @@ impl JoinTokens {
     }
 
     pub fn forget(&mut self, node: NodeId) {
-        self.remove_key(node)
+        self.remove_key(node);
     }
 
     pub fn forget_others(&mut self, node: NodeId) {
-        self.remove_other_keys(node)
+        self.remove_other_keys(node);
     }
 }
 
@@ -439,7 +439,7 @@ impl Operators {
 #[doc(hidden)]
 impl<'a> Failed<'a> {
     pub fn note(&mut self, action: &'a Action) {
-        self.record(action)
+        self.record(action);
     }
 }
 
@@ -470,7 +470,7 @@ impl ExportMonitor {
 #[doc(hidden)]
 impl Freshness {
     pub fn heard(&mut self, now: Mono, index: u64) {
-        self.record_leader_index(now, index)
+        self.record_leader_index(now, index);
     }
 
     pub fn has_lost_log(&self, now: Mono) -> bool {
@@ -506,11 +506,11 @@ impl Announced {
 #[doc(hidden)]
 impl Ledger {
     pub fn found(&mut self, observed: BTreeSet<Entry>) {
-        self.record_observed(observed)
+        self.record_observed(observed);
     }
 
     pub fn changed(&mut self, change: crate::service_registration::Change) {
-        self.record_applied(change)
+        self.record_applied(change);
     }
 }
 
@@ -610,15 +610,15 @@ impl AddressConflicts {
 #[doc(hidden)]
 impl Coexist {
     pub fn succeed(&mut self, old: &Self) {
-        self.inherit_from(old)
+        self.inherit_from(old);
     }
 
     pub fn vouched(&mut self, now: Mono) {
-        self.record_member_ownership(now)
+        self.record_member_ownership(now);
     }
 
     pub fn doubt(&mut self) {
-        self.require_probes()
+        self.require_probes();
     }
 
     pub fn stands_back(&self) -> bool {
@@ -626,7 +626,7 @@ impl Coexist {
     }
 
     pub fn goes_on(&mut self) {
-        self.mark_already_active()
+        self.mark_already_active();
     }
 
     pub fn unimpressed(&self) -> Option<IpAddr> {
@@ -663,7 +663,7 @@ impl Fallback {
     }
 
     pub fn listened(&mut self, now: Mono) {
-        self.record_poll(now)
+        self.record_poll(now);
     }
 
     pub fn last_sign(&self) -> Mono {

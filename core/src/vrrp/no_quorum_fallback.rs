@@ -678,12 +678,7 @@ impl Fallback {
     }
 }
 
-#[doc(hidden)]
-pub use {
-    ARBITER_TIMEOUT as ARBITER_PATIENCE, FallbackConfig as Terms, MAX_POLL_AGE as FRESH,
-    MIN_QUORUM_TIMEOUT as PATIENCE, PROBE_COUNT as QUESTIONS, RX_EVIDENCE_TTL as EVIDENCE,
-    TakeoverPolicy as Stance, quorum_timeout as patience,
-};
+pub use crate::released_paths::aliases::vrrp_no_quorum_fallback::*;
 
 #[cfg(test)]
 mod tests;

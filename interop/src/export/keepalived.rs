@@ -495,5 +495,4 @@ fn format_lvs_method(forwarding: Forwarding) -> String {
     }
 }
 
-#[doc(hidden)]
-pub use ExportContext as Known;
+pub use crate::released_paths::aliases::export_keepalived::*;

@@ -197,8 +197,7 @@ fn build_vips_and_services(
     built
 }
 
-#[doc(hidden)]
-pub use ImportSettings as Names;
+pub use crate::released_paths::aliases::import_build_document::*;
 
 #[cfg(test)]
 mod tests;

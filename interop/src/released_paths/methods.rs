@@ -14,18 +14,18 @@ impl Outcome {
 #[doc(hidden)]
 impl Report {
     pub fn lead(&mut self, remarks: impl IntoIterator<Item = String>) {
-        self.prepend_remarks(remarks)
+        self.prepend_remarks(remarks);
     }
 
     pub fn lead_differences(&mut self, differences: Vec<String>) {
-        self.prepend_differences(differences)
+        self.prepend_differences(differences);
     }
 
     pub fn lead_losses(&mut self) {
-        self.prepend_loss_summary()
+        self.prepend_loss_summary();
     }
 
     pub fn arrange(&mut self, files: &[Arc<str>]) {
-        self.sort_lines(files)
+        self.sort_lines(files);
     }
 }

@@ -21,7 +21,7 @@ impl EgressFilter {
     }
 
     pub fn put_back(&mut self, slot: Slot) {
-        self.free_slot(slot)
+        self.free_slot(slot);
     }
 
     pub fn stopped(&self) -> u64 {

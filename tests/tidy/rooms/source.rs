@@ -110,8 +110,7 @@ impl ModuleTree<'_> {
                     let attribute = &tokens[open_bracket..end];
                     let is_ignored = attribute.starts_with(&["[", "cfg", "(", "test"])
                         || attribute == ["[", "test", "]"]
- // Hidden aliases for the paths of earlier releases do not count as imports either.
- || attribute == ["[", "doc", "(", "hidden", ")", "]"];
+                        || attribute == ["[", "doc", "(", "hidden", ")", "]"];
                     position = if is_ignored { skip_item(tokens, end) } else { end };
                 }
                 "mod" if after == ";" => {
@@ -135,6 +134,17 @@ impl ModuleTree<'_> {
                     );
                     self.modules[id].children.insert(next.to_owned(), child);
                     position = end;
+                }
+                // The aliases of earlier releases do not count as imports.
+                "use"
+                    if tokens[position..].starts_with(&[
+                        "use",
+                        "crate",
+                        "::",
+                        "released_paths",
+                    ]) =>
+                {
+                    position = find_terminator(tokens, position, &[";"]);
                 }
                 "use" if next != "<" => {
                     let end = find_terminator(tokens, position, &[";"]);

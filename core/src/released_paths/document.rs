@@ -1,4 +1,4 @@
-//! Paths of earlier releases. Nothing in this repository uses them.
+//! Released paths below `document`. This is a child of that module, because it needs its private items.
 
 pub(super) mod limits {
     pub use crate::document::discovery::common::FILE_PATH;

@@ -1,0 +1,3 @@
+//! Names and paths of earlier releases. Nothing in this repository uses them.
+
+pub(crate) mod aliases;
