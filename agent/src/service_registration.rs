@@ -285,7 +285,7 @@ impl Publisher {
                     tracing::debug!(place = %registry_name, service, put, gone, "published");
                 }
                 ChangeOutcome::Rejected(reason) => {
-                    rejections.push(format!("service `{service}`: {reason}"))
+                    rejections.push(format!("service `{service}`: {reason}"));
                 }
             }
         }

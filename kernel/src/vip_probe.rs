@@ -57,7 +57,7 @@ struct ReplyListener {
 }
 
 /// Sends one IP packet to the real server.
-type SendPacket = Box<dyn Fn(&[u8]) -> io::Result<()> + std::marker::Send + Sync>;
+type SendPacket = Box<dyn Fn(&[u8]) -> io::Result<()> + Send + Sync>;
 
 /// A packet channel from a local port to a VIP on one real server.
 pub struct ProbeChannel {

@@ -26,7 +26,7 @@ fn undocumented_fields(
         .collect();
     for (index, nested) in message.nested_type.iter().enumerate() {
         let name = format!("{name}.{}", nested.name());
-        undocumented.extend(self::undocumented_fields(
+        undocumented.extend(undocumented_fields(
             nested,
             &name,
             &child_path(NESTED_TYPE_TAG, index),

@@ -88,7 +88,7 @@ fn sole_surviving_director_removes_and_restores_a_failed_server() {
     cluster.power_off(LVS_1.0);
     wait_until_served_by(&cluster, &[RS_1.0, RS_2.0]);
     let _second = assert_table_follows_checks(&cluster, &mail, second, || {
-        wait_for_local_health_result(&cluster, LVS_2.0)
+        wait_for_local_health_result(&cluster, LVS_2.0);
     });
     let _drained = cluster.ctl(LVS_2.0).run(&["drain", "192.168.3.3"]).expect_success();
     wait_until_served_by(&cluster, &[RS_2.0]);
@@ -99,7 +99,7 @@ fn holder_with_frozen_disk_removes_and_restores_a_failed_server() {
     let (mut cluster, [_first, second], mail) = start_pair_with_mail();
     cluster.slow_disk(LVS_1.0, Duration::from_secs(3600));
     let _second = assert_table_follows_checks(&cluster, &mail, second, || {
-        wait_for_local_health_result(&cluster, LVS_1.0)
+        wait_for_local_health_result(&cluster, LVS_1.0);
     });
 }
 

@@ -415,7 +415,7 @@ impl World {
                 }
             }
             Event::RaftWriteCompleted { node, effects, .. } => {
-                self.handle_raft_effects(node, effects)?
+                self.handle_raft_effects(node, effects)?;
             }
             Event::TableReady { node, epoch, .. } => {
                 self.queue_lease_input(node, Input::TableReady { epoch });

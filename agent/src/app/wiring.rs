@@ -340,7 +340,7 @@ impl<'a> Wiring<'a> {
             self.shutdown_token(),
         );
         spawn.task_on_own_thread("health checks", async {
-            ((), ()) = tokio::join!(probes, standby)
+            ((), ()) = tokio::join!(probes, standby);
         });
         let (run_dir, results) = (config.run_dir.clone(), self.senders.routed_results.subscribe());
         spawn.task(

@@ -123,7 +123,7 @@ async fn record_events(monitor: &EventMonitor) {
             let responses =
                 responses.into_iter().filter_map(|(id, response)| Some((id, response.ok()?)));
             let responses = responses.inspect(|(id, response)| {
-                drop(script_failures.insert(*id, response.notify_failure.clone()))
+                drop(script_failures.insert(*id, response.notify_failure.clone()));
             });
             record_facts(
                 &monitor.fleet,

@@ -74,7 +74,7 @@ fn next_entry(fleet: &FleetHandle) -> Option<(u64, Command, Vec<LocalChange>)> {
 async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
     let mark_committed = |changes: &[LocalChange]| {
         fleet.serving.modify_journal(|journal| {
-            changes.iter().for_each(|change| journal.committed(change.number))
+            changes.iter().for_each(|change| journal.committed(change.number));
         });
     };
     if fleet.serving.can_commit() {

@@ -81,7 +81,7 @@ async fn wait_for_changes(
         };
         match slices.apply_watch_event(&line) {
             WatchEvent::Changed => {
-                _ = batch_deadline.get_or_insert(Instant::now() + DEBOUNCE_DELAY)
+                _ = batch_deadline.get_or_insert(Instant::now() + DEBOUNCE_DELAY);
             }
             WatchEvent::Unchanged => {}
             WatchEvent::RelistNeeded(reason) => {

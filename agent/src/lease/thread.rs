@@ -120,7 +120,7 @@ impl LeaseThread {
             tracing::warn!("the machine was suspended; giving up the lease");
             self.step_lease(Input::Suspended);
             self.for_each_group(|group, context| {
-                group.step_fallback(FallbackInput::Suspended, context)
+                group.step_fallback(FallbackInput::Suspended, context);
             });
         }
         // Reset the eventfd. The non-blocking read fails harmlessly if no wake-up is pending.
@@ -142,7 +142,7 @@ impl LeaseThread {
         self.for_each_group(Group::answer_requests);
         if self.hold_state.is_leased {
             self.for_each_group(|group, context| {
-                group.step_fallback(FallbackInput::Lease, context)
+                group.step_fallback(FallbackInput::Lease, context);
             });
         } else if self.lease.lease_until().is_some() {
             self.notify_groups_of_quorum();

@@ -359,7 +359,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                     state_changed = true;
                 }
                 NodeEffect::Configured { request } => {
-                    responses.push((request, Response::Configured))
+                    responses.push((request, Response::Configured));
                 }
                 NodeEffect::Lost { request } => {
                     responses.push((request, Response::Failed(ProposeError::Lost)));

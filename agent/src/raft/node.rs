@@ -217,7 +217,7 @@ impl<S: LogStore> Node<S> {
             NodeInput::Message(message) => self.receive_message(*message, effects),
             NodeInput::Propose { request, data } => self.propose(request, data, effects),
             NodeInput::Change { request, change } => {
-                self.propose_conf_change(request, change, effects)
+                self.propose_conf_change(request, change, effects);
             }
             NodeInput::Campaign
                 if self.election_backoff.should_delay(self.ticks, self.id.0, &self.raw.raft) => {}
@@ -229,7 +229,7 @@ impl<S: LogStore> Node<S> {
             NodeInput::SetPriority(_) if self.stopping => {}
             NodeInput::SetPriority(priority) => self.raw.set_priority(priority),
             NodeInput::Snapshot { index, data, keep } => {
-                self.pending_snapshot = Some((index, data, keep))
+                self.pending_snapshot = Some((index, data, keep));
             }
             NodeInput::Committed { index, term } => {
                 if index <= self.position().index {

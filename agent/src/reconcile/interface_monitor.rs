@@ -63,7 +63,7 @@ async fn watch_netlink(
             }),
             Event::Resync => resync = true,
             event @ (Event::Address { .. } | Event::AddressGone { .. }) => {
-                forward_event(address_events, event)
+                forward_event(address_events, event);
             }
         }
     }

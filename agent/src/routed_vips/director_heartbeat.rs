@@ -36,7 +36,7 @@ pub(super) async fn send_heartbeats(shared: &Shared) {
             timeout(RESPONSE_TIMEOUT, report_to_leader(fleet, request)).await
         {
             shared.freshness.send_modify(|freshness| {
-                freshness.record_leader_index(raw_now(), response.applied)
+                freshness.record_leader_index(raw_now(), response.applied);
             });
         }
         shared.wait_for_route_change(HEARTBEAT_INTERVAL, &sent, reports).await;

@@ -254,10 +254,10 @@ fn vip_missing_on_holder_or_left_on_standby_is_reported() {
     edit_response(&mut responses, LVS_1, |response| response.vips_attached.clear());
     assert!(build_status(&fleet, &responses).vips[0].silent, "it holds, and has nothing");
     edit_response(&mut responses, LVS_1, |response| {
-        response.vips_attached = vec![ip(100).to_string()]
+        response.vips_attached = vec![ip(100).to_string()];
     });
     edit_response(&mut responses, LVS_2, |response| {
-        response.vips_attached = vec![ip(100).to_string()]
+        response.vips_attached = vec![ip(100).to_string()];
     });
     let status = build_status(&fleet, &responses);
     assert_eq!(status.vips[0].also_on, ["lvs-2"]);
@@ -272,7 +272,7 @@ fn director_with_different_health_results_produces_warning() {
     let missed = Differing { count: 1, first: "192.168.3.3:80: refused".into() };
     let health_view = HealthView { probed: 2, missed, ..HealthView::default() };
     edit_response(&mut responses, LVS_2, |response| {
-        response.opinion = Some((&HealthView::default()).into())
+        response.opinion = Some((&HealthView::default()).into());
     });
     assert_eq!(build_status(&fleet, &responses).warnings, [""; 0]);
     edit_response(&mut responses, LVS_2, |response| response.opinion = Some((&health_view).into()));

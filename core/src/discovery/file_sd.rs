@@ -114,7 +114,7 @@ impl Group {
             None => faults.add(&format!("{}.targets", at.path), "is missing"),
             Some(At { value: Value::Null, .. }) => {}
             Some(at) => {
-                group.targets = list(at, faults, |at, faults| parse_target(at, faults, ignored))
+                group.targets = list(at, faults, |at, faults| parse_target(at, faults, ignored));
             }
         }
         let label = labels.and_then(|at| find_weight_label(&at, faults));

@@ -434,7 +434,7 @@ mod tests {
             match expected {
                 None => assert!(lines.is_empty(), "{context}"),
                 Some(start) => {
-                    assert!(lines.len() == 1 && lines[0].starts_with(start), "{context}")
+                    assert!(lines.len() == 1 && lines[0].starts_with(start), "{context}");
                 }
             }
         }

@@ -80,10 +80,10 @@ fn headlines(
             Kind::PoolShort | Kind::PoolBack => _ = pools.insert(event.pool.as_str()),
             Kind::Drained => _ = other_headlines.insert(format!("{} drained", event.real_server)),
             Kind::Undrained => {
-                _ = other_headlines.insert(format!("{} back in service", event.real_server))
+                _ = other_headlines.insert(format!("{} back in service", event.real_server));
             }
             Kind::DriftRepaired => {
-                _ = other_headlines.insert(format!("drift reverted on {}", event.node))
+                _ = other_headlines.insert(format!("drift reverted on {}", event.node));
             }
             Kind::CertificateEnds => {
                 _ = other_headlines.insert(format!("certificate expiring on {}", event.node));
@@ -99,20 +99,20 @@ fn headlines(
                 _ = other_headlines.insert(format!("discovery for {} recovered", event.pool));
             }
             Kind::PublishingFailed => {
-                _ = other_headlines.insert("publishing is failing".to_owned())
+                _ = other_headlines.insert("publishing is failing".to_owned());
             }
             Kind::PublishingBack => _ = other_headlines.insert("publishing recovered".to_owned()),
             Kind::NotificationFailed => {
-                _ = other_headlines.insert("notifications are failing".to_owned())
+                _ = other_headlines.insert("notifications are failing".to_owned());
             }
             Kind::NotificationBack => {
-                _ = other_headlines.insert("notifications recovered".to_owned())
+                _ = other_headlines.insert("notifications recovered".to_owned());
             }
             Kind::RouteReady => _ = routes.insert((&event.node, &event.target), "is ready"),
             Kind::RouteSpare => _ = routes.insert((&event.node, &event.target), "is spare"),
             Kind::RouteWithdrawn => _ = routes.insert((&event.node, &event.target), "is withdrawn"),
             Kind::StateDiverged => {
-                _ = other_headlines.insert(format!("{} has DIVERGED", event.node))
+                _ = other_headlines.insert(format!("{} has DIVERGED", event.node));
             }
             Kind::PathFailed => {
                 _ = other_headlines.insert(format!("the data path of {} FAILS", event.service));
@@ -122,16 +122,16 @@ fn headlines(
                     .insert(format!("the data path of {} has recovered", event.service));
             }
             Kind::TrackingFailed => {
-                _ = other_headlines.insert(format!("tracking FAILS on {}", event.node))
+                _ = other_headlines.insert(format!("tracking FAILS on {}", event.node));
             }
             Kind::TrackingRecovered => {
                 other_headlines.insert(format!("tracking passes on {}", event.node));
             }
             Kind::StateRepaired => {
-                _ = other_headlines.insert(format!("{} was repaired", event.node))
+                _ = other_headlines.insert(format!("{} was repaired", event.node));
             }
             Kind::LocalChangeDropped => {
-                _ = other_headlines.insert("a local change was dropped".to_owned())
+                _ = other_headlines.insert("a local change was dropped".to_owned());
             }
             Kind::DirectorsDisagree => {
                 other_headlines.insert("directors disagree on health check results".to_owned());

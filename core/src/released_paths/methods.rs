@@ -402,7 +402,7 @@ impl JoinTokens {
     }
 
     pub fn keep(&mut self, node: NodeId, key: [u8; 32]) {
-        self.record_key(node, key)
+        self.record_key(node, key);
     }
 
     pub fn forget(&mut self, node: NodeId) {

@@ -140,13 +140,14 @@ impl State {
             }
             Command::Rebooted { places } => {
                 self.update_drains_and_overrides(&places, |drains_and_overrides, events| {
-                    drains_and_overrides.end_reboot_drains(&places, events)
+                    drains_and_overrides.end_reboot_drains(&places, events);
                 })
             }
-            Command::Override { places, said: new } => self
-                .update_drains_and_overrides(&places, |drains_and_overrides, _| {
-                    drains_and_overrides.overrides.set(&places, new.as_ref())
-                }),
+            Command::Override { places, said: new } => {
+                self.update_drains_and_overrides(&places, |drains_and_overrides, _| {
+                    drains_and_overrides.overrides.set(&places, new.as_ref());
+                })
+            }
             Command::EndOverrides { unix_ms } => self.update_drains_and_overrides(
                 &self.drains_and_overrides.expired_overrides(unix_ms),
                 |drains_and_overrides, _| drains_and_overrides.overrides.remove_expired(unix_ms),

@@ -201,7 +201,7 @@ pub(super) async fn submit_edit(
             ChangeRequest { document, expected_revision, change_options: change_options.clone() };
         match change.submit(&client, options.format()).await {
             Err(failure) if failure.exit == Exit::Conflict && attempt < MAX_ATTEMPTS => {
-                attempt += 1
+                attempt += 1;
             }
             result => return result,
         }

@@ -196,7 +196,7 @@ impl Writer {
 
     fn write_mail_settings(&mut self, mail: &Mail) {
         self.write_block("notification_email", |out| {
-            mail.to.iter().for_each(|to| out.write_line(to))
+            mail.to.iter().for_each(|to| out.write_line(to));
         });
         self.write_line(format_args!("notification_email_from {}", mail.from));
         self.write_line(format_args!("smtp_server {} {}", mail.server, mail.port()));
@@ -271,7 +271,7 @@ impl Writer {
             }
             if !vip.rules.is_empty() {
                 out.write_block("virtual_rules", |out| {
-                    vip.rules.iter().for_each(|it| out.write_line(it))
+                    vip.rules.iter().for_each(|it| out.write_line(it));
                 });
             }
             out.write_instance_scripts(&vip.name, priority);
@@ -314,7 +314,7 @@ impl Writer {
             // keepalived refuses an empty list.
             if !peers.is_empty() || other_directors.is_none() {
                 self.write_block("unicast_peer", |out| {
-                    peers.iter().for_each(|peer| out.write_line(peer))
+                    peers.iter().for_each(|peer| out.write_line(peer));
                 });
             }
         }

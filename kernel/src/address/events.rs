@@ -94,11 +94,11 @@ impl Events {
             match self.socket.recv_from_full().await {
                 // Other processes can send to this socket too. Only the kernel has port 0.
                 Ok((datagram, sender)) if sender.port_number() == 0 => {
-                    self.handle_datagram(&datagram)
+                    self.handle_datagram(&datagram);
                 }
                 Ok(_) => {}
                 Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => {
-                    self.recover_from_overrun()
+                    self.recover_from_overrun();
                 }
                 Err(error) => {
                     return Err(KernelError::from_io(

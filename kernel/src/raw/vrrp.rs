@@ -86,7 +86,7 @@ impl VrrpSocket {
             if let Some(source) = source {
                 match socket.set_multicast_if_v4(&source) {
                     Err(error) if to_errno(&error) == Errno::EINVAL => {
-                        source_on_other_interface = true
+                        source_on_other_interface = true;
                     }
                     outcome => outcome?,
                 }

@@ -60,7 +60,7 @@ fn survivor_of_a_pair_probes_mails_and_drains_locally_and_commits_later() {
     let count_mails =
         |text: &str| server.mails().iter().filter(|mail| mail.text.contains(text)).count();
     let wait_for_mail = |text: &str| {
-        eventually(text, Duration::from_secs(90), || (count_mails(text) > 0).then_some(()))
+        eventually(text, Duration::from_secs(90), || (count_mails(text) > 0).then_some(()));
     };
 
     cluster.power_off(LVS_1.0);
@@ -201,7 +201,7 @@ fn isolated_standby_is_reported_and_ineligible_and_dead_network_is_an_outage() {
 
     let set_switch_ports = |state: &str| {
         DIRECTORS.iter().for_each(|name| {
-            cluster.lab.run_on_switch(&format!("ip link set eth2-{name} {state}"))
+            cluster.lab.run_on_switch(&format!("ip link set eth2-{name} {state}"));
         });
     };
     set_switch_ports("down");

@@ -118,7 +118,7 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
     let assert_replica_has_no_vip = || {
         timing::assert_no_fault_for("no VIP", Duration::from_secs(6), || {
             has_vip(B).then(String::new)
-        })
+        });
     };
     site.machine(B).retry_until_ok(&write_query);
 

@@ -196,7 +196,7 @@ impl World {
         match effect {
             Effect::Silence | Effect::Ask { addresses: false } => {}
             Effect::Claim | Effect::Reassert => {
-                self.group_mut(node, network).schedule_advert_and_announcement()
+                self.group_mut(node, network).schedule_advert_and_announcement();
             }
             Effect::Ask { addresses: true } | Effect::Preempt => {
                 self.step_fallback(node, network, Input::Ready);

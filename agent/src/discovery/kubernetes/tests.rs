@@ -170,7 +170,7 @@ impl MockApiServer {
     fn send_event(&self, kind: &str, object: &Value) {
         let line = [watch_event(kind, object), b"\n".to_vec()].concat();
         self.with_state(|inner| {
-            inner.event_sender.as_ref().expect("somebody watches").send(line).unwrap()
+            inner.event_sender.as_ref().expect("somebody watches").send(line).unwrap();
         });
     }
 
@@ -251,7 +251,7 @@ async fn service_is_listed_once_then_watched() {
     let endpoints_at = |address: &str| json!([{ "addresses": [address] }]);
     mock.with_state(|inner| {
         inner.list_response =
-            list_response(7, &json!([slice_json("web-a", 5, &endpoints_at("10.0.0.1"))]))
+            list_response(7, &json!([slice_json("web-a", 5, &endpoints_at("10.0.0.1"))]));
     });
     let url = mock.start().await;
     let directory = tempfile::tempdir().unwrap();
@@ -303,7 +303,7 @@ async fn service_is_listed_once_then_watched() {
     // An expired resource version causes a relist.
     mock.with_state(|inner| {
         inner.list_response =
-            list_response(90, &json!([slice_json("web-d", 88, &endpoints_at("10.0.0.4"))]))
+            list_response(90, &json!([slice_json("web-d", 88, &endpoints_at("10.0.0.4"))]));
     });
     tokio::join!(web.wait_until_due(), async {
         mock.send_event("ERROR", &json!({ "kind": "Status", "code": 410, "message": "too old" }));

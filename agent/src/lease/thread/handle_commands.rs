@@ -67,7 +67,7 @@ impl LeaseThread {
             }),
             LeaseCommand::OtherMaster => {
                 self.for_each_group(|group, context| {
-                    group.record_other_master(context.clock.now())
+                    group.record_other_master(context.clock.now());
                 });
                 self.publish_status();
             }

@@ -77,16 +77,16 @@ impl LeaseThread {
             Effect::Send { message: Message::Ack { .. }, .. } if !is_persisted => {}
             Effect::Send { to, message } => self.send_message(to, &message),
             Effect::Pass(ticket) if !is_persisted => {
-                (self.outputs.directive_sink)(Directive::Drop(ticket))
+                (self.outputs.directive_sink)(Directive::Drop(ticket));
             }
             Effect::Pass(ticket) => (self.outputs.directive_sink)(Directive::Pass(ticket)),
             Effect::Drop(ticket) => (self.outputs.directive_sink)(Directive::Drop(ticket)),
             Effect::Campaign => (self.outputs.directive_sink)(Directive::Campaign),
             Effect::StepDown { term } => {
-                (self.outputs.directive_sink)(Directive::StepDown { term })
+                (self.outputs.directive_sink)(Directive::StepDown { term });
             }
             Effect::HandOver { term, to } => {
-                (self.outputs.directive_sink)(Directive::HandOver { term, to })
+                (self.outputs.directive_sink)(Directive::HandOver { term, to });
             }
             Effect::Prepare { epoch } => {
                 self.outputs.takeover_recorder.record_lease_won(self.clock.now());
@@ -155,7 +155,7 @@ impl LeaseThread {
         self.outputs.takeover_recorder.record_claim(self.clock.now());
         let is_only_possible_holder = self.is_only_possible_holder();
         self.for_each_group(|group, context| {
-            group.on_lease_acquired(is_only_possible_holder, context)
+            group.on_lease_acquired(is_only_possible_holder, context);
         });
         self.hold_state.unpublished_epoch = Some(epoch);
         self.publish_status();
@@ -172,7 +172,7 @@ impl LeaseThread {
         self.receive_group_packets();
         let is_only_possible_holder = self.is_only_possible_holder();
         self.for_each_group(|group, context| {
-            group.on_lease_acquired(is_only_possible_holder, context)
+            group.on_lease_acquired(is_only_possible_holder, context);
         });
         self.publish_status();
     }

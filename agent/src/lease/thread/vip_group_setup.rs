@@ -166,7 +166,7 @@ impl LeaseThread {
             match predecessor {
                 Some(predecessor) => {
                     self.with_group(*index, |group, context| {
-                        group.inherit_from(predecessor, context)
+                        group.inherit_from(predecessor, context);
                     });
                 }
                 // Remove an earlier run's VIPs before its egress filter, which still fences them, is replaced.

@@ -176,7 +176,7 @@ impl Group {
                     );
                 }
                 Err(error) => {
-                    self.record_mismatch(source, Reason::Malformed, &error.to_string(), context)
+                    self.record_mismatch(source, Reason::Malformed, &error.to_string(), context);
                 }
             }
         }

@@ -18,7 +18,7 @@ pub(super) fn add_pool_needs(index: usize, pool: &Pool, needs: &mut Needs) {
     match source {
         PoolSource::Listed(_) => {}
         PoolSource::Discovery(source) => {
-            add_discovery_needs(&path("discovery"), source, *guard, needs)
+            add_discovery_needs(&path("discovery"), source, *guard, needs);
         }
     }
     match sorry {

@@ -21,10 +21,10 @@ const OPERATIONS: [(&str, FleetAction); 8] = [
         );
     }),
     ("the source reports a failure", |fleet| {
-        fleet.report_discovery(&REAL_SERVER_OCTETS.map(|it| real_server_at(it, 30)), &[9])
+        fleet.report_discovery(&REAL_SERVER_OCTETS.map(|it| real_server_at(it, 30)), &[9]);
     }),
     ("the sorry pool", |fleet| {
-        REAL_SERVER_OCTETS.into_iter().for_each(|it| fleet.report_health(it, Some("refused")))
+        REAL_SERVER_OCTETS.into_iter().for_each(|it| fleet.report_health(it, Some("refused")));
     }),
     ("a rollback", TestFleet::apply_and_roll_back),
     ("a failover", |fleet| {

@@ -240,7 +240,7 @@ impl TestFleet {
                     let other = other.filter(|other| *other > pool.name);
                     let (quorum, hysteresis) = (*quorum, *hysteresis);
                     pool.sorry = Some(Sorry { pool: other, quorum, hysteresis });
-                })
+                });
             }
             Event::SetPoolPolicy(pool, [drain_on_failure, start_down, slow_start_enabled]) => self
                 .edit_document(|document| {
@@ -387,7 +387,7 @@ fn weight_change_reports_only_affected_service() {
     let change = planner.update(&Arc::new(fleet.state.clone()), false);
     assert!(change.is_none(), "{change:?}");
     fleet.edit_document(|document| {
-        static_real_servers(&mut document.pools[1]).unwrap()[0].weight = 9
+        static_real_servers(&mut document.pools[1]).unwrap()[0].weight = 9;
     });
     let change = planner.update(&Arc::new(fleet.state.clone()), false);
     let key = ServiceKey::Address { protocol: Protocol::Tcp, address: ip(100), port: 81 };

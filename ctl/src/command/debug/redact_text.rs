@@ -90,7 +90,7 @@ fn redact_tree(value: &mut Value, parent_key: &str, known: &mut BTreeSet<String>
             }
         }
         Value::List(values) => {
-            values.iter_mut().for_each(|value| redact_tree(value, parent_key, known))
+            values.iter_mut().for_each(|value| redact_tree(value, parent_key, known));
         }
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Float(_) | Value::Text(_) => {}
     }

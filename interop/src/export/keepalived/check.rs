@@ -19,14 +19,14 @@ impl Writer {
         match check.kind {
             CheckKind::Tcp | CheckKind::Tls | CheckKind::Grpc | CheckKind::Grpcs => {
                 self.write_block("TCP_CHECK", |out| {
-                    out.write_common_check_options(check, default_interval)
+                    out.write_common_check_options(check, default_interval);
                 });
             }
             CheckKind::Ping => self.write_block("PING_CHECK", |out| {
-                out.write_common_check_options(check, default_interval)
+                out.write_common_check_options(check, default_interval);
             }),
             CheckKind::Http => self.write_block("HTTP_GET", |out| {
-                out.write_http_check(check, &page, default_interval)
+                out.write_http_check(check, &page, default_interval);
             }),
             CheckKind::Https => self
                 .write_block("SSL_GET", |out| out.write_http_check(check, &page, default_interval)),

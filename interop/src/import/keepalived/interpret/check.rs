@@ -275,7 +275,7 @@ fn parse_udp_exchange(block: &Node, outcomes: &mut Outcomes) -> Exchange {
             "payload" => exchange.payload = join_hex_words(&node.words[1..]),
             "require_reply" => exchange.reply = Some(join_hex_words(&node.words[1..])),
             "min_reply_length" => {
-                min_reply_len = value::parse_number(node, 0, 255, outcomes).unwrap_or(0)
+                min_reply_len = value::parse_number(node, 0, 255, outcomes).unwrap_or(0);
             }
             _ => {}
         }

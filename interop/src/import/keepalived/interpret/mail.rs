@@ -61,7 +61,7 @@ impl MailSettings {
                                 Some(SmtpServer { host, port: port.or(embedded_port), origin: id });
                         }
                         None => {
-                            outcomes.mark_invalid(id, format!("`{server}` is not a mail server"))
+                            outcomes.mark_invalid(id, format!("`{server}` is not a mail server"));
                         }
                     }
                 }

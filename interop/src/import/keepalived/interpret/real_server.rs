@@ -65,10 +65,10 @@ pub(super) fn parse_real_server(
                     parse_forwarding(node, outcomes).map(|method| (method, node.id));
             }
             "uthreshold" => {
-                config.upper_threshold = value::parse_number(node, 0, u32::MAX, outcomes)
+                config.upper_threshold = value::parse_number(node, 0, u32::MAX, outcomes);
             }
             "lthreshold" => {
-                config.lower_threshold = value::parse_number(node, 0, u32::MAX, outcomes)
+                config.lower_threshold = value::parse_number(node, 0, u32::MAX, outcomes);
             }
             _ => timing.apply_statement(node, outcomes),
         }

@@ -80,7 +80,7 @@ fn parse_route(words: &[String]) -> Result<VipRoute, String> {
             "default" | "any" | "all" => to = Some(None),
             "default6" => (to, ipv6) = (Some(None), true),
             _ if to.is_none() && parse_network(word).is_ok() => {
-                to = Some(Some(parse_network(word)?))
+                to = Some(Some(parse_network(word)?));
             }
             _ => return Err(format!("`{word}` is not supported in a route")),
         }

@@ -65,8 +65,7 @@ impl<'a> TopLevelBlocks<'a> {
                 format!("{path} is not initialised: while it is absent, its value is 0"),
             );
         }
-        let defined_weight =
-            || block.child("weight").and_then(|node| self::parse_weight(node, outcomes));
+        let defined_weight = || block.child("weight").and_then(|node| parse_weight(node, outcomes));
         Some((path.to_owned(), weight.or_else(defined_weight).unwrap_or(1)))
     }
 

@@ -169,7 +169,7 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
         },
         "ops" => config.one_packet_origin = Some(node.id),
         "sorry_server" => {
-            config.sorry_server = parse_real_server(node, 1, Timing::default(), None, outcomes)
+            config.sorry_server = parse_real_server(node, 1, Timing::default(), None, outcomes);
         }
         "sorry_server_lvs_method" => match &mut config.sorry_server {
             Some(sorry) => {

@@ -84,10 +84,10 @@ pub(super) fn parse_instance(
         match node.keyword() {
             "virtual_router_id" => vrid = value::parse_number(node, 1u8, 255, outcomes),
             "priority" => {
-                priority = value::parse_number(node, 1u8, 255, outcomes).map(|p| (p, node.id))
+                priority = value::parse_number(node, 1u8, 255, outcomes).map(|p| (p, node.id));
             }
             "advert_int" => {
-                interval = value::parse_timer(node, outcomes).map(|duration| (duration, node.id))
+                interval = value::parse_timer(node, outcomes).map(|duration| (duration, node.id));
             }
             "version" => version = value::parse_vrrp_version(node, outcomes),
             "v3_checksum_as_v2" => checksum = Checksum::Plain,
@@ -214,7 +214,7 @@ fn parse_unicast_peers(block: &Node, outcomes: &mut Outcomes) -> Peers {
                 }
             }
             Err(_) => {
-                outcomes.mark_invalid(line.id, format!("invalid address `{}`", line.keyword()))
+                outcomes.mark_invalid(line.id, format!("invalid address `{}`", line.keyword()));
             }
         }
     }
