@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-/// Shells that can ask.
+/// Shells that support completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Shell {
     Bash,

@@ -27,7 +27,7 @@ pub(crate) const UNIX_PREFIX: &str = "unix:";
 const HTTPS_PREFIX: &str = "https://";
 const HTTP_PREFIX: &str = "http://";
 
-/// What the command line says about it.
+/// Command-line options that select an agent.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ConnectionArgs {
     /// An agent's address, or unix:PATH. May be repeated; they are tried in order. Default: LVSCTL_ENDPOINTS, then the context, then the local agent.

@@ -8,7 +8,7 @@ use crate::config::{self, Config, ConnectionArgs, Security};
 use crate::error::Failure;
 use crate::output::{Format, Outcome, OutputSpec, parse_output_spec};
 
-/// What stands on the command line beside a command's own arguments.
+/// Global command-line options.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]

@@ -12,7 +12,6 @@ use crate::error::{Exit, Failure};
 use crate::render::colour::prepare_for_output;
 use jsonpath::JsonPath;
 
-/// Forms of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
     /// Human-readable; may change between versions.

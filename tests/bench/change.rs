@@ -28,10 +28,10 @@ use lvsmesh_tests::{Fleet, eventually};
 struct Arguments {
     #[arg(long, default_value_t = 1000)]
     services: u16,
-    /// Of each service.
+    /// Real servers per service.
     #[arg(long, default_value_t = 10)]
     real_servers: u16,
-    /// How often one weight is changed.
+    /// Number of weight changes.
     #[arg(long, default_value_t = 5)]
     rounds: u32,
 }

@@ -40,7 +40,7 @@ struct Options {
     /// Milliseconds between two checks of one real server.
     #[arg(long, default_value_t = 1000)]
     interval: u32,
-    /// Seconds, of each turn.
+    /// Duration of each run, in seconds.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
     #[arg(long, default_value_t = 3)]

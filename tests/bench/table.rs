@@ -62,7 +62,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 struct Options {
     #[arg(long, default_value_t = 1000)]
     services: u16,
-    /// Of each service.
+    /// Real servers per service.
     #[arg(long, default_value_t = 10)]
     real_servers: u16,
     #[arg(long, default_value_t = 3)]

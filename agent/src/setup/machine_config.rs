@@ -17,7 +17,7 @@ use nix::net::if_::InterfaceFlags;
 use crate::config::{self, Config, ConfigError, Fault};
 use crate::node::private_file;
 
-/// What the command line says of a machine that `agent.toml` does not describe yet.
+/// Command-line options for a machine that has no `agent.toml` yet.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct MachineOptions {
     /// This node's name, if agent.toml has none yet; the host name unless given.

@@ -27,7 +27,6 @@ pub(crate) enum Ca {
     Rotate(Rotate),
 }
 
-/// How to go about it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rotate {
     /// Do not wait for this node. If it returns after the rotation, it must rejoin with a token. May be repeated.

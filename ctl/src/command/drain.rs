@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Default message of a `--for-reboot` drain.
 const REBOOT_MESSAGE: &str = "the machine is shutting down";
 
-/// Which real servers, or which director.
+/// The real servers or the director to drain.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct DrainTarget {
@@ -47,7 +47,7 @@ struct DrainTarget {
     director: Option<String>,
 }
 
-/// For which services.
+/// Limits a drain to some services.
 #[derive(Clone, Debug, clap::Args)]
 struct ServiceFilter {
     /// Only for this service.

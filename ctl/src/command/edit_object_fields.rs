@@ -30,7 +30,6 @@ pub(super) const SERVICE: ObjectKind = ObjectKind { list_key: "services", noun: 
 pub(super) const POOL: ObjectKind = ObjectKind { list_key: "pools", noun: "pool" };
 pub(super) const VIP: ObjectKind = ObjectKind { list_key: "vips", noun: "VIP group" };
 
-/// A new object.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Add {
     /// Name of the new object.
@@ -40,7 +39,6 @@ pub(crate) struct Add {
     settings: Settings,
 }
 
-/// An object that is there.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Set {
     /// The name.
@@ -51,7 +49,6 @@ pub(crate) struct Set {
     settings: Settings,
 }
 
-/// An object that is to go.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Remove {
     /// The name.

@@ -73,7 +73,6 @@ impl Export {
     }
 }
 
-/// Which document is exported.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ExportSource {
     /// Export this document instead of the fleet's; `-` reads standard input.

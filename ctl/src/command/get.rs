@@ -17,7 +17,7 @@ Examples:
   lvsctl get >lvs.yaml                 the whole document, for `lvsctl apply -f`
   lvsctl get services web >web.yaml    one service, for `lvsctl service set -f`";
 
-/// Lists of the document, and what is the whole fleet's.
+/// A top-level section of the document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
     Fleet,

@@ -65,7 +65,6 @@ pub(crate) struct Keepalived {
     given: ImportOptions,
 }
 
-/// What every import needs to be told.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ImportOptions {
     /// The fleet's name, as given to `lvs-agent init`.

@@ -34,7 +34,6 @@ pub(crate) enum Operator {
     },
 }
 
-/// For whom.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
     /// The person or program, as shown in the history.

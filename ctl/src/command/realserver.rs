@@ -77,7 +77,7 @@ pub(crate) struct Remove {
     consent: ChangeOptions,
 }
 
-/// Real servers that pools list.
+/// Selects real servers that are listed in the document.
 #[derive(Clone, Debug, clap::Args)]
 struct RealServerSelector {
     /// A node's name or ADDRESS, for all its ports, or ADDRESS:PORT.

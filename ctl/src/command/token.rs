@@ -30,7 +30,6 @@ pub(crate) enum Token {
     },
 }
 
-/// What a token is good for.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
     /// Roles of the joining machines: `director`, `realserver`, or both separated by a comma.

@@ -13,7 +13,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Moves to the upper left corner and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// Whether once is enough.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct WatchOption {
     /// Print again on every change, until interrupted.

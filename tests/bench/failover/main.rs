@@ -51,22 +51,22 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Parser)]
 struct Options {
-    /// 0: none, for `--hogs` alone.
+    /// Failovers to measure; 0 runs only the stress tests.
     #[arg(long, default_value_t = 10)]
     rounds: usize,
-    /// Minutes with 24 processes that want the processor.
+    /// Minutes to run beside 24 CPU-bound processes.
     #[arg(long, default_value_t = 0)]
     hogs: u64,
-    /// The same at P = 60 ms, beside keepalived with adverts of 10 ms.
+    /// Like `--hogs`, at P = 60 ms and with keepalived's adverts at 10 ms.
     #[arg(long, default_value_t = 0)]
     quick_hogs: u64,
-    /// Times that the processor is taken away from directors, witness and keepalived together, at P = 60 ms, beside adverts of 10 ms.
+    /// Number of simultaneous pauses of the directors, the witness and keepalived, at P = 60 ms and 10 ms adverts.
     #[arg(long, default_value_t = 0)]
     quick_stalls: u64,
     /// Real-time priority for leases and for keepalived.
     #[arg(long)]
     realtime: bool,
-    /// Gives keepalived the nice value of -20 that lvsmesh's lease thread gives itself; without it keepalived runs as it comes.
+    /// Run keepalived at nice -20, like the lease thread.
     #[arg(long, conflicts_with = "realtime")]
     nice: bool,
     /// Two directors with `no_quorum: auto`, beside keepalived at its defaults.

@@ -7,7 +7,7 @@ use lvsmesh_proto::v1::{Act, HistoryResponse, NodeStatus, Revision};
 
 use crate::completion_argument_kinds::Names;
 
-/// The object; none: all of them.
+/// Limits the history to one object.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[group(multiple = false)]
 pub(crate) struct HistoryFilter {

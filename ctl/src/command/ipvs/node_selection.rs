@@ -7,7 +7,7 @@ use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::output::Outcome;
 
-/// Whose IPVS.
+/// Selects the nodes whose IPVS tables a command uses.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct NodeSelection {
     /// The node to query. Default: the holder.

@@ -20,7 +20,7 @@ pub(crate) struct Zero {
     service: ServiceSelector,
 }
 
-/// A service, named as ipvsadm names it; none means all.
+/// Selects a service in ipvsadm's syntax. The default is all services.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[group(multiple = false)]
 pub(crate) struct ServiceSelector {

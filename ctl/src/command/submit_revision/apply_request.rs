@@ -16,7 +16,7 @@ const MAX_MESSAGE_LEN: usize = 1000;
 /// Maximum encoded size in bytes of a request that agents accept.
 const MAX_REQUEST_LEN: usize = 8 << 20;
 
-/// Options of every such command.
+/// Options of every command that changes the document.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(in crate::command) struct ChangeOptions {
     /// Message for the history; at most 1000 bytes.

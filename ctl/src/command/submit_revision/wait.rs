@@ -11,7 +11,6 @@ use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 use crate::render::service_health;
 
-/// What to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(in crate::command) enum WaitUntil {
     /// Every node has applied the revision to its kernel.
