@@ -37,7 +37,7 @@ const HEADER_LEN: usize = 16;
 const MAX_CLAIM_LEN: usize = HEADER_LEN + 8 + 20 + 20 + 20 + 8 + 8;
 const MAX_RELEASE_LEN: usize = HEADER_LEN + 8 + 20 + 20;
 
-/// Only a safeguard, because the kernel queues its ACK before `send` returns.
+/// This timeout is only a safeguard, because the kernel queues its ACK before `send` returns.
 const ACK_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Pre-encoded requests to claim and release one address on one interface.

@@ -6,8 +6,8 @@ use lvsmesh_core::model::Garp;
 use lvsmesh_core::time::Mono;
 
 /// Times after a claim at which announcements (gratuitous ARP, unsolicited neighbour advertisements) are sent. The
-/// first are close together, because clients reach the new holder only after one arrives. One follows the second for
-/// which Linux locks a neighbour entry (`neigh/default/locktime`). The last are for hosts that were absent earlier.
+/// first are close together, because clients reach the new holder only after one arrives. Another waits out Linux's
+/// one-second lock on a neighbour entry (`neigh/default/locktime`). The last are for hosts that were absent earlier.
 const ANNOUNCEMENT_OFFSETS: [Duration; 9] = [
     Duration::ZERO,
     Duration::from_millis(20),

@@ -32,7 +32,7 @@ pub(super) struct TakeoverRecorder {
 }
 
 impl TakeoverRecorder {
-    /// Restarts the recording at a holder's heartbeat. This node's promise expires at `majority_valid_until`.
+    /// Restarts the recording at a holder's heartbeat. This node's promise expires at `promised_until`.
     pub(super) fn record_heartbeat(&mut self, from: NodeId, now: Mono, promised_until: Mono) {
         let takeover = Takeover {
             from,

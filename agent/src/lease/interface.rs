@@ -25,8 +25,8 @@ pub(super) struct Interface {
     pub(super) netmask: Option<IpAddr>,
     /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
     pub(super) is_router: bool,
-    /// Hosts that are probed before this node takes the VIPs without a lease: the configured arbiters, or else the
-    /// interface's gateways. Empty under the strict policy.
+    /// The configured arbiters, or else the interface's gateways. Empty under the strict policy. Unless the takeover
+    /// policy waives it, one of them must answer a probe before this node takes the VIPs without a lease.
     pub(super) arbiters: Vec<IpAddr>,
 }
 

@@ -87,7 +87,7 @@ struct AddressedAdvert {
     to: Option<IpAddr>,
     advert: Vec<u8>,
     priority_zero_advert: Vec<u8>,
-    /// The advert as an Ethernet frame from the virtual MAC. Only for multicast groups that have a virtual MAC.
+    /// The advert as an Ethernet frame from the virtual MAC. Only for multicast adverts, if the group has one.
     virtual_mac_frame: Option<Vec<u8>>,
 }
 

@@ -317,7 +317,7 @@ impl LeaseThread {
         }
     }
 
-    /// Records until when this node is bound by promises, and no earlier than `clamp_interval`. Call it before sending
+    /// Records until when this node is bound by promises, and no earlier than `at_least`. Call it before sending
     /// a promise (ADR 0002 rule 7). Returns whether the write succeeded.
     pub(super) fn persist_promise_record(&mut self, at_least: Mono, holding: bool) -> bool {
         let bound_until = self.lease.bound_until().max(at_least);
