@@ -13,7 +13,7 @@ const DEFAULT_MAX_REAL_SERVERS: usize = 1000;
 pub struct Telemetry {
     /// URL of an OTLP receiver.
     pub otlp_endpoint: Option<String>,
-    /// Maximum number of real servers in a director's IPVS table for which per-real-server metrics are exported.
+    /// Per-real-server metrics are exported only if a director's IPVS table has at most this many real servers.
     pub real_servers: usize,
     /// Log filter directives.
     pub log: String,

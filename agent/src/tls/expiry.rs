@@ -6,7 +6,7 @@ use lvsmesh_core::doctor::{Check, Finding};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 const DAY_SECS: u64 = 24 * 60 * 60;
-/// Warn this long before expiry, or at a third of the lifetime if that is less, because a one-day certificate is
+/// Warn when this much validity remains, or a third of the lifetime if that is less, because a one-day certificate is
 /// renewed within hours.
 const WARNING_PERIOD_SECS: u64 = 30 * DAY_SECS;
 

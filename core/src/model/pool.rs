@@ -80,8 +80,8 @@ pub struct Sorry {
     pub pool: Option<String>,
     /// Total weight that must be up for the pool to serve; at least 1, which is the default.
     pub quorum: u32,
-    /// The pool stops serving below `quorum - hysteresis` and resumes at `quorum + hysteresis`. Less than `quorum`;
-    /// default 0.
+    /// The pool stops serving below `quorum - hysteresis` and resumes at `quorum + hysteresis`. Must be less than
+    /// `quorum`; default 0.
     pub hysteresis: u32,
 }
 

@@ -33,7 +33,7 @@ pub struct Service {
     pub pool: String,
     /// Whether another director probes the service through the forwarding director.
     pub probe: bool,
-    /// Whether connections that do not complete affect the service's verdict.
+    /// Whether TCP connections that stay half-open count in the service's data path verdict.
     pub passive_check: bool,
 }
 

@@ -90,7 +90,7 @@ impl Vip {
     }
 
     /// Returns the holder's routes in an order in which they can be added. A VIP's network gets no route if
-    /// `interface_addresses` or an earlier VIP already covers it.
+    /// one of `interface_addresses` or an earlier VIP has the same network and prefix length.
     #[must_use]
     pub fn holder_routes(&self, interface_addresses: &[IpNet]) -> Vec<VipRoute> {
         let mut connected: Vec<IpNet> = interface_addresses.iter().map(IpNet::trunc).collect();

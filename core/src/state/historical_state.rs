@@ -1,6 +1,6 @@
 //! Reconstructs the fleet's state at a past time from the revision history and the event log.
 //!
-//! Traffic, past discovery results and expired overrides are not recorded.
+//! Traffic, past discovery results and expired or removed overrides are not recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
