@@ -138,7 +138,7 @@ fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSetti
     }
     let keep_connections = ipvs.connections == Connections::Keep;
     if keep_connections && ipvs.sync.is_none() {
-        // Without connection sync, accept connections that started on another director in mid-stream.
+        // Without connection sync, accept mid-stream packets of connections that started on another director.
         for name in ["sloppy_tcp", "sloppy_sctp"] {
             sysctls.entry(name).or_insert(1);
         }

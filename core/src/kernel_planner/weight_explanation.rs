@@ -158,8 +158,8 @@ pub fn desired_service_table(
         .collect()
 }
 
-/// Returns the IPVS keys of the named service, like [`ServiceView::service_keys_by_name`](super::ServiceView). Empty if
-/// the service does not exist.
+/// Returns the IPVS keys of the named service, like [`ServiceView::listens`](super::ServiceView). Empty if the service
+/// does not exist.
 #[must_use]
 pub fn service_keys_by_name(state: &State, service: &str) -> Vec<ServiceKey> {
     let found = find_service(state, service)
