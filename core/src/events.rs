@@ -53,7 +53,7 @@ pub enum Kind {
     RealServerDown,
     /// A real server has recovered.
     RealServerUp,
-    /// An operator drained real servers, so they get no new connections.
+    /// Real servers were drained on request, so they get no new connections.
     Drained,
     /// A drain has ended.
     Undrained,

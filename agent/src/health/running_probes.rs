@@ -14,8 +14,8 @@ pub(super) struct InFlight {
     /// Maximum number of concurrent probes. Further due probes wait.
     max_in_flight: usize,
     tasks: JoinSet<(Query, ProbeResult)>,
-    /// Plain TCP connects of the last batch. On a LAN they complete before the next batch starts. Those that do not
-    /// become tasks.
+    /// Plain TCP connects of the last batch. On a LAN they complete before the next batch starts. Any that are
+    /// still pending then become tasks.
     tcp_connects: Vec<(Query, Probe, TcpConnect)>,
     /// When to poll `tcp_connects`. `None` if there are none.
     poll_at: Option<Instant>,

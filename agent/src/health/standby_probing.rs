@@ -23,7 +23,7 @@ use crate::raft::Applied;
 /// Interval between comparisons of the local results with the replicated state.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Probes while this director's own results may differ from the replicated state, until `shutdown` is cancelled.
+/// Probes while this director is a standby or the fleet has routed VIP groups, until `shutdown` is cancelled.
 pub async fn run(
     served_state: ServedState,
     resources: CheckResources,

@@ -32,7 +32,7 @@ use fifo::Fifo;
 use inputs::Inputs;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-/// Total time allowed for all `STOP_TIMEOUT` calls when the agent stops.
+/// Total time allowed for all `STOP` calls when the agent stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles to the agent state that notify hooks read and update.
@@ -66,7 +66,7 @@ pub enum Sink {
     /// Writes lines to the named pipe at this path. Disabled if the path is empty.
     Fifo(PathBuf),
     /// Runs the matching scripts through the script runner. The flag is set when the agent is stopping. Scripts then
-    /// receive only `STOP_TIMEOUT`, as with keepalived.
+    /// receive only `STOP`, as with keepalived.
     Scripts(BTreeMap<String, NotifyScript>, watch::Receiver<bool>),
 }
 
@@ -108,7 +108,7 @@ impl Subscriber {
     }
 }
 
-/// Runs until `shutdown` is cancelled, then sends `STOP_TIMEOUT`.
+/// Runs until `shutdown` is cancelled, then sends `STOP`.
 pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
     if let Subscriber { way: Sink::Scripts(_, stopping), pools: false, .. } = subscriber {
         return groups::run(hooks, stopping, shutdown).await;
@@ -239,8 +239,8 @@ impl Notifier {
     }
 }
 
-/// Records a script's result. A failure remains until the script succeeds for the same VIP group, or for any service or
-/// real server.
+/// Records a script's result. A failure remains until the script succeeds for the same VIP group, or for any subject of
+/// the same kind (service or real server).
 fn record_result(hooks: &Hooks, script: &str, arguments: &[String], result: Result<(), String>) {
     let result = hooks.log_script_result(script, &arguments.join(" "), result);
     let subject = if arguments[0] == "INSTANCE" { &arguments[1] } else { &arguments[0] };

@@ -179,7 +179,7 @@ impl Monitor {
         &self.listeners
     }
 
-    /// Returns the index and address of each listener that is due for a probe.
+    /// Returns the index and address of at most [`BATCH`] listeners that are due for a probe, longest overdue first.
     #[must_use]
     pub fn due(&self, now: Mono) -> Vec<(usize, SocketAddr)> {
         let overdue = self

@@ -7,7 +7,7 @@ use crate::plan::Sysctl;
 /// One line of a sysctl configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// The line's location, as `FILE:MAX_OUTPUT_LEN`.
+    /// The line's location, as `FILE:LINE`.
     pub place: String,
     /// The sysctl's name, separated by slashes. `*` matches any one component.
     pub name: String,

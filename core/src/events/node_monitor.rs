@@ -1,7 +1,6 @@
 //! Detects unreachable nodes, VIPs without a holder and quorum loss, from periodic samples of Raft and lease state.
 //!
-//! Short gaps are ignored, because a new leader has not received from any node yet, and a failover is not a quorum
-//! loss.
+//! Short gaps are ignored, because a new leader has no responses yet, and a failover is not a quorum loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

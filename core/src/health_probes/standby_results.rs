@@ -111,7 +111,7 @@ impl HealthView {
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 
-    /// Whether this director cannot reach at least half of the real servers, although other directors reach them.
+    /// Whether half or more of the real servers are down for this director but up in the replicated state.
     #[must_use]
     pub const fn is_cut_off(&self) -> bool {
         self.missed.count > 0 && self.missed.count * 2 >= self.probed

@@ -280,8 +280,7 @@ mod tests {
         assert_eq!(run_check().await, ProbeResult::Healthy);
     }
 
-    /// Starts a server that replies to one request with `bytes`, then closes the connection unless
-    /// `extend_filter_deadline` is set.
+    /// Starts a server that replies to one request with `bytes`, then closes the connection unless `keep_open` is set.
     async fn spawn_server(bytes: Vec<u8>, keep_open: bool) -> SocketAddr {
         let (listener, address) = listen().await;
         tokio::spawn(async move {

@@ -109,7 +109,7 @@ mod tests {
     use crate::health::probe::{Probe, ProbeKind};
 
     /// Starts a server that sends one of `replies` on connect and after each received line. It then closes the
-    /// connection unless `extend_filter_deadline` is set. The task returns the received text.
+    /// connection unless `keep_open` is set. The task returns the received text.
     async fn spawn_server(replies: &[&str], keep_open: bool) -> (SocketAddr, JoinHandle<String>) {
         let replies: Vec<String> = replies.iter().map(ToString::to_string).collect();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

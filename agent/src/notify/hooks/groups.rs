@@ -42,7 +42,7 @@ struct Driver {
     runs: JoinSet<(String, u64, Result<(), String>)>,
 }
 
-/// Runs until `shutdown` is cancelled. Once `stopping` is set, scripts get only `STOP_TIMEOUT`, as under keepalived.
+/// Runs until `shutdown` is cancelled. Once `stopping` is set, scripts get only `STOP`, as under keepalived.
 pub(super) async fn run(
     hooks: Hooks,
     stopping: watch::Receiver<bool>,

@@ -1,4 +1,4 @@
-//! Parses `parse_real_server` blocks.
+//! Parses `real_server` blocks.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-/// A parsed `parse_real_server` or `translate_sorry_server`.
+/// A parsed `real_server` or `sorry_server`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RealServerConfig {
     pub address: IpAddr,

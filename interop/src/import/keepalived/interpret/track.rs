@@ -257,8 +257,7 @@ pub(super) fn parse_weight(node: &Node, outcomes: &mut Outcomes) -> Option<i32> 
     number
 }
 
-/// Returns an entry whose polling interval, `fall_delay_ms` and `rise_delay_ms` approximate the given failure and
-/// recovery delays.
+/// Returns an entry whose polling interval, `fall` and `rise` approximate the given failure and recovery delays.
 fn polling_entry(fall_delay_ms: u128, rise_delay_ms: u128) -> Entry {
     let interval =
         POLL_INTERVAL.as_millis().max(fall_delay_ms.max(rise_delay_ms).div_ceil(99)).min(3_600_000);

@@ -1,4 +1,4 @@
-//! Parses `parse_virtual_server` blocks.
+//! Parses `virtual_server` blocks.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-/// A parsed `parse_virtual_server`. A `usize` paired with a value is the ID of the statement that sets it.
+/// A parsed `virtual_server`. A `usize` paired with a value is the ID of the statement that sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VirtualServerConfig {
     /// The block's header, such as `virtual_server 10.0.0.1 80`.
@@ -54,7 +54,7 @@ pub(crate) enum Netmask {
     V6(u8),
 }
 
-/// Parses a `parse_virtual_server` block. Reports the reason and returns `None` if it yields no service.
+/// Parses a `virtual_server` block. Reports the reason and returns `None` if it yields no service.
 pub(super) fn parse_virtual_server(
     block: &Node,
     groups: &mut VirtualServerGroups<'_>,
