@@ -159,7 +159,7 @@ impl Failure {
             .or(plaintext_hint);
         let is_transport_error =
             error_source(status).is_some() && tls_error_message(status).is_none();
-        // A lost quorum does not count, because an immediate retry would not help.
+        // A lost quorum does not count as indeterminate, because an immediate retry would not help.
         let is_indeterminate = is_transport_error || reason_code(status) == Some("unconfirmed-yet");
         let details = conflict.map_or_else(Vec::new, describe_conflicting_revisions);
         Self { details, hint, is_indeterminate, ..Self::new(exit, message) }

@@ -309,7 +309,7 @@ impl Registry for NacosSource {
     }
 }
 
-/// A client that pushes real servers to an agent, which may not be the leader.
+/// A client that pushes real servers to an agent, which need not be the leader.
 pub(super) struct Push(PoolClient);
 
 impl Registry for Push {
