@@ -165,7 +165,7 @@ impl Fitness {
             .map(|(_, reason)| reason.clone());
         let failing = match (&self.programs, &other.programs) {
             (Programs::Fail(reason), Programs::Pass) => Some(reason.clone()),
-            // Prefer a drained director as a last resort only if nothing fails on it.
+            // Fewer failures do not favour a drained director: it is the last resort only if nothing fails on it.
             (Programs::Fail(reason), Programs::Fail(_))
                 if !other.drained && (1..self.score.failing).contains(&other.score.failing) =>
             {

@@ -1,5 +1,4 @@
-//! Rolls back a change that is not confirmed in time, or that takes a VIP group down or leaves a service with too few
-//! real servers.
+//! Rolls back a change that is not confirmed in time, or that makes a working service or VIP group fail.
 //!
 //! The countdown uses this node's monotonic clock. Only the leader proposes [`Command::Trial`]. The decision logic is
 //! in [`lvsmesh_core::auto_rollback`].

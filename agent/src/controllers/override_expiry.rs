@@ -1,5 +1,5 @@
-//! Removes expired overrides. Only the leader compares their expiry times with its wall clock; other nodes remove an
-//! override when they apply the log entry.
+//! Removes expired overrides. Only the leader, or a holder without a quorum, compares their expiry times with its wall
+//! clock. Other nodes remove an override when they apply the log entry.
 //!
 //! The entry is [`Command::EndOverrides`], with this node as its author in the history.
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::fstatvfs;
 
-/// Space to preallocate. Exceeds the 10,000 typical entries after which the log is compacted.
+/// Space to preallocate. Holds more than 10,000 typical entries, the count at which the log is compacted.
 const PREALLOCATED_BYTES: u64 = 8 << 20;
 
 /// Space needed for the few writes of an election.
