@@ -73,7 +73,7 @@ pub(crate) struct TlsArgs {
 /// Resolved endpoints and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Config {
-    /// `HOST:DEFAULT_PORT` or `unix:PATH`, at least one, to be tried in this order.
+    /// `HOST:PORT` or `unix:PATH`, at least one, to be tried in this order.
     pub(crate) endpoints: Vec<String>,
     pub(crate) security: Security,
 }
@@ -193,7 +193,7 @@ fn scheme_mismatch(text: &str, security: &Security) -> Option<Failure> {
     }
 }
 
-/// Normalizes an endpoint to `HOST:DEFAULT_PORT` or `unix:PATH`. Also accepts `HOST`, a bare IPv4 or IPv6 address, and
+/// Normalizes an endpoint to `HOST:PORT` or `unix:PATH`. Also accepts `HOST`, a bare IPv4 or IPv6 address, and
 /// a URL without a path.
 fn parse_endpoint(text: &str) -> Result<String, Failure> {
     let text = text.trim();

@@ -115,7 +115,7 @@ async fn execute_drain(
     Ok(response)
 }
 
-/// Returns warnings about the effect on clients of draining these real servers. An empty `destination_weights` covers
+/// Returns warnings about the effect on clients of draining these real servers. An empty `only_service` covers
 /// all services. `state` is from before the drain.
 fn drain_warnings(
     state: &State,

@@ -161,7 +161,7 @@ fn plan_reinsertions(
         .collect()
 }
 
-/// Handles another director's `LeaseCommand` request, as the holder or for a routed VIP group.
+/// Handles another director's `Order` request, as the holder or for a routed VIP group.
 ///
 /// # Errors
 ///

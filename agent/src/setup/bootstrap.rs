@@ -248,7 +248,7 @@ pub fn differences(config: &Config, member: &Member) -> Vec<String> {
     lines
 }
 
-/// Resolves `HOST` or `HOST:DEFAULT_GRPC_PORT` to an agent address.
+/// Resolves `HOST` or `HOST:PORT` to an agent address.
 ///
 /// # Errors
 ///

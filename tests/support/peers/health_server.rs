@@ -7,7 +7,7 @@ use crate::lab::{Lab, Node};
 use crate::pki::CertificateFiles;
 use crate::process::Process;
 
-/// A gRPC server that is healthy overall, while its service `shop.RealServerOrders` is not. Listens on port 9051, and
+/// A gRPC server that is healthy overall, while its service `shop.Orders` is not. Listens on port 9051, and
 /// on 9052 with TLS.
 #[derive(Debug)]
 pub struct HealthServer {

@@ -43,7 +43,7 @@ pub(in crate::document) fn validate_http_endpoint(
     }
 }
 
-/// Validates `user_path` and `password_file`, which must be set together.
+/// Validates `user` and `password_file`, which must be set together.
 pub(super) fn validate_credentials(
     path: &str,
     name: Option<&str>,
