@@ -39,14 +39,14 @@ fn main() {
         let entry = Entry { index, term: 2, data: vec![7; ENTRY_BYTES], ..Entry::default() };
         let hard_state = Some(HardState { term: 2, vote: 1, commit: index - 1 });
         let batch = Batch { entries: vec![entry], hard_state, ..Batch::default() };
-        commit.push(measure(|| store.write(&batch).unwrap()));
+        commit.push(time_call(|| store.write(&batch).unwrap()));
 
         let hard_state = Some(HardState { term: round + 2, vote: 1 + round % 3, commit: 1 });
         let batch = Batch { hard_state, ..Batch::default() };
-        vote.push(measure(|| votes.write(&batch).unwrap()));
+        vote.push(time_call(|| votes.write(&batch).unwrap()));
 
         let offset = round * (ENTRY_BYTES as u64 + 16);
-        append.push(measure(|| {
+        append.push(time_call(|| {
             let mut record = vec![7; ENTRY_BYTES];
             let mut sum = std::hash::DefaultHasher::new();
             sum.write(&record);
@@ -63,7 +63,7 @@ fn main() {
         let times = (first..first + 10).map(|index| {
             store.write(&Batch { applied: Some(index), ..commit_up_to(ROUNDS) }).unwrap();
             let snapshot = sample_snapshot(index, megabytes << 20);
-            measure(|| store.compact(&snapshot, 500).unwrap())
+            time_call(|| store.compact(&snapshot, 500).unwrap())
         });
         print_percentiles(&format!("redb: a snapshot of {megabytes} MiB"), times.collect());
     }
@@ -82,7 +82,7 @@ fn sample_snapshot(index: u64, bytes: usize) -> Snapshot {
     snapshot
 }
 
-fn measure(work: impl FnOnce()) -> Duration {
+fn time_call(work: impl FnOnce()) -> Duration {
     let started = Instant::now();
     work();
     started.elapsed()

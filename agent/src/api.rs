@@ -153,7 +153,7 @@ impl Api {
                 .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
                 .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
                 .layer(tower::layer::layer_fn(move |inner| {
-                    authorization.guard(peers.clone(), inner)
+                    authorization.wrap_service(peers.clone(), inner)
                 }))
                 .add_routes(
                     Routes::default().into_axum_router().merge(prometheus_routes.clone()).into(),

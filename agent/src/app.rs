@@ -79,10 +79,10 @@ use crate::transport::dial::Connector;
 
 /// Maximum wait for the previous agent's guard process to finish.
 const OLD_GUARD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit at shutdown for a leader to hand over, and again for one of two voters to give up its vote.
+/// Timeout of each of two shutdown steps: the leader's handover, and a voter's demotion in a two-voter fleet.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Total time for which a pair retries the handover and the demotion, which slow disks need. Together with
-/// [`STOP_TIMEOUT`], it fits the unit's `TimeoutStopSec`.
+/// Total time for which a two-voter fleet retries the handover and the demotion, because a slow disk can delay them.
+/// Together with [`STOP_TIMEOUT`], it fits the unit's `TimeoutStopSec`.
 const HANDOVER_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum wait for a task or thread to stop. After that, it is left to the process exit.
@@ -106,7 +106,7 @@ pub async fn run(
         credentials.check_fleet(&identity.fleet).map_err(BootstrapError::from)?;
     }
     let (hangups, mut stop_signals) = Signals::register()?.split();
-    Runner::in_run_dir(&config.run_dir).agent_started().await;
+    Runner::in_run_dir(&config.run_dir).report_agent_started().await;
     let senders = ObserverSenders::default();
     let mut agent =
         Agent::start(&config, Arc::new(identity), credentials.clone(), keys, &senders, telemetry)
@@ -121,7 +121,7 @@ pub async fn run(
         "ready"
     );
     let reloader = Reloader {
-        path: path.to_owned(),
+        config_path: path.to_owned(),
         config: agent.config.clone(),
         allowed_programs: Arc::clone(&agent.allowed_programs),
         config_warning: senders.faults.config_warning.clone(),
@@ -130,7 +130,7 @@ pub async fn run(
         log_filter: telemetry.log(),
         last_certificate_warning: None,
     };
-    agent.spawn_request_handler(&config, reloader, hangups);
+    agent.spawn_systemd_request_handler(&config, reloader, hangups);
     notify_systemd(&[NotifyState::Ready]);
     agent.run_until(stop_signals.recv()).await
 }
@@ -140,7 +140,7 @@ struct Agent {
     config: watch::Sender<Arc<Config>>,
     allowed_programs: Arc<AllowedPrograms>,
     handover: Handover,
-    /// Set before the handover, whereas `shutdown` is cancelled after it.
+    /// Whether the agent is stopping. Set before the VIP handover, whereas `shutdown` is cancelled after it.
     stopping: watch::Sender<bool>,
     shutdown: CancellationToken,
     /// Tasks that run until `shutdown` is cancelled. None of them may end earlier.
@@ -244,11 +244,11 @@ impl Agent {
         let local = Arc::new(LocalNode {
             identity: Arc::clone(&identity),
             incarnation,
-            config: Arc::new(config.clone()),
+            startup_config: Arc::new(config.clone()),
             current_config: current_config.subscribe(),
             config_differences: config_differences(config, member.as_ref()),
             raft: raft.clone(),
-            serving: serving.clone(),
+            served_state: serving.clone(),
             lease: lease.clone(),
             observer: Observer::new(
                 lease.tenure.clone(),
@@ -256,12 +256,12 @@ impl Agent {
                 report_rx.clone(),
                 senders,
             ),
-            report: report_rx,
+            node_report: report_rx,
             clone_detector: CloneDetector::default(),
-            listeners: Listeners::default(),
+            listening_sockets: Listeners::default(),
             failback: FailbackHandle::default(),
             failover_readiness: watch::Sender::default(),
-            tracked: watch::Sender::new(Tracked::initial(&config.track)),
+            tracked_results: watch::Sender::new(Tracked::initial(&config.track)),
             health_view: Arc::default(),
             discovery_warnings: SourceWarnings::default(),
             notification_failures: DeliveryFailures::default(),
@@ -292,7 +292,7 @@ impl Agent {
         let wiring = Wiring::new(fleet, local, senders, sessions, telemetry);
         let mut agent = Self {
             config: current_config,
-            allowed_programs: Arc::clone(&wiring.handles.programs),
+            allowed_programs: Arc::clone(&wiring.handles.allowed_programs),
             handover: wiring.handles.handover.clone(),
             stopping: watch::Sender::new(false),
             shutdown: wiring.handles.shutdown.clone(),
@@ -305,11 +305,11 @@ impl Agent {
         let (fleet, stop) = (&wiring.handles.fleet, || agent.shutdown.clone());
         let counters = Arc::clone(&fleet.lease.counters);
         let priority = demotion.run(fleet.lease.favoured.clone(), Arc::clone(&counters), stop());
-        spawn.task("lease thread priority", priority);
-        spawn.task("systemd watchdog", feed_watchdog(move || counters.turns.get(), stop()));
-        spawn.task("Raft transport", transport.run(fleet.raft.clone(), stop()));
+        spawn.spawn_task("lease thread priority", priority);
+        spawn.spawn_task("systemd watchdog", feed_watchdog(move || counters.turns.get(), stop()));
+        spawn.spawn_task("Raft transport", transport.run(fleet.raft.clone(), stop()));
         if let Some(guard) = agent.guard.clone() {
-            spawn.task("guard supervisor", supervise_guard(guard, stop()));
+            spawn.spawn_task("guard supervisor", supervise_guard(guard, stop()));
         }
         let links = wiring.spawn_reconciler(spawn, kernel, report, agent.guard.clone());
         wiring.spawn_health_checks(spawn, links);
@@ -321,7 +321,12 @@ impl Agent {
     }
 
     /// Starts the task that serves SIGHUP and each [`UnitRequest`].
-    fn spawn_request_handler(&mut self, config: &Config, reloader: Reloader, hangups: Signal) {
+    fn spawn_systemd_request_handler(
+        &mut self,
+        config: &Config,
+        reloader: Reloader,
+        hangups: Signal,
+    ) {
         let shared = (Arc::new(Mutex::new(reloader)), self.handover.clone(), self.stopping.clone());
         let (reloads, shutdown) =
             (reload::run(Arc::clone(&shared.0), hangups), self.shutdown.clone());
@@ -340,7 +345,7 @@ impl Agent {
                 Ok(())
             }
         });
-        Spawner(&mut self.tasks).task("configuration reload", async move {
+        Spawner(&mut self.tasks).spawn_task("configuration reload", async move {
             shutdown.run_until_cancelled(async { tokio::join!(reloads, requests) }).await;
         });
     }

@@ -40,7 +40,7 @@ pub use toml_reader::Fault;
 use toml_reader::{Section, parse_bool, parse_string};
 pub use track::{Process, Target, Track, Tracker};
 use value_parsers::{
-    duration_at_least, parse_absolute_path, parse_command, parse_name, parse_string_list,
+    duration_parser_with_min, parse_absolute_path, parse_command, parse_name, parse_string_list,
 };
 pub use web_ui::PageNames;
 
@@ -75,7 +75,7 @@ pub struct Config {
     pub roles: BTreeSet<Role>,
     /// The node's addresses. Never empty, and the first is advertised.
     pub addresses: Vec<IpAddr>,
-    /// Maps the document's interface names to this machine's.
+    /// Maps interface names in the fleet's configuration document to this machine's interface names.
     pub interfaces: Interfaces,
     /// Directory for the identity and the Raft log.
     pub data_dir: PathBuf,
@@ -104,17 +104,17 @@ pub struct Config {
     pub notify_fifo: Option<PathBuf>,
     /// Notify scripts for individual VIP groups, services and real servers, by name.
     pub notify_scripts: BTreeMap<String, NotifyScript>,
-    /// Maximum time that a notify script may delay the scripts of the next state.
+    /// Maximum time that the notify scripts of a new state wait for those of the previous state to exit.
     pub notify_wait: Duration,
     /// Maps a VIP group to the instance name that notify hooks and scripts receive for it.
     pub notify_instances: BTreeMap<String, String>,
     /// The programs that health checks may run.
     pub checks: Checks,
-    /// Tracked items, which determine whether this director should hold the VIPs.
+    /// The scripts, processes, files, interfaces and ports whose state decides if this director should hold the VIPs.
     pub track: Track,
-    /// The daemon whose BGP sessions `status` and `doctor` show.
+    /// The routing daemon (BIRD or FRR) to query for the BGP sessions shown by `status` and `doctor`.
     pub routing: Option<RoutingDaemon>,
-    /// How `lvs-agent run` joins a fleet.
+    /// Settings for joining a fleet automatically at startup.
     pub join: Option<Join>,
     pub telemetry: Telemetry,
 }
@@ -251,7 +251,7 @@ impl Config {
         Self::from_table(table)
     }
 
-    /// Returns all scripts for the script runner, each with its key in the file.
+    /// Returns all configured check, track and notify scripts, each with its dotted key in `agent.toml`.
     pub fn scripts(&self) -> impl Iterator<Item = (String, &Script)> {
         let checks =
             self.checks.scripts.iter().map(|(name, it)| (format!("checks.script.{name}"), it));
@@ -265,7 +265,7 @@ impl Config {
             .chain(notify.map(|(name, it)| (format!("notify.script.{name}"), &it.script)))
     }
 
-    /// Returns the instance name that scripts receive for a VIP group.
+    /// Returns the keepalived-style instance name that notify scripts receive for a VIP group.
     #[must_use]
     pub fn instance<'a>(&'a self, group: &'a str) -> &'a str {
         self.notify_instances.get(group).map_or(group, String::as_str)
@@ -274,34 +274,36 @@ impl Config {
     fn from_table(table: toml::Table) -> Result<Self, Vec<Fault>> {
         let mut faults = Vec::new();
         let mut root = Section::root(table, &mut faults);
-        let name = root.required("name", parse_name);
-        let roles = root.required("roles", parse_roles);
-        let addresses = root.required("addresses", parse_addresses);
-        let interfaces = root.optional("interfaces", interfaces::parse_mapping).unwrap_or_default();
-        let data_dir = root.with_default("data_dir", DEFAULT_DATA_DIR, parse_absolute_path);
-        let run_dir = root.with_default("run_dir", "/run/lvsmesh", parse_absolute_path);
-        let secrets = root.with_default("secrets", "/etc/lvsmesh/secrets", parse_absolute_path);
+        let name = root.read_required("name", parse_name);
+        let roles = root.read_required("roles", parse_roles);
+        let addresses = root.read_required("addresses", parse_addresses);
+        let interfaces = root
+            .read_optional("interfaces", interfaces::parse_interface_mapping)
+            .unwrap_or_default();
+        let data_dir = root.read_or_default("data_dir", DEFAULT_DATA_DIR, parse_absolute_path);
+        let run_dir = root.read_or_default("run_dir", "/run/lvsmesh", parse_absolute_path);
+        let secrets = root.read_or_default("secrets", "/etc/lvsmesh/secrets", parse_absolute_path);
         let certificate_lifetime =
-            root.with_default("certificate_lifetime", "720h", parse_certificate_lifetime);
+            root.read_or_default("certificate_lifetime", "720h", parse_certificate_lifetime);
 
         let mut section = root.section("listen");
-        let grpc = section.with_default("grpc", DEFAULT_GRPC_ADDRESS, parse_listen_address);
-        let lease = section.with_default("lease", DEFAULT_LEASE_ADDRESS, parse_listen_address);
+        let grpc = section.read_or_default("grpc", DEFAULT_GRPC_ADDRESS, parse_listen_address);
+        let lease = section.read_or_default("lease", DEFAULT_LEASE_ADDRESS, parse_listen_address);
         let metrics =
-            section.with_default("metrics", DEFAULT_METRICS_ADDRESS, parse_listen_address);
-        let listen_page = section.optional("page", parse_listen_address);
-        section.finish();
+            section.read_or_default("metrics", DEFAULT_METRICS_ADDRESS, parse_listen_address);
+        let listen_page = section.read_optional("page", parse_listen_address);
+        section.reject_unknown_keys();
 
         let mut section = root.section("advertise");
-        let advertised_grpc = section.optional("grpc", parse_advertise_address);
-        let advertised_lease = section.optional("lease", parse_advertise_address);
-        section.finish();
+        let advertised_grpc = section.read_optional("grpc", parse_advertise_address);
+        let advertised_lease = section.read_optional("lease", parse_advertise_address);
+        section.reject_unknown_keys();
 
         let tls = root.optional_section("tls").and_then(|mut section| {
-            let ca = section.required("ca", parse_absolute_path);
-            let cert = section.required("cert", parse_absolute_path);
-            let key = section.required("key", parse_absolute_path);
-            section.finish();
+            let ca = section.read_required("ca", parse_absolute_path);
+            let cert = section.read_required("cert", parse_absolute_path);
+            let key = section.read_required("key", parse_absolute_path);
+            section.reject_unknown_keys();
             Some(TlsFiles { ca: ca?, cert: cert?, key: key? })
         });
 
@@ -310,15 +312,18 @@ impl Config {
         let beat = lease_timing::read_section(root.section("beat"));
 
         let mut section = root.section("notify");
-        let notify = section.optional("command", parse_command).unwrap_or_default();
-        let notify_pools = section.optional("pools", parse_bool).unwrap_or_default();
-        let notify_real_servers = section.optional("real_servers", parse_bool).unwrap_or_default();
-        let notify_fifo = section.optional("fifo", parse_absolute_path);
+        let notify = section.read_optional("command", parse_command).unwrap_or_default();
+        let notify_pools = section.read_optional("pools", parse_bool).unwrap_or_default();
+        let notify_real_servers =
+            section.read_optional("real_servers", parse_bool).unwrap_or_default();
+        let notify_fifo = section.read_optional("fifo", parse_absolute_path);
         let notify_instances =
-            section.optional("instances", notify::parse_instances).unwrap_or_default();
-        let notify_wait = section.with_default("wait", "60s", duration_at_least(Duration::ZERO));
-        let notify_scripts = script::read_named_tables(&mut section, "script", notify::read_script);
-        section.finish();
+            section.read_optional("instances", notify::parse_instances).unwrap_or_default();
+        let notify_wait =
+            section.read_or_default("wait", "60s", duration_parser_with_min(Duration::ZERO));
+        let notify_scripts =
+            script::read_named_subtables(&mut section, "script", notify::read_script);
+        section.reject_unknown_keys();
 
         let checks = check_programs::read_section(root.section("checks"));
         let track = track::read_section(root.section("track"));
@@ -333,7 +338,7 @@ impl Config {
         let routing = routing_daemon::read_section(root.section("routing"), may_be_director);
         let join = root.optional_section("join").and_then(join::read_section);
         let telemetry = telemetry::read_section(root.section("telemetry"));
-        root.finish();
+        root.reject_unknown_keys();
 
         let build_config = || {
             let (addresses, grpc, lease): (Vec<IpAddr>, SocketAddr, SocketAddr) =
@@ -392,11 +397,11 @@ pub(crate) fn read_table(path: &Path) -> Result<toml::Table, ConfigError> {
 
 /// Returns the line of the first key or value that is not UTF-8. Comments are not checked.
 fn find_invalid_utf8(text: &Text, table: &toml::Table) -> Option<usize> {
-    fn find_in_value(text: &Text, value: &toml::Value) -> Option<usize> {
+    fn find_invalid_utf8_in_value(text: &Text, value: &toml::Value) -> Option<usize> {
         match value {
             toml::Value::String(part) => text.invalid_utf8_line(part),
             toml::Value::Array(values) => {
-                values.iter().find_map(|value| find_in_value(text, value))
+                values.iter().find_map(|value| find_invalid_utf8_in_value(text, value))
             }
             toml::Value::Table(table) => find_invalid_utf8(text, table),
             toml::Value::Integer(_)
@@ -405,9 +410,9 @@ fn find_invalid_utf8(text: &Text, table: &toml::Table) -> Option<usize> {
             | toml::Value::Datetime(_) => None,
         }
     }
-    table
-        .iter()
-        .find_map(|(key, value)| text.invalid_utf8_line(key).or_else(|| find_in_value(text, value)))
+    table.iter().find_map(|(key, value)| {
+        text.invalid_utf8_line(key).or_else(|| find_invalid_utf8_in_value(text, value))
+    })
 }
 
 fn parse_roles(value: toml::Value) -> Result<BTreeSet<Role>, ValueError> {

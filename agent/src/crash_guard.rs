@@ -40,18 +40,18 @@ use lvsmesh_core::plan::ServiceKey;
 #[derive(Clone, Debug)]
 pub struct Guard {
     state: Arc<Mutex<GuardState>>,
-    page: SharedMemory,
+    shared_memory: SharedMemory,
 }
 
 #[derive(Debug)]
 struct GuardState {
     run_dir: PathBuf,
-    program: PathBuf,
+    executable: PathBuf,
     process: Option<(Child, ChildStdin)>,
     credentials: Option<Credentials>,
-    peers: BTreeSet<SocketAddr>,
+    voter_addresses: BTreeSet<SocketAddr>,
     hang_detection_started: bool,
-    has_routing: bool,
+    may_have_vip_routing: bool,
     priority_zero_adverts: BTreeMap<String, Vec<Goodbye>>,
     vips: BTreeSet<Vip>,
     services: BTreeSet<ServiceKey>,
@@ -63,36 +63,36 @@ struct GuardState {
 impl Guard {
     /// Starts a guard process, which takes its lock in `run_dir` and monitors this process.
     ///
-    /// `program` is run with the arguments `guard RUN_DIR`; the agent passes its own executable.
+    /// `executable` is run with the arguments `guard RUN_DIR`; the agent passes its own executable.
     ///
     /// # Errors
     ///
     /// If the shared memory cannot be created, the liveness lock cannot be taken, or the process cannot be started.
-    pub fn start(program: PathBuf, run_dir: PathBuf) -> io::Result<Self> {
-        let page = SharedMemory::create(&run_dir)?;
+    pub fn start(executable: PathBuf, run_dir: PathBuf) -> io::Result<Self> {
+        let shared_memory = SharedMemory::create(&run_dir)?;
         let liveness_file = liveness_lock::acquire_liveness_lock(&run_dir)?;
         let mut state = GuardState {
             _liveness_lock: liveness_file,
             run_dir,
-            program,
+            executable,
             process: None,
             credentials: None,
-            peers: BTreeSet::new(),
+            voter_addresses: BTreeSet::new(),
             hang_detection_started: false,
-            has_routing: false,
+            may_have_vip_routing: false,
             priority_zero_adverts: BTreeMap::new(),
             vips: BTreeSet::new(),
             services: BTreeSet::new(),
             filtered_interfaces: BTreeSet::new(),
         };
         state.spawn_process()?;
-        Ok(Self { state: Arc::new(Mutex::new(state)), page })
+        Ok(Self { state: Arc::new(Mutex::new(state)), shared_memory })
     }
 
     /// Returns the memory page that is shared with the guard.
     #[must_use]
     pub fn page(&self) -> SharedMemory {
-        self.page
+        self.shared_memory
     }
 
     /// Gives the guard the credentials that it needs to send RELINQUISH for this node.
@@ -102,16 +102,16 @@ impl Guard {
         state.credentials = Some(credentials);
     }
 
-    /// Sets the addresses of the voters' lease sockets.
-    pub fn set_peers(&self, peers: BTreeSet<SocketAddr>) {
+    /// Sets the addresses of the voters' lease sockets, to which the guard sends RELINQUISH if the agent dies.
+    pub fn set_voter_addresses(&self, peers: BTreeSet<SocketAddr>) {
         let mut state = self.lock_state();
-        for removed in state.peers.difference(&peers).copied().collect::<Vec<_>>() {
+        for removed in state.voter_addresses.difference(&peers).copied().collect::<Vec<_>>() {
             state.send_line(Line::Unpeer(removed));
         }
-        for added in peers.difference(&state.peers).copied().collect::<Vec<_>>() {
+        for added in peers.difference(&state.voter_addresses).copied().collect::<Vec<_>>() {
             state.send_line(Line::Peer(added));
         }
-        state.peers = peers;
+        state.voter_addresses = peers;
     }
 
     /// Makes the guard start checking whether the lease thread hangs. Call it after [`SharedMemory::set_holding`].
@@ -121,17 +121,17 @@ impl Guard {
         state.send_line(Line::Watch);
     }
 
-    /// Registers that routes, rules or devices of VIP groups may be in the kernel from now on.
-    pub fn register_routing(&self) {
+    /// Registers that VIP groups may have routes, rules or devices, which the guard removes if the agent dies.
+    pub fn register_vip_routing(&self) {
         let mut state = self.lock_state();
-        if !std::mem::replace(&mut state.has_routing, true) {
+        if !std::mem::replace(&mut state.may_have_vip_routing, true) {
             state.send_line(Line::Routing);
         }
     }
 
     /// Sets the priority-0 adverts that the guard sends for a claimed group if the agent dies.
-    pub fn register_adverts(&self, group: &str, adverts: Vec<Goodbye>) {
-        self.unregister_adverts(group);
+    pub fn register_priority_zero_adverts(&self, group: &str, adverts: Vec<Goodbye>) {
+        self.unregister_priority_zero_adverts(group);
         let mut state = self.lock_state();
         for advert in &adverts {
             state.send_line(Line::Goodbye(advert.clone()));
@@ -140,14 +140,14 @@ impl Guard {
     }
 
     /// Unregisters the priority-0 adverts of a group that is no longer advertised.
-    pub fn unregister_adverts(&self, group: &str) {
+    pub fn unregister_priority_zero_adverts(&self, group: &str) {
         let mut state = self.lock_state();
         if state.priority_zero_adverts.remove(group).is_some() {
             state.send_line(Line::Quiet(group.to_owned()));
         }
     }
 
-    /// Registers addresses that may be in the kernel from now on.
+    /// Registers VIPs that the guard removes from their interfaces if the agent dies.
     pub fn register_vips(&self, vips: impl IntoIterator<Item = Vip>) {
         let mut state = self.lock_state();
         for vip in vips {
@@ -157,7 +157,7 @@ impl Guard {
         }
     }
 
-    /// Unregisters addresses that were removed from the kernel.
+    /// Unregisters VIPs that the agent has removed from their interfaces.
     pub fn unregister_vips(&self, vips: impl IntoIterator<Item = Vip>) {
         let mut state = self.lock_state();
         for vip in vips {
@@ -168,7 +168,7 @@ impl Guard {
     }
 
     /// Registers that the egress filter protects this interface.
-    pub fn register_filter(&self, ifindex: u32) {
+    pub fn register_filtered_interface(&self, ifindex: u32) {
         let mut state = self.lock_state();
         if state.filtered_interfaces.insert(ifindex) {
             state.send_line(Line::Gate(ifindex));
@@ -176,15 +176,15 @@ impl Guard {
     }
 
     /// Registers that the egress filter no longer protects this interface.
-    pub fn unregister_filter(&self, ifindex: u32) {
+    pub fn unregister_filtered_interface(&self, ifindex: u32) {
         let mut state = self.lock_state();
         if state.filtered_interfaces.remove(&ifindex) {
             state.send_line(Line::Ungate(ifindex));
         }
     }
 
-    /// Sets the IPVS services to remove if the agent dies: those of held VIPs on a node with both roles, else none.
-    pub fn set_services(&self, services: &BTreeSet<ServiceKey>) {
+    /// Sets the IPVS services to remove if the agent dies: those of held VIPs on a director that is also a real server.
+    pub fn set_services_to_remove(&self, services: &BTreeSet<ServiceKey>) {
         let mut state = self.lock_state();
         for key in state.services.difference(services).copied().collect::<Vec<_>>() {
             state.send_line(Line::Unserve(key));
@@ -230,7 +230,7 @@ impl Guard {
 impl GuardState {
     fn spawn_process(&mut self) -> io::Result<()> {
         self.process = None;
-        let mut child = Command::new(&self.program)
+        let mut child = Command::new(&self.executable)
             .arg("guard")
             .arg(&self.run_dir)
             .stdin(Stdio::piped())
@@ -246,7 +246,7 @@ impl GuardState {
         if let Some(credentials) = self.credentials.clone() {
             self.send_line(Line::Lease(credentials));
         }
-        for peer in self.peers.clone() {
+        for peer in self.voter_addresses.clone() {
             self.send_line(Line::Peer(peer));
         }
         for ifindex in self.filtered_interfaces.clone() {
@@ -258,7 +258,7 @@ impl GuardState {
         for advert in self.priority_zero_adverts.clone().into_values().flatten() {
             self.send_line(Line::Goodbye(advert));
         }
-        if self.has_routing {
+        if self.may_have_vip_routing {
             self.send_line(Line::Routing);
         }
         if self.hang_detection_started {

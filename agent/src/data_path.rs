@@ -42,18 +42,18 @@ pub(crate) struct DataPath {
 #[derive(Debug, Default)]
 pub(crate) struct MonitorState {
     monitor: Monitor,
-    /// The state and VIP groups that the monitor was last configured with. A group's value is true if it is probed.
-    configured: Option<(Arc<State>, BTreeMap<String, bool>)>,
+    /// The monitor's last inputs: the replicated state, and whether each served VIP group is probed.
+    last_inputs: Option<(Arc<State>, BTreeMap<String, bool>)>,
     /// Source addresses of probes.
     probe_sources: BTreeSet<IpAddr>,
     /// By real server node: the service addresses that have no listening socket.
     missing_listeners: BTreeMap<NodeName, BTreeSet<String>>,
-    /// Selects the director that sends probes. Advances when that director fails to send them.
+    /// Selects which other director sends the probes. Incremented when that director fails to send them.
     prober_index: usize,
 }
 
 impl MonitorState {
-    fn has_no_listener(&self, listener: &Listener, server: &Server) -> bool {
+    fn lacks_listening_socket(&self, listener: &Listener, server: &Server) -> bool {
         let Listen::Port { protocol, port } = listener.service.listen else { return false };
         let missing = server.node.as_ref().and_then(|node| self.missing_listeners.get(node));
         missing.is_some_and(|it| {
@@ -64,11 +64,11 @@ impl MonitorState {
         })
     }
 
-    fn faults(&self, director: &str) -> BTreeMap<String, Fault> {
+    fn faults_by_service(&self, director: &str) -> BTreeMap<String, Fault> {
         let (now, listeners) = (raw_now(), self.monitor.listeners().iter().enumerate());
         let fault = |(index, it): (usize, &Listener)| {
             let fault =
-                self.monitor.fault(now, index, |server| self.has_no_listener(it, server))?;
+                self.monitor.fault(now, index, |server| self.lacks_listening_socket(it, server))?;
             Some((
                 it.service.name.clone(),
                 Fault { message: format!("via {director}, {}", fault.message), ..fault },
@@ -89,7 +89,7 @@ impl DataPath {
         for tick in 0_u64.. {
             ticks.tick().await;
             let mut monitor_state = self.monitor_state.lock().await;
-            self.configure(&mut monitor_state);
+            self.update_listeners(&mut monitor_state);
             if monitor_state
                 .monitor
                 .listeners()
@@ -97,17 +97,18 @@ impl DataPath {
                 .any(|it| it.service.probe || it.service.passive_check)
             {
                 if tick.is_multiple_of(AGENT_POLL_TICKS) {
-                    self.poll_agents(&mut monitor_state).await;
+                    self.poll_missing_listeners(&mut monitor_state).await;
                 }
-                self.run_round(&mut monitor_state).await;
+                self.run_probe_round(&mut monitor_state).await;
             }
-            self.path_faults.send_replace(monitor_state.faults(&self.fleet.identity.name));
+            self.path_faults
+                .send_replace(monitor_state.faults_by_service(&self.fleet.identity.name));
         }
     }
 
     /// Updates the monitor's listeners. The routed groups of a drained director are not probed, because probes would
     /// keep it from becoming idle.
-    fn configure(&self, monitor_state: &mut MonitorState) {
+    fn update_listeners(&self, monitor_state: &mut MonitorState) {
         let state = self.fleet.serving.state();
         let drained = state.routes().drains.contains_key(&self.fleet.identity.name);
         let mut groups: BTreeMap<String, bool> = self
@@ -118,12 +119,12 @@ impl DataPath {
             .claimed_groups()
             .map(|group| (group.clone(), true))
             .collect();
-        for (name, group) in &self.observer.routes.borrow().groups {
+        for (name, group) in &self.observer.routes.borrow().routes_by_group {
             if group.report.route.best() != Announcement::Withdrawn {
                 groups.insert(name.clone(), !drained);
             }
         }
-        if monitor_state.configured.as_ref().is_none_or(|(old_state, old_groups)| {
+        if monitor_state.last_inputs.as_ref().is_none_or(|(old_state, old_groups)| {
             !Arc::ptr_eq(old_state, &state) || *old_groups != groups
         }) {
             let mut forwarded = if groups.is_empty() { Vec::new() } else { listeners(&state) };
@@ -132,12 +133,12 @@ impl DataPath {
                 listener.service.probe &= groups[&listener.service.vip];
             }
             monitor_state.monitor.configure(raw_now(), forwarded);
-            monitor_state.configured = Some((state, groups));
+            monitor_state.last_inputs = Some((state, groups));
         }
     }
 
     /// Collects missing listening sockets from the real servers' agents. Only the leader has their status reports.
-    async fn poll_agents(&self, monitor_state: &mut MonitorState) {
+    async fn poll_missing_listeners(&self, monitor_state: &mut MonitorState) {
         monitor_state.missing_listeners.clear();
         let has_agents = monitor_state
             .monitor
@@ -160,7 +161,7 @@ impl DataPath {
         }
     }
 
-    async fn run_round(&self, monitor_state: &mut MonitorState) {
+    async fn run_probe_round(&self, monitor_state: &mut MonitorState) {
         let due = monitor_state.monitor.due(raw_now());
         let Some((mut sample, probes)) = self.probe_and_sample(monitor_state, &due).await else {
             return;

@@ -59,7 +59,7 @@ const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// servers.
 const MIN_PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limits the warnings logged per result, because a file may repeat one mistake half a million times.
+/// Maximum warnings logged per discovery result, because a file may repeat one mistake half a million times.
 const MAX_LOGGED_WARNINGS: usize = 100;
 
 /// Handles shared by all source tasks.

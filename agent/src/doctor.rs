@@ -58,7 +58,7 @@ pub async fn read(
         }
     };
     let (data_dir, run_dir) = (config.data_dir.clone(), config.run_dir.clone());
-    let disk = tokio::task::spawn_blocking(move || disk::read(&data_dir, &run_dir)).await;
+    let disk = tokio::task::spawn_blocking(move || disk::inspect_disk(&data_dir, &run_dir)).await;
     let routes = route_summaries();
     let interfaces: Vec<Interface> = links
         .into_values()
@@ -74,9 +74,9 @@ pub async fn read(
         filters: filters.filter_map(filter).collect::<BTreeMap<_, _>>(),
         interfaces,
         addresses,
-        settings: sysctl_files::read(),
+        settings: sysctl_files::read_sysctl_settings(),
         programs: socket_listing::vrrp_speakers().into_iter().map(|who| Program { who }).collect(),
-        process: capabilities::read(),
+        process: capabilities::read_process_privileges(),
         disk: disk.unwrap_or_default(),
         ..Machine::default()
     }

@@ -22,11 +22,11 @@ mod reserved_port;
 
 pub(crate) use reserved_port::ReservedPort;
 
-/// A director only.
+/// A node that is only a director.
 pub(crate) const LVS_1: NodeId = NodeId(1);
-/// Director and real server.
+/// A node that is both a director and a real server.
 pub(crate) const LVS_2: NodeId = NodeId(2);
-/// A real server.
+/// A node that is only a real server.
 pub(crate) const WEB_1: NodeId = NodeId(3);
 
 pub(crate) fn ip(last: u8) -> IpAddr {

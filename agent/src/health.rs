@@ -104,7 +104,7 @@ async fn run_checks<P: Proposer>(
                 if changed.is_err() {
                     return;
                 }
-                checks.update(&state.borrow_and_update().state);
+                checks.sync_with_state(&state.borrow_and_update().state);
                 flush_at = flush_at.max(Instant::now());
             }
             Some(proposed) = proposals.join_next() => match proposed {
@@ -137,7 +137,7 @@ async fn run_checks<P: Proposer>(
                 checks.progress.publish(&checks.scheduler);
                 publish_at = Instant::now() + PROGRESS_INTERVAL;
             }
-            changes = probes.step(&mut checks) => {
+            changes = probes.process_next_event(&mut checks) => {
                 if !had_changes && checks.has_pending_changes() {
                     flush_at = flush_at.max(Instant::now() + BATCH_WINDOW);
                 }

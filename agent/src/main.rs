@@ -26,8 +26,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
-/// Tokio's default of one worker per core wastes memory on a large real server. With two, one can run while the other
-/// waits for the disk.
+/// Tokio worker threads on a real server. One per core wastes memory on a large machine. With two, one can run while
+/// the other waits for the disk.
 const REAL_SERVER_WORKERS: usize = 2;
 
 /// An error message and an optional hint on how to fix it.
@@ -36,7 +36,9 @@ struct Failure {
     hint: Option<String>,
 }
 
-fn to_failure<E: Error>(hint: impl FnOnce(&E) -> Option<String>) -> impl FnOnce(E) -> Failure {
+fn map_error_with_hint<E: Error>(
+    hint: impl FnOnce(&E) -> Option<String>,
+) -> impl FnOnce(E) -> Failure {
     move |error| Failure { error: chain(&error), hint: hint(&error) }
 }
 
@@ -53,7 +55,7 @@ fn main() -> ExitCode {
         Some(Command::Guard { run_dir }) => {
             // The guard waits for signals that no other thread may receive, so it starts no runtime or exporter.
             let _log_guard = init_stderr_log();
-            crash_guard::main(&run_dir).map_err(to_failure(|_| None))
+            crash_guard::main(&run_dir).map_err(map_error_with_hint(|_| None))
         }
         Some(Command::Scripts { config }) => run_scripts(&config),
         Some(Command::CheckScripts { config }) => check_scripts(&config),
@@ -79,7 +81,7 @@ fn main() -> ExitCode {
 
 fn block_on<T>(task: impl Future<Output = T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    Ok(runtime.map_err(to_failure(|_: &io::Error| None))?.block_on(task))
+    Ok(runtime.map_err(map_error_with_hint(|_: &io::Error| None))?.block_on(task))
 }
 
 fn run_scripts(config: &Path) -> Result<(), Failure> {
@@ -87,24 +89,24 @@ fn run_scripts(config: &Path) -> Result<(), Failure> {
     // SIGTERM must drop the tasks, which kills health check scripts and keeps the pipes of notify scripts open.
     block_on(async {
         let mut terminate =
-            signal(SignalKind::terminate()).map_err(to_failure(|_: &io::Error| None))?;
+            signal(SignalKind::terminate()).map_err(map_error_with_hint(|_: &io::Error| None))?;
         tokio::select! {
-            served = scripts::serve(config) => served.map_err(to_failure(|_| None)),
+            served = scripts::serve(config) => served.map_err(map_error_with_hint(|_| None)),
             _ = terminate.recv() => Ok(()),
         }
     })?
 }
 
 fn send_to_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
-    let config = Config::load(path).map_err(to_failure(config::ConfigError::hint))?;
+    let config = Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
     block_on(request.send(&config.run_dir))?.map_err(|error| Failure { error, hint: None })
 }
 
 fn check_config(path: &Path) -> Result<(), Failure> {
-    Config::load_with_placeholders(path).map_err(to_failure(config::ConfigError::hint))?;
+    Config::load_with_placeholders(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
     // Until `init` or `join`, the file may lack the keys that they add.
     if !path.exists() || check_in_fleet(path, false).is_ok() {
-        Config::load(path).map_err(to_failure(config::ConfigError::hint))?;
+        Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
     }
     check_scripts(path)?;
     drop(writeln!(io::stdout(), "{} is valid", path.display()));
@@ -123,7 +125,7 @@ fn check_scripts(config: &Path) -> Result<(), Failure> {
     })
 }
 
-/// Fails only if the machine has no identity. Other problems are left to `run`, which reports them in more detail.
+/// Checks that the machine has a fleet identity. Other problems are left to `run`, which reports them in more detail.
 fn check_in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
     let Ok(config) = Config::load_with_placeholders(config) else { return Ok(()) };
     match Identity::load(&config.data_dir, &config.name) {
@@ -142,11 +144,11 @@ fn run_doctor(config: &Path, options: &MachineOptions) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(to_failure(|_: &io::Error| None))?;
+        .map_err(map_error_with_hint(|_: &io::Error| None))?;
     let Examined { node, findings } = runtime.block_on(doctor::examine(config, options));
     let response = ExamineResponse { node, findings: findings.iter().map(Into::into).collect() };
-    let text =
-        serde_json::to_string(&response).map_err(to_failure(|_: &serde_json::Error| None))?;
+    let text = serde_json::to_string(&response)
+        .map_err(map_error_with_hint(|_: &serde_json::Error| None))?;
     // Ignore a closed pipe.
     drop(io::stdout().write_all(text.as_bytes()));
     Ok(())
@@ -180,7 +182,8 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
     if !config.roles.contains(&Role::Director) {
         runtime.worker_threads(REAL_SERVER_WORKERS);
     }
-    let runtime = runtime.enable_all().build().map_err(to_failure(|_: &io::Error| None))?;
+    let runtime =
+        runtime.enable_all().build().map_err(map_error_with_hint(|_: &io::Error| None))?;
     let files: Vec<PathBuf> = config
         .tls
         .iter()
@@ -199,7 +202,7 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
             ),
             None => Telemetry::start(&config.telemetry, &config.name),
         };
-        let telemetry = telemetry.map_err(to_failure(|_| None))?;
+        let telemetry = telemetry.map_err(map_error_with_hint(|_| None))?;
         let outcome = execute(command, &mut machine, insecure, &telemetry).await;
         telemetry.shut_down().await;
         outcome
@@ -218,7 +221,7 @@ fn load_machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
         Command::Init { machine, .. } => (machine, None),
         Command::Join { machine, address, .. } => {
             let agent = bootstrap::resolve(address);
-            (machine, Some(agent.map_err(to_failure(bootstrap::BootstrapError::hint))?))
+            (machine, Some(agent.map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?))
         }
         Command::Run { .. }
         | Command::Leave { .. }
@@ -232,11 +235,12 @@ fn load_machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
         | Command::CheckScripts { .. }
         | Command::Scripts { .. }
         | Command::Guard { .. } => {
-            let config = Config::load(path).map_err(to_failure(config::ConfigError::hint))?;
+            let config =
+                Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
             return Ok(Machine::from(config));
         }
     };
-    Machine::load(path, options, join_address).map_err(to_failure(MachineError::hint))
+    Machine::load(path, options, join_address).map_err(map_error_with_hint(MachineError::hint))
 }
 
 async fn execute(
@@ -250,7 +254,7 @@ async fn execute(
     match command {
         Command::Init { fleet, .. } => {
             let Started { identity, invitations } = bootstrap::init(machine, &fleet, insecure)
-                .map_err(to_failure(bootstrap::BootstrapError::hint))?;
+                .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created; start the agent with `systemctl enable --now lvs-agent`");
             // Ignore a closed pipe.
             drop(
@@ -260,25 +264,25 @@ async fn execute(
         Command::Join { address, token, token_file, replace, .. } => {
             machine.replaces = replace;
             let hint = bootstrap::BootstrapError::hint;
-            let agent = bootstrap::resolve(&address).map_err(to_failure(hint))?;
+            let agent = bootstrap::resolve(&address).map_err(map_error_with_hint(hint))?;
             let token = token.map(|text| Ok(JoinToken::read(&text)?));
             let joined = match token.or_else(|| token_file.as_deref().map(enrol::read_token)) {
                 None => bootstrap::join(machine, agent, insecure).await,
                 Some(Ok(join_token)) => enrol::join(machine, agent, &join_token, insecure).await,
                 Some(Err(error)) => Err(error),
             };
-            let identity = joined.map_err(to_failure(hint))?;
+            let identity = joined.map_err(map_error_with_hint(hint))?;
             tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined; start the agent with `systemctl enable --now lvs-agent`");
         }
         Command::Run { common } => {
             app::run(config, &common.config, insecure, telemetry)
                 .await
-                .map_err(to_failure(app::AppError::hint))?;
+                .map_err(map_error_with_hint(app::AppError::hint))?;
         }
         Command::Leave { .. } => {
             leave::leave(&config, insecure)
                 .await
-                .map_err(to_failure(bootstrap::BootstrapError::hint))?;
+                .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             tracing::info!(
                 "left the fleet; all lvsmesh state was removed from this machine's kernel"
             );
@@ -286,21 +290,21 @@ async fn execute(
         Command::Withdraw { .. } => {
             leave::withdraw(&config, insecure)
                 .await
-                .map_err(to_failure(bootstrap::BootstrapError::hint))?;
+                .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             tracing::info!(
                 "withdrawn: all lvsmesh state was removed from this machine's kernel until its agent starts again"
             );
         }
         Command::Recover(Recover::Inspect { .. }) => {
-            let findings =
-                recover::inspect(&config).map_err(to_failure(recover::RecoverError::hint))?;
+            let findings = recover::inspect(&config)
+                .map_err(map_error_with_hint(recover::RecoverError::hint))?;
             // Ignore a closed pipe.
             drop(io::stdout().write_all(findings.to_string().as_bytes()));
         }
         Command::Recover(Recover::ForceNewFleet { fleet, survivor, .. }) => {
             let forced = recover::force_new_fleet(&config, &fleet, &survivor)
                 .await
-                .map_err(to_failure(recover::RecoverError::hint))?;
+                .map_err(map_error_with_hint(recover::RecoverError::hint))?;
             let left_behind = forced.left_behind.join(", ");
             tracing::warn!(
                 fleet,

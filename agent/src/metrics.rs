@@ -137,9 +137,9 @@ const METRICS: &[Measure] = &[
     gauge("holding", "1 if this node holds the VIPs", |s| {
         bool_sample(matches!(*s.lease.tenure.borrow(), Tenure::Holding { .. }))
     }),
-    gauge("vip.groups", "VIP groups in the document, by `attach`", |s| routed_vips::group_count_samples(&s.served.borrow().state)),
+    gauge("vip.groups", "VIP groups in the document, by `attach`", |s| routed_vips::vip_group_count_samples(&s.served.borrow().state)),
     gauge("route.state", "How this director announces a routed VIP group (ready, spare or withdrawn); the current state has the value 1", |s| routed_vips::route_state_samples(&s.observer.routes.borrow())),
-    gauge("route.wanted", "1 if this director should announce the routed VIP group: it is one of its directors and is not drained", |s| routed_vips::route_wanted_samples(&s.served.borrow().state, &s.node)),
+    gauge("route.wanted", "1 if this director should announce the routed VIP group: it is one of its directors and is not drained", |s| routed_vips::should_announce_samples(&s.served.borrow().state, &s.node)),
     gauge("route.exported", "1 if a BGP session exports this director's announcement, 0 if none does or the routing daemon cannot be queried; absent without `[routing]`", |s| routed_vips::route_exported_samples(&s.observer.routes.borrow())),
     gauge("bgp.session_up", "1 if the routing daemon's BGP session is established", |s| routed_vips::bgp_session_samples(&s.observer.routes.borrow())),
     gauge("vip.authority", "1 for the mode in which this node holds the VIPs: `lease`, or, without a quorum, `sticky` or `vrrp-fallback`", holding_mode_samples),
@@ -199,33 +199,33 @@ const METRICS: &[Measure] = &[
     counter("real_server.connections", "Connections that this director has sent to the real server", |s| s.traffic.real_server_samples(|it| it.statistics.connections)),
     counter("real_server.packets", "Packets that this director has forwarded to or from the real server", |s| s.traffic.real_server_direction_samples(|it| (it.packets_in, it.packets_out))),
     Measure { unit: "By", ..counter("real_server.traffic", "Bytes that this director has forwarded to or from the real server", |s| s.traffic.real_server_direction_samples(|it| (it.bytes_in, it.bytes_out))) },
-    gauge("real_server.active", "Active connections from this director to the real server", |s| s.traffic.real_server_samples(|it| it.active)),
-    gauge("real_server.inactive", "Inactive connections and UDP flows to the real server", |s| s.traffic.real_server_samples(|it| it.inactive)),
+    gauge("real_server.active", "Active connections from this director to the real server", |s| s.traffic.real_server_samples(|it| it.active_connections)),
+    gauge("real_server.inactive", "Inactive connections and UDP flows to the real server", |s| s.traffic.real_server_samples(|it| it.inactive_connections)),
     gauge("real_server.weight", "Weight that the real server has in this director's kernel", |s| s.traffic.real_server_samples(|it| it.weight)),
     gauge("real_server.up", "0 if health checks report the real server as down, else 1", |s| real_server_up_samples(&s.served.borrow().state)),
     gauge("service.sorry", "1 while a sorry pool serves instead of the service's own pool", |s| sorry_pool_samples(&s.served.borrow().state)),
     gauge("service.verdict",
         "1 for the service's current health: serving, degraded, down or unknown; exported only by the holder and the \
          leader",
-        |s| verdict_samples(s, service_verdict_samples)),
+        |s| samples_if_holder_or_leader(s, service_verdict_samples)),
     gauge("service.path_failing",
         "1 while clients' connections or probes of the service fail through this director; absent otherwise",
         |s| s.observer.own_path_faults.borrow().keys().flat_map(|name| labelled_sample(&[("service", name)], 1.0)).collect()),
     gauge("vip.verdict", "1 for the VIP group's current health, with the same values and exporters as for a service",
-        |s| verdict_samples(s, fleet_state::vip_verdict_samples)),
+        |s| samples_if_holder_or_leader(s, fleet_state::vip_verdict_samples)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked_item_samples),
     gauge("single_points_of_failure", "Nodes whose failure would take VIPs down, in a fleet with several directors; only on the holder and the leader", |s| s.survival.borrow().single_points.map(count_sample).unwrap_or_default()),
     gauge("takeover.obstacles", "Programs, files and kernel modules that this director lacks and would need as the holder", |s| { let found = s.survival.borrow(); count_sample(found.lacks.len() + found.missing_modules.len()) }),
     Measure { unit: "s", ..gauge("raft.fsync_max", "Slowest Raft log write, including fsync, in the last one to two minutes", |s| duration_sample(s.raft.slowest_write())) },
     Measure { unit: "s", ..gauge("lease.lag_max", "Longest scheduling delay of the lease thread in the last one to two minutes", |s| duration_sample(s.lease.counters.lag.get())) },
     gauge("pool.source_failed", "1 while the pool's discovery source is stale or has never answered", |s| discovery_failure_samples(&s.served.borrow().state)),
-    gauge("notifications.failing", "Mail and webhook targets that this node cannot deliver to", |s| count_sample(s.undelivered.len())),
+    gauge("notifications.failing", "Mail and webhook targets that this node cannot deliver to", |s| count_sample(s.undelivered.failing_target_count())),
     gauge("notify.scripts_failing", "Notify scripts whose last run on this node failed",
         |s| count_sample(s.observer.notify_results.borrow().failures_by_script().len())),
     counter("notify.script_failures", "Failed runs of notify scripts", |s| count_sample(s.observer.notify_results.borrow().failure_count)),
     gauge("raft.diverged_nodes", "On the leader: nodes whose replicated state or log contradicts its own",
-        |s| count_sample(s.observer.faults.diverged.borrow().len())),
-    gauge("publishing.failing", "Registries that this node cannot publish to", |s| count_sample(s.unpublished.len())),
+        |s| count_sample(s.observer.faults.diverged_nodes.borrow().len())),
+    gauge("publishing.failing", "Registries that this node cannot publish to", |s| count_sample(s.unpublished.failing_target_count())),
     gauge("certificate.expiring", "1 while this node warns that its certificate or CA expires soon, has expired or is not valid yet", |s| s.credentials.iter().flat_map(|files| bool_sample(files.warning(SystemTime::now()).is_some())).collect()),
     gauge("node.ready", "1 if the node has configured itself as a real server without errors", |s| node_ready_samples(&s.raft.state.borrow().state)),
 ];
@@ -304,7 +304,7 @@ fn holding_mode_samples(sources: &Sources) -> Vec<Sample> {
 }
 
 fn tracked_item_samples(sources: &Sources) -> Vec<Sample> {
-    let items = &sources.observer.failover.borrow().tracked;
+    let items = &sources.observer.failover_state.borrow().tracked_item_failures;
     items
         .iter()
         .flat_map(|(item, failure)| {
@@ -313,7 +313,10 @@ fn tracked_item_samples(sources: &Sources) -> Vec<Sample> {
         .collect()
 }
 
-fn verdict_samples(sources: &Sources, samples: fn(&State, &Facts) -> Vec<Sample>) -> Vec<Sample> {
+fn samples_if_holder_or_leader(
+    sources: &Sources,
+    samples: fn(&State, &Facts) -> Vec<Sample>,
+) -> Vec<Sample> {
     let is_holder = matches!(*sources.lease.tenure.borrow(), Tenure::Holding { .. });
     if !is_holder && !raft_status(sources).leading {
         return Vec::new();

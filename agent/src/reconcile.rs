@@ -43,10 +43,10 @@ use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
 
-/// Capacity of the [`Reconciler::news`] channel.
+/// Capacity of the channel of kernel address events, [`Reconciler::news`].
 pub const KERNEL_EVENT_CAPACITY: usize = 256;
 
-/// How long a round may delay a new state before the node is reported as not converged.
+/// How long a new state may wait for a running reconcile round before the node is reported as not converged.
 const MAX_CONVERGENCE_DELAY: Duration = Duration::from_secs(2);
 
 /// The inputs and outputs of the reconcile loop.
@@ -59,22 +59,22 @@ pub struct Reconciler<K> {
     pub kernel: K,
     /// The on-disk record of the kernel objects that lvsmesh owns.
     pub record: OwnerRecord,
-    /// The newest applied state.
+    /// The latest replicated state, as applied from the Raft log.
     pub applied: watch::Receiver<Applied>,
-    /// Links by name, from [`monitor()`].
+    /// This machine's network interfaces, from [`monitor()`].
     pub links: watch::Receiver<Links>,
     /// Kernel address events from [`monitor()`], with capacity [`KERNEL_EVENT_CAPACITY`]. Dropping events is safe when
     /// the channel is full, because a round is then due and reads all addresses.
     pub news: mpsc::Receiver<Event>,
-    /// Requests to reorder real servers to match another director. The sender waits while the channel is full.
+    /// Requests to match another director's real server order. The sender waits while the channel is full.
     pub out_of_order: mpsc::Receiver<ReorderRequest>,
-    /// Provides this node's tenure, and is notified when the IPVS table is programmed.
+    /// Handle to the lease thread, which reports whether this node is the holder and waits for the IPVS table.
     pub lease: LeaseHandle,
     /// Failures to install the routes and devices of VIP groups.
     pub routing: watch::Receiver<routing::Faults>,
     /// The guard process, which removes the registered services if the agent dies.
     pub guard: Option<Guard>,
-    /// Publishes the report after each round.
+    /// Publishes the node's convergence and readiness after each reconcile round.
     pub report: watch::Sender<NodeReport>,
     /// Publishes the state of the routed VIP groups.
     pub routed: watch::Sender<Option<RoutedRound>>,
@@ -139,7 +139,7 @@ pub async fn run<K: Kernel>(
         if let Some(servers) = reorder_request {
             // Never reorder a holder's non-routed services: its order is the reference and its real servers are in use.
             let is_holder = *lease.tenure.borrow() != Tenure::None;
-            if !is_holder || runner.is_routed(&servers.service) {
+            if !is_holder || runner.is_routed_service(&servers.service) {
                 runner.reorder_real_servers(&servers).await;
             }
             continue;
@@ -153,7 +153,7 @@ pub async fn run<K: Kernel>(
         let current_links = links.borrow_and_update().clone();
         if stopping {
             if runner.must_remove_holder_services(tenure) {
-                runner.run(&state, tenure, &current_links, ReadDepth::PartialTable).await;
+                runner.run_round(&state, tenure, &current_links, ReadDepth::PartialTable).await;
             }
             return Ok(());
         }
@@ -175,7 +175,7 @@ pub async fn run<K: Kernel>(
         set_parent(&span, cause);
         let observed = tokio::select! {
             biased;
-            observed = runner.run(&state, tenure, &current_links, depth).instrument(span) => observed,
+            observed = runner.run_round(&state, tenure, &current_links, depth).instrument(span) => observed,
             never = report_overdue_round(is_new, applied.clone(), &report) => match never {},
         };
         if let (Tenure::Preparing { epoch }, true) = (tenure, observed) {
@@ -199,7 +199,7 @@ pub async fn run<K: Kernel>(
         latest.warnings.extend(faults.warnings);
         // The lease thread may not have the newest document yet.
         unclaimable.retain(|name, _| groups.iter().any(|vip| vip.name == *name));
-        latest.add_unclaimable(unclaimable, groups.len());
+        latest.add_unclaimable_groups(unclaimable, groups.len());
         let answering = lease.outlook.borrow().answering.clone();
         let not_attached = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));
         let mut all_vips: Vec<_> =
@@ -212,7 +212,7 @@ pub async fn run<K: Kernel>(
             changed
         });
         if depth >= ReadDepth::PartialTable || !observed {
-            next_check_at = Instant::now() + runner.check_interval();
+            next_check_at = Instant::now() + runner.drift_check_interval();
         }
     }
 }
@@ -233,7 +233,7 @@ async fn report_overdue_round(
     std::future::pending().await
 }
 
-/// Handles a kernel event. Returns the read depth of the round that it requires, or `None` if it needs no round.
+/// Handles a kernel event. Returns how much kernel state to re-read, or `None` if no reconcile round is needed.
 fn handle_kernel_event<K: Kernel>(
     runner: &mut RoundRunner<K>,
     lease: &LeaseHandle,
@@ -247,11 +247,11 @@ fn handle_kernel_event<K: Kernel>(
                 runner.record_drift(format!("VIP {address} was removed from {interface}"));
                 lease.inputs.send_command(LeaseCommand::Refresh);
             }
-            runner.is_planned_address(*address)
+            runner.is_planned_vip(*address)
         }
         // The lease thread refreshes its own addresses twice a second.
         Event::Address { interface, address } => {
-            interface == "lo" && runner.is_planned_address(*address)
+            interface == "lo" && runner.is_planned_vip(*address)
         }
         // Links have their own channel.
         Event::Link(_) | Event::LinkGone { .. } => false,

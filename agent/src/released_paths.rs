@@ -94,9 +94,9 @@ pub mod seen {
     ) {
         loop {
             let next = applied.borrow_and_update().clone();
-            if seen.previous_run.is_none_or(|(index, _)| next.state.applied() >= index) {
+            if seen.previous_run_applied.is_none_or(|(index, _)| next.state.applied() >= index) {
                 // The term is not known here.
-                seen.record(next.state.applied(), 0);
+                seen.record_applied(next.state.applied(), 0);
                 onward.send_replace(next);
             }
             tokio::select! {

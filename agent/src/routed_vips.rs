@@ -15,27 +15,27 @@ mod task_context;
 
 use lvsmesh_core::routed_vips::Freshness;
 use lvsmesh_kernel::clock::raw_now;
+use task_context::RoutedContext;
 pub(crate) use task_context::RoutedVips;
-use task_context::Shared;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Runs all loops for routed VIP groups until `shutdown` is cancelled.
 pub(crate) async fn run(handles: RoutedVips, shutdown: CancellationToken) {
-    let shared = Shared {
+    let shared = RoutedContext {
         handles,
-        freshness: watch::Sender::new(Freshness::new(raw_now())),
-        is_frr_10: watch::Sender::default(),
+        kernel_freshness: watch::Sender::new(Freshness::new(raw_now())),
+        is_frr_10_or_later: watch::Sender::default(),
         exports: watch::Sender::default(),
-        order_checks: watch::Sender::default(),
+        order_confirmed_by_group: watch::Sender::default(),
     };
     let work = async {
         tokio::join!(
             addresses::maintain_addresses(&shared),
             director_heartbeat::send_heartbeats(&shared),
             bgp_session_monitor::poll_sessions(&shared),
-            hash_scheduler_sync::sync_order(&shared),
-            packet_rates::measure_rates(&shared),
+            hash_scheduler_sync::sync_real_server_order(&shared),
+            packet_rates::measure_packet_rates(&shared),
         )
     };
     shutdown.run_until_cancelled(work).await;

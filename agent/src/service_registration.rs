@@ -44,7 +44,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// Maximum time spent deleting the fleet's entries from a registry that was removed from the document.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs until `shutdown` is cancelled. Published entries are left in place for the next leader.
+/// Publishes services to registries until `shutdown` is cancelled. Entries are left in place for the next leader.
 pub async fn run(
     fleet: FleetHandle,
     observer: Observer,
@@ -56,7 +56,7 @@ pub async fn run(
     let (raft_status, lease_status) = (fleet.raft.status.clone(), fleet.lease.outlook.clone());
     let state = fleet.serving.subscribe();
     shutdown
-        .run_until_cancelled(run_while_active(raft_status, lease_status, || {
+        .run_until_cancelled(run_while_leader_or_holder(raft_status, lease_status, || {
             supervise_publishers(state.clone(), context.clone())
         }))
         .await;
@@ -78,7 +78,7 @@ enum Activity {
 
 /// Runs `controller` whenever this node is the leader or holds the VIPs without a lease, and drops it otherwise.
 /// Returns when `controller` does, or when Raft or the lease thread has stopped.
-async fn run_while_active<F: Future<Output = ()>>(
+async fn run_while_leader_or_holder<F: Future<Output = ()>>(
     mut raft_status: watch::Receiver<RaftStatus>,
     mut lease_status: watch::Receiver<LeaseStatus>,
     controller: impl Fn() -> F,
@@ -94,8 +94,8 @@ async fn run_while_active<F: Future<Output = ()>>(
     }
 }
 
-/// Waits until this node has the `expected` activity. It is active while it is the leader or holds the VIPs without a
-/// lease. Returns `false` if a channel closes first.
+/// Waits until this node is `Active` or `Inactive`, as `expected`. Active means that it is the leader or holds the VIPs
+/// without a lease. Returns `false` if a channel closes first.
 async fn wait_for_activity(
     raft_status: &mut watch::Receiver<RaftStatus>,
     lease_status: &mut watch::Receiver<LeaseStatus>,

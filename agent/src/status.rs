@@ -32,7 +32,7 @@ use lvsmesh_proto::v1;
 
 use crate::fleet::failure_impact::{FailureImpact, critical_real_server_nodes};
 use crate::fleet::fleet_service_health::verdict_facts;
-use crate::fleet::fleet_view::sign_of_life;
+use crate::fleet::fleet_view::liveness_evidence;
 use crate::fleet::node_status::NodeError;
 use crate::fleet::node_status::{
     NodeResponses, base_node_status, reported_holder, successful_responses,
@@ -41,7 +41,7 @@ use crate::fleet::removal_detection::NonMember;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 pub(crate) use historical_status::past_status;
-use services::{add_service_warnings, pending_checks, service_status};
+use services::{add_service_warnings, count_unchecked_real_servers, service_status};
 use sole_voter::{demotion_warning, stop_warning};
 use warnings::Warnings;
 
@@ -64,7 +64,7 @@ pub fn fleet_status(
     );
     let mut critical_nodes = critical_real_server_nodes(state, &services);
     let to_service_status = |view| v1::ServiceStatus {
-        pending_checks: pending_checks(view, state, raft, responses),
+        pending_checks: count_unchecked_real_servers(view, state, raft, responses),
         ..service_status(view, &facts)
     };
     let to_node_status = |member: &Member| v1::NodeStatus {
@@ -75,7 +75,7 @@ pub fn fleet_status(
                 .unwrap_or_default(),
         ),
         stop_warning: stop_warning(state, raft, member).unwrap_or_default(),
-        sign_of_life: sign_of_life(&impact.fleet_view, responses, member.id)
+        sign_of_life: liveness_evidence(&impact.fleet_view, responses, member.id)
             .unwrap_or_default()
             .to_owned(),
         failure_outage: impact.outage_reason(member.id, Loss::Crash).unwrap_or_default(),
@@ -88,7 +88,7 @@ pub fn fleet_status(
         revision: state.revision(),
         vips: vip_statuses(state, responses)
             .into_iter()
-            .map(|vip| with_verdict(vip, &facts))
+            .map(|vip| with_health_verdict(vip, &facts))
             .collect(),
         services: services.iter().map(to_service_status).collect(),
         nodes: state.members().map(to_node_status).collect(),
@@ -102,15 +102,15 @@ pub fn fleet_status(
         revisions: Vec::new(),
     };
     if leader_with_quorum.is_none() {
-        sole_voter::report_restored_disk(&mut status.nodes, responses);
+        sole_voter::flag_node_with_restored_disk(&mut status.nodes, responses);
     }
     (status.warnings, status.concerns) =
         collect_warnings(state, raft, responses, &services, (&facts, &impact), &status).finish();
     status
 }
 
-/// Marks all nodes as not converged if a real server's readiness changed during the status queries. The services in
-/// `status` then reflect the change, but the nodes' responses may not.
+/// Clears every node's `converged` flag if a real server's readiness changed while the nodes were queried, because
+/// their responses may predate the change.
 pub(crate) fn clear_converged_if_outdated(
     status: &mut v1::StatusResponse,
     before_queries: &State,
@@ -226,7 +226,7 @@ fn vip_statuses(state: &State, responses: &NodeResponses) -> Vec<v1::VipStatus> 
             routed: None,
             verdict: String::new(),
             reasons: Vec::new(),
-            authority: holder.map(|(_, response)| holder_authority(response)).unwrap_or_default(),
+            authority: holder.map(|(_, response)| holding_mode_name(response)).unwrap_or_default(),
             failback: holder.and_then(|(_, response)| response.failback.clone()),
             gated: holder.is_some_and(|(_, response)| response.gated.contains(&vip.name)),
             ungated_reason: holder
@@ -238,14 +238,14 @@ fn vip_statuses(state: &State, responses: &NodeResponses) -> Vec<v1::VipStatus> 
     state.document().vips.iter().map(status).collect()
 }
 
-fn with_verdict(vip: v1::VipStatus, facts: &Facts) -> v1::VipStatus {
+fn with_health_verdict(vip: v1::VipStatus, facts: &Facts) -> v1::VipStatus {
     let reason = facts.of_group(&vip.name);
     let verdict = reason.as_ref().map_or(Level::Serving, Reason::level).name().to_owned();
     v1::VipStatus { verdict, reasons: reason.iter().map(Into::into).collect(), ..vip }
 }
 
 /// Returns `lease`, or the name of the `no_quorum` policy under which the holder serves without a lease.
-fn holder_authority(holder: &SelfResponse) -> String {
+fn holding_mode_name(holder: &SelfResponse) -> String {
     let name = if holder.unleased.is_empty() { LEASE_AUTHORITY } else { &holder.unleased };
     name.to_owned()
 }
@@ -377,7 +377,7 @@ fn collect_warnings(
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
                 warnings.push(format!("node {name} ({address}) is unreachable: {reason}"));
-                warnings.extend(sign_of_life(&impact.fleet_view, responses, member.id).map(
+                warnings.extend(liveness_evidence(&impact.fleet_view, responses, member.id).map(
                     |sign| {
                         format!(
                             "{name} {sign}, but TCP {} is unreachable: check the firewall",
@@ -392,7 +392,7 @@ fn collect_warnings(
     }
     add_service_warnings(&mut warnings, services, facts);
     warnings.set_context(Severity::Trouble, "lvsctl doctor --all");
-    warnings.extend(impact.broken_links());
+    warnings.extend(impact.broken_link_warnings());
     // A strict pair gets its own warning, which includes the remedy.
     if raft.voters.len() != 2 || no_quorum_policy_warning(state.document(), state, raft).is_none() {
         warnings.extend(impact.warnings());

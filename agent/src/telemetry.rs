@@ -219,7 +219,6 @@ impl Telemetry {
         self.trace_buffer.clone()
     }
 
-    /// Returns the buffer of recent log lines.
     #[must_use]
     pub fn log_buffer(&self) -> LogBuffer {
         self.log_buffer.clone()

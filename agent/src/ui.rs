@@ -130,7 +130,7 @@ async fn login(
         return StatusCode::NOT_FOUND.into_response();
     };
     let now = Instant::now();
-    if let Err(wait) = ui_state.ui.rate_limit.begin(from, now) {
+    if let Err(wait) = ui_state.ui.login_rate_limiter.begin(from, now) {
         let seconds = wait.as_secs() + 1;
         let message =
             format!("Too many failed logins from this address. Try again in {seconds} s.");
@@ -144,7 +144,7 @@ async fn login(
             "This login link was already used or has expired. Links are valid for ten minutes.";
         return (StatusCode::FORBIDDEN, message).into_response();
     };
-    ui_state.ui.rate_limit.forgive(from);
+    ui_state.ui.login_rate_limiter.forgive(from);
     tracing::info!(who = session.name, %from, "web UI login");
     let max_age_secs = session.end_ms.saturating_sub(unix_ms()) / 1000;
     let cookie_value = sessions.sign_cookie(&session);

@@ -61,7 +61,7 @@ impl Endpoint {
     }
 
     fn load_tls(&self, signal: Signal) -> Result<Tls, ExporterBuildError> {
-        Tls::read(&self.endpoint, signal, |name| std::env::var(name).ok())
+        Tls::load_from_env(&self.endpoint, signal, |name| std::env::var(name).ok())
             .map_err(ExporterBuildError::InternalFailure)
     }
 

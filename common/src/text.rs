@@ -25,7 +25,6 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 
 const NO_BREAK_SPACE: char = '\u{a0}';
 
-/// Replaces bytes that are not valid UTF-8.
 const REPLACEMENT_CHAR: char = char::REPLACEMENT_CHARACTER;
 
 /// Normalized text: no byte order marks, and `\n` as the line ending.
@@ -148,7 +147,6 @@ impl Text {
         &self.text
     }
 
-    /// Whether the text contains only whitespace.
     #[must_use]
     pub fn is_blank(&self) -> bool {
         self.text.trim_ascii().is_empty()

@@ -27,16 +27,16 @@ fn main() {
     for managed in [false, true] {
         let kind = if managed { "a hundred nodes" } else { "unmanaged" };
         println!("{SERVICES} services, {REAL_SERVERS} real servers, {kind}");
-        bench(managed);
+        bench_planner(managed);
     }
 }
 
-fn bench(managed: bool) {
-    let document = large_document(managed);
+fn bench_planner(has_agents: bool) {
+    let document = large_document(has_agents);
     let changed = with_one_weight_changed(&document);
-    let mut state = initial_state(managed);
+    let mut state = initial_state(has_agents);
     apply_document(&mut state, document.clone());
-    if managed {
+    if has_agents {
         for node in 2..=u64::from(NODES) + 1 {
             let node = NodeId(node);
             let digest = plan_node(&state, node, false).real_server.digest();
@@ -103,7 +103,7 @@ fn report_median_time<T>(label: &str, mut work: impl FnMut() -> T) {
     println!("  {label:<44} {:>8.2} ms", durations[RUNS / 2].as_secs_f64() * 1000.0);
 }
 
-fn initial_state(managed: bool) -> State {
+fn initial_state(has_agents: bool) -> State {
     let candidate = |name: String, address: IpAddr, role| Candidate {
         name,
         roles: BTreeSet::from([role]),
@@ -113,7 +113,7 @@ fn initial_state(managed: bool) -> State {
     };
     let director = candidate("lvs-1".into(), Ipv4Addr::new(192, 0, 2, 1).into(), Role::Director);
     let mut state = State::init("bench", director);
-    for node in 0..if managed { NODES } else { 0 } {
+    for node in 0..if has_agents { NODES } else { 0 } {
         let candidate =
             candidate(format!("web-{node}"), real_server_address(node), Role::RealServer);
         let index = state.applied() + 1;
@@ -140,7 +140,7 @@ fn real_server_address(index: u32) -> IpAddr {
 }
 
 /// Builds a document in which each service has its own pool of 16 or 17 real servers.
-fn large_document(managed: bool) -> Document {
+fn large_document(has_agents: bool) -> Document {
     let addresses = vec![Ipv4Addr::new(192, 0, 2, 100).into()];
     let vip = Vip { attach: Attach::Address, ..Vip::new("web", "eth0", 51, addresses) };
     let mut pools = vec![];
@@ -152,7 +152,7 @@ fn large_document(managed: bool) -> Document {
         let port = 1000 + index;
         let listed = (assigned..upto).map(|index| {
             RealServer::new(
-                real_server_address(if managed { index % NODES } else { index }),
+                real_server_address(if has_agents { index % NODES } else { index }),
                 port,
                 1,
             )

@@ -24,10 +24,10 @@ use crate::time::Mono;
 /// network settings, and new ones need to be probed.
 pub const GRACE: Duration = Duration::from_secs(10);
 
-/// Minimum and maximum interval between commits of the remaining time.
+/// Minimum and maximum interval at which the leader writes the time left until rollback to the Raft log.
 const CHECKPOINT_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 
-/// A node's local countdown for the change that awaits confirmation.
+/// A node's local timer for the automatic rollback of an unconfirmed change.
 #[derive(Clone, Debug, Default)]
 pub struct Countdown {
     /// Index of the entry that last recorded the remaining time, and when this node first saw it.
@@ -37,8 +37,8 @@ pub struct Countdown {
 }
 
 impl Countdown {
-    /// Returns the update that is due now, if any. `regression` is the result of [`first_regression`], which only the
-    /// leader needs to compute.
+    /// Returns the action that is due now: record the remaining time, or roll back. `regression` is the result of
+    /// [`describe_first_regression`], which only the leader needs to compute.
     #[must_use]
     pub fn poll(
         &mut self,
@@ -74,10 +74,10 @@ impl Countdown {
     }
 }
 
-/// An update that the leader should propose.
+/// The leader's next action on an unconfirmed change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CountdownAction {
-    /// Record that this many milliseconds remain.
+    /// Record the time left until rollback, in milliseconds.
     Say(u64),
     /// Roll the change back, for this reason.
     Back(String),
@@ -97,7 +97,7 @@ impl CountdownAction {
 /// Returns the names of working services, and of served VIP groups as `vips/NAME`. A pending change must not break
 /// these.
 #[must_use]
-pub fn healthy_targets(state: &State, facts: &Facts) -> Vec<String> {
+pub fn healthy_services_and_groups(state: &State, facts: &Facts) -> Vec<String> {
     let services =
         explain(state).into_iter().filter(|view| facts.verdict(view).failure().is_none());
     let groups =
@@ -107,13 +107,17 @@ pub fn healthy_targets(state: &State, facts: &Facts) -> Vec<String> {
 
 /// Describes the first service or VIP group that worked before the pending change and now fails.
 #[must_use]
-pub fn first_regression(state: &State, facts: &Facts) -> Option<String> {
-    regressions(state, facts, &state.pending_change()?.well).into_iter().next()
+pub fn describe_first_regression(state: &State, facts: &Facts) -> Option<String> {
+    describe_regressions(state, facts, &state.pending_change()?.well).into_iter().next()
 }
 
-/// Returns one line for each of `healthy_before` that still exists and now fails.
+/// Describes each service or VIP group in `healthy_before` that still exists and now fails.
 #[must_use]
-pub fn regressions(state: &State, facts: &Facts, healthy_before: &[String]) -> Vec<String> {
+pub fn describe_regressions(
+    state: &State,
+    facts: &Facts,
+    healthy_before: &[String],
+) -> Vec<String> {
     let healthy_before: BTreeSet<&str> = healthy_before.iter().map(String::as_str).collect();
     let groups = state
         .document()

@@ -57,8 +57,8 @@ impl ProjectedState {
         Ok(Self { next, settled })
     }
 
-    /// Returns the node's plans for `next` and `settled`. `is_holder` is its current role, which the command is assumed
-    /// not to change.
+    /// Returns the node's desired kernel state right after the command, and after the real servers report readiness.
+    /// `is_holder` is its current role, which the command is assumed not to change.
     #[must_use]
     pub fn plans(&self, node: NodeId, is_holder: bool) -> [NodePlan; 2] {
         [&self.next, &self.settled].map(|state| plan_node(state, node, is_holder))
@@ -74,7 +74,7 @@ pub struct NodePreview {
     pub then: Vec<Op>,
 }
 
-/// Lists a node's operations for the two plans from [`ProjectedState::plans`].
+/// Lists a node's kernel operations for a change: those that run at once, and those after readiness is reported.
 #[must_use]
 pub fn preview_ops(
     observed: &Observed,

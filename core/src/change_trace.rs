@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// One step that a node performed for a change, like a span in a distributed trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
-    /// Unique ID of the step.
     pub id: u64,
     /// ID of the step that caused this step, possibly on another node. 0 if there is none.
     pub parent: u64,
@@ -22,7 +21,7 @@ pub struct Step {
     pub error: String,
     /// The revision that the step applied, if any.
     pub revision: Option<u64>,
-    /// Start time by the requester's clock, in microseconds since the Unix epoch.
+    /// Start time in microseconds since the Unix epoch, by the clock of the node that requested the trace.
     pub begun_us: u64,
     /// Duration in microseconds.
     pub took_us: u64,
@@ -113,7 +112,7 @@ pub use crate::released_paths::aliases::change_trace::*;
 mod tests {
     use super::*;
 
-    fn step(id: u64, parent: u64, begun_us: u64, revision: Option<u64>) -> Step {
+    fn sample_step(id: u64, parent: u64, begun_us: u64, revision: Option<u64>) -> Step {
         Step { id, parent, begun_us, revision, ..Step::default() }
     }
 
@@ -125,14 +124,14 @@ mod tests {
     #[test]
     fn parents_precede_children_and_other_revisions_are_omitted() {
         let steps = [
-            step(1, 9, 10, None),
-            step(2, 1, 12, Some(7)),
-            step(3, 1, 11, None),
-            step(4, 2, 13, None),
+            sample_step(1, 9, 10, None),
+            sample_step(2, 1, 12, Some(7)),
+            sample_step(3, 1, 11, None),
+            sample_step(4, 2, 13, None),
             // This step's parent is on a node that did not respond.
-            step(5, 8, 12, Some(7)),
+            sample_step(5, 8, 12, Some(7)),
             // The next change of the same script.
-            step(6, 9, 20, Some(8)),
+            sample_step(6, 9, 20, Some(8)),
         ];
         assert_eq!(depths_and_ids(&steps, 7), [(0, 1), (1, 3), (1, 2), (2, 4), (0, 5)]);
         assert_eq!(depths_and_ids(&steps, 8), [(0, 6)]);
@@ -141,8 +140,11 @@ mod tests {
 
     #[test]
     fn cyclic_parent_links_are_tolerated() {
-        assert!(depths_and_ids(&[step(1, 2, 1, Some(1)), step(2, 1, 2, None)], 1).is_empty());
-        assert_eq!(depths_and_ids(&[step(1, 1, 1, Some(1))], 1), [(0, 1)]);
+        assert!(
+            depths_and_ids(&[sample_step(1, 2, 1, Some(1)), sample_step(2, 1, 2, None)], 1)
+                .is_empty()
+        );
+        assert_eq!(depths_and_ids(&[sample_step(1, 1, 1, Some(1))], 1), [(0, 1)]);
     }
 
     #[test]

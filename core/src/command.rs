@@ -44,7 +44,8 @@ pub enum Command {
     /// Remove a machine from the fleet.
     Remove {
         name: NodeName,
-        /// Whether the node's addresses get no traffic until they are listed again. False below cluster version 3.
+        /// Whether the node's addresses get no traffic until they are re-added to a pool. False below cluster
+        /// version 3.
         vacates: bool,
     },
     /// Admit a machine that presented a join token.
@@ -76,9 +77,9 @@ pub enum Command {
         /// `None` undrains. A reboot drain does not replace an existing drain.
         drain: Option<Drain>,
     },
-    /// End the reboot drains of a machine that is up again.
+    /// End the drains that a machine set for its reboot, because it is up again.
     Rebooted {
-        /// The places exactly as they were drained.
+        /// The addresses to undrain, which must equal those of the drain command.
         places: Vec<Place>,
     },
     /// Set or remove an operator's override of real servers' health or weight.
@@ -117,7 +118,7 @@ pub enum Command {
     },
     /// Record the leader's observations of the fleet.
     Seen(Vec<Fact>),
-    /// An operator's request, which is audited if it succeeds.
+    /// Execute an operator's request, and add it to the audit log if it succeeds.
     Asked {
         act: AuditRecord,
         /// `None` if the action does not go through the log, such as a failover.
@@ -143,7 +144,7 @@ pub enum Command {
     },
     /// Set the fleet ID, unless it is already set.
     SetFleetId(FleetId),
-    /// Apply a holder's journal, except for superseded changes.
+    /// Apply the changes that a holder made locally without a quorum, except those superseded since.
     Merge(Merge),
 }
 
@@ -228,11 +229,11 @@ pub struct Amend {
     /// The revision that the delta applies to. The change is rejected as stale unless this revision is current.
     pub base: u64,
     pub amendment: DocumentDelta,
-    /// See [`Apply::author`].
+    /// Who made the change; see [`Apply::author`].
     pub author: String,
-    /// See [`Apply::message`].
+    /// The author's reason for the change; may be empty.
     pub message: String,
-    /// See [`Apply::unix_ms`].
+    /// Time of the change in Unix milliseconds, for display only.
     pub unix_ms: u64,
 }
 
@@ -280,24 +281,24 @@ pub struct Enrol {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     pub node: NodeId,
-    /// [`crate::plan::RealServerConfig::digest`] of the plan that the report refers to.
+    /// Identifies the network settings that the report refers to: [`crate::plan::RealServerConfig::digest`].
     pub digest: u64,
     /// `None` if the settings are applied and verified; otherwise a one-line reason.
     pub fault: Option<String>,
     /// The fault, if any, of each VIP, tunnel, port, rule and route, by [key](crate::plan::RealServerSide::items). From
-    /// cluster version 4, these take precedence, and a service needs only its own items. If `None`, `fault` applies to
-    /// all items.
+    /// cluster version 4, this replaces `fault`, so that a fault affects only the services that use the item. If
+    /// `None`, `fault` applies to all items.
     pub items: Option<BTreeMap<u64, Option<String>>>,
 }
 
 impl Readiness {
-    /// Returns a placeholder for the first report of a machine that was already serving when it joined.
+    /// Returns a provisional "ready" report for a real server that already had traffic when its agent joined.
     #[must_use]
     pub const fn adopted(node: NodeId) -> Self {
         Self { node, digest: 0, fault: None, items: None }
     }
 
-    /// Whether this report is the [`Self::adopted`] placeholder.
+    /// Whether this is the provisional report of [`Self::adopted`], not one that the node sent.
     #[must_use]
     pub fn is_adopted(&self) -> bool {
         *self == Self::adopted(self.node)
@@ -411,13 +412,13 @@ pub enum Rejection {
 pub struct RevisionSummary {
     /// The revision number, starting at 1.
     pub revision: u64,
-    /// See [`Apply::author`].
+    /// Who made the change; see [`Apply::author`].
     pub author: String,
     /// The client's address; may be empty.
     pub from: String,
     /// Time of the change in Unix milliseconds.
     pub unix_ms: u64,
-    /// See [`Apply::message`].
+    /// The author's reason for the change; may be empty.
     pub message: String,
     /// One line per changed object, such as `services/web: scheduler wlc -> rr`.
     pub changes: Vec<String>,

@@ -56,7 +56,7 @@ pub struct Score {
     pub failing: u32,
     /// The configured `track.priority`.
     pub priority: Option<u8>,
-    /// The sum of the weights that apply.
+    /// The sum of the tracked items' weights that currently apply, which is added to the priority.
     pub adjustment: i32,
     /// The reason why `adjustment` is below its maximum.
     pub lowered: Option<String>,
@@ -69,9 +69,9 @@ impl Score {
         self.priority.map(|priority| (i32::from(priority) + self.adjustment).clamp(1, 254))
     }
 
-    /// Returns why weights rank this director below `other`, if they do. Weights must overcome a lead in priority, and
-    /// priority alone never moves the VIPs.
-    fn weight_deficit(&self, other: &Self) -> Option<String> {
+    /// Returns why tracked items' weights rank this director below `other`, if they do. The weights must overcome any
+    /// lead in `track.priority`, because priority alone never moves the VIPs.
+    fn weight_deficit_reason(&self, other: &Self) -> Option<String> {
         let overtaken = self
             .effective()
             .zip(other.effective())
@@ -111,8 +111,8 @@ pub struct Deficit {
     pub criterion: Criterion,
     /// One-line description of the worse director's fault.
     pub reason: String,
-    /// Whether the worse director serves a VIP group whose arbiters answer neither director. Such a group can only be
-    /// held under a lease.
+    /// Whether the worse director serves a VIP group whose arbiters answer neither it nor the better director. Such a
+    /// group can only be held under a lease.
     pub needs_lease: bool,
 }
 
@@ -148,14 +148,16 @@ impl Fitness {
     /// of VIP groups in the fleet.
     #[must_use]
     pub fn deficit(&self, other: &Self, group_count: usize) -> Option<Deficit> {
-        let (own_deficit, other_deficit) =
-            (self.first_deficit(other, group_count)?, other.first_deficit(self, group_count));
+        let (own_deficit, other_deficit) = (
+            self.most_important_deficit(other, group_count)?,
+            other.most_important_deficit(self, group_count),
+        );
         other_deficit
             .is_none_or(|other_deficit| own_deficit.criterion < other_deficit.criterion)
             .then_some(own_deficit)
     }
 
-    fn first_deficit(&self, other: &Self, group_count: usize) -> Option<Deficit> {
+    fn most_important_deficit(&self, other: &Self, group_count: usize) -> Option<Deficit> {
         let (own_unserved, other_unserved) =
             (self.unserved_groups(other), other.unserved_groups(self));
         let unserved_reason =
@@ -174,9 +176,9 @@ impl Fitness {
             _ => None,
         };
         let weight_reason = match (&self.programs, &other.programs) {
-            (Programs::Pass, Programs::Pass) => self.score.weight_deficit(&other.score),
+            (Programs::Pass, Programs::Pass) => self.score.weight_deficit_reason(&other.score),
             (Programs::Fail(_), Programs::Fail(_)) if self.score.failing == other.score.failing => {
-                self.score.weight_deficit(&other.score)
+                self.score.weight_deficit_reason(&other.score)
             }
             _ => None,
         };
@@ -215,8 +217,8 @@ impl Fitness {
         })
     }
 
-    /// Returns the groups that this director would not serve, with reasons. Silent arbiters count only if they answer
-    /// `other`, because they may be down themselves.
+    /// Returns the VIP groups that this director would not serve, each with the reason. An arbiter that does not answer
+    /// counts only if it answers `other`, because it may be down itself.
     fn unserved_groups(&self, other: &Self) -> BTreeMap<&str, String> {
         let cut_off = self.connected.iter().filter(|(group, connected)| {
             !**connected && other.connected.get(*group) == Some(&true)
@@ -227,7 +229,7 @@ impl Fitness {
         cut_off.chain(unclaimable).collect()
     }
 
-    /// Compares the real servers that this director reaches with those that the leader reaches.
+    /// Returns `Less` if this director is cut off from the real servers, and `Greater` if it finds that the leader is.
     fn reachability_vs_leader(&self) -> std::cmp::Ordering {
         let health = &self.real_servers;
         health.finds_leader_cut_off().cmp(&(health.is_cut_off() && !health.finds_leader_cut_off()))
@@ -240,8 +242,8 @@ pub fn disconnected(group: &str) -> String {
     format!("vips/{group}: neither the gateway nor an arbiter answers on its interface")
 }
 
-/// Returns the best of `others` (in order of preference) that outranks the holder and could take over.
-/// `quorum_writable` is whether a majority of voters can write their logs: an election needs that, but the lease does
+/// Returns the best director in `others` (most preferred first) that outranks the holder and could take over.
+/// `quorum_writable` is whether a majority of voters can write their logs, which an election needs but the lease does
 /// not.
 #[doc(hidden)]
 #[must_use]

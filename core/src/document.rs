@@ -38,7 +38,8 @@ pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object,
 pub(crate) use routed_vips::routing_loop_message;
 pub use routed_vips::{abandoned_groups, attach_changes, routing_loops};
 pub use warnings::{
-    STRICT_PAIR_WARNING, advice, advice_on_change, advice_on_voters, dh_zero_weight_warning, lint,
+    STRICT_TWO_VOTER_WARNING, advice, advice_on_change, advice_on_voters, dh_zero_weight_warning,
+    lint,
 };
 
 use crate::model::Document;
@@ -94,10 +95,10 @@ pub fn objects() -> impl Iterator<Item = &'static Object> {
 /// Returns all faults: parse errors in tree order, then rule violations. A violation that depends on an unparsable
 /// value is omitted.
 pub fn decode(value: &Value) -> Result<Document, Vec<Fault>> {
-    let (document, mut faults) = read(value);
+    let (document, mut faults) = parse_unvalidated(value);
     let parse_fault_count = faults.len();
-    for finding in collect_findings(&document).0 {
-        if !finding.depends_on_any(&faults[..parse_fault_count]) {
+    for finding in collect_violations(&document).0 {
+        if !finding.involves_parse_error(&faults[..parse_fault_count]) {
             faults.push(finding.fault);
         }
     }
@@ -113,7 +114,7 @@ pub fn decode(value: &Value) -> Result<Document, Vec<Fault>> {
 ///
 /// Returns a fault for each unknown or missing key, and for each value of the wrong type.
 pub fn decode_committed(value: &Value) -> Result<Document, Vec<Fault>> {
-    let (document, faults) = read(value);
+    let (document, faults) = parse_unvalidated(value);
     if faults.is_empty() { Ok(document) } else { Err(faults) }
 }
 
@@ -136,7 +137,7 @@ pub fn encode(document: &Document) -> Value {
 /// Returns all rule violations in document order; empty if the document is valid.
 #[must_use]
 pub fn faults(document: &Document) -> Vec<Fault> {
-    collect_findings(document).0.into_iter().map(|finding| finding.fault).collect()
+    collect_violations(document).0.into_iter().map(|finding| finding.fault).collect()
 }
 
 /// Returns one line for each changed object, in document order: `services/web: scheduler wlc -> rr`.
@@ -150,10 +151,24 @@ pub fn changes(old: &Document, new: &Document) -> Vec<String> {
     fleet.append_summary_line("fleet", None, &mut lines);
 
     let (pools, services) = (&old.pools, &old.services);
-    grammar::diff_by_name("vips", &old.vips, &new.vips, |vip| &vip.name, vip::diff, &mut lines);
-    grammar::diff_by_name("pools", pools, &new.pools, |pool| &pool.name, pool::diff, &mut lines);
+    grammar::diff_named_objects(
+        "vips",
+        &old.vips,
+        &new.vips,
+        |vip| &vip.name,
+        vip::diff,
+        &mut lines,
+    );
+    grammar::diff_named_objects(
+        "pools",
+        pools,
+        &new.pools,
+        |pool| &pool.name,
+        pool::diff,
+        &mut lines,
+    );
     let diff_service = service::diff;
-    grammar::diff_by_name(
+    grammar::diff_named_objects(
         "services",
         services,
         &new.services,
@@ -164,8 +179,8 @@ pub fn changes(old: &Document, new: &Document) -> Vec<String> {
     lines
 }
 
-/// Parses the document without validating it. The result is usable only if there are no faults.
-fn read(value: &Value) -> (Document, Vec<Fault>) {
+/// Returns the document and its parse errors. The document is usable only if there are none.
+fn parse_unvalidated(value: &Value) -> (Document, Vec<Fault>) {
     let mut faults = Faults::default();
     let mut map = Map::open(At { path: String::new(), value }, &DOCUMENT, &mut faults);
     let fleet = map.required("fleet", fleet_settings::read).unwrap_or_default();
@@ -177,7 +192,7 @@ fn read(value: &Value) -> (Document, Vec<Fault>) {
 }
 
 /// Returns all rule violations, each with the paths that it depends on.
-fn collect_findings(document: &Document) -> Findings {
+fn collect_violations(document: &Document) -> Findings {
     let mut findings = Findings(Vec::new());
     fleet_settings::validate(&document.fleet, &mut findings);
     vip::validate(document, &mut findings);

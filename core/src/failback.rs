@@ -25,14 +25,14 @@ pub const FLAP_WINDOW: Duration = Duration::from_secs(60);
 pub const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum backoff after failed failbacks.
 pub const LONGEST_PAUSE: Duration = Duration::from_secs(640);
-/// Time within which this node must get the VIPs for an announced manual move to count.
+/// Time after an operator's move is announced within which this node must get the VIPs for the move to count as manual.
 pub const MANUAL_MOVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of polling one preferred director.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     pub node: NodeId,
-    /// Identifies the run of the director's agent, or 0 if it did not respond. A change interrupts its eligibility.
+    /// Incarnation of the director's agent, or 0 if it did not respond. A restart interrupts its eligibility.
     pub run: u64,
     /// `Ok` if the director could hold the VIPs now, or the reason why it cannot.
     pub fit: Result<(), String>,
@@ -78,7 +78,7 @@ pub enum Until {
 /// The poll history of one preferred director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Candidate {
-    agent_run: u64,
+    agent_incarnation: u64,
     /// Start time and number of the consecutive polls that found the director eligible.
     eligible_streak: Option<(Mono, u32)>,
     polled_at: Mono,
@@ -94,23 +94,23 @@ struct FailedAttempts {
 /// The failback state machine of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
-    tenure: Option<u64>,
+    current_tenure: Option<u64>,
     /// When a manual move to this node was announced, while it was not the holder.
     manual_move_announced_at: Option<Mono>,
     /// Whether an operator requested the current tenure.
     is_manual_tenure: bool,
-    /// Directors that have been ineligible or have restarted since the manual move, and so are targets again.
-    rearmed_targets: BTreeSet<NodeId>,
-    candidates: BTreeMap<NodeId, Candidate>,
+    /// Preferred directors that were ineligible or restarted after a manual move, which re-enables failback to them.
+    reenabled_targets: BTreeSet<NodeId>,
+    preferred_directors: BTreeMap<NodeId, Candidate>,
     failed_attempts: BTreeMap<NodeId, FailedAttempts>,
     /// Target and time of the last successful move, kept until it is clear whether the move lasted.
     last_move: Option<(NodeId, Mono)>,
 }
 
 impl Machine {
-    /// Records that an operator wants this node to hold the VIPs, which it is about to get or already has.
+    /// Records that an operator moved, or is about to move, the VIPs to this node, which suspends failback.
     pub fn announce_manual_move(&mut self, now: Mono) {
-        match self.tenure {
+        match self.current_tenure {
             Some(_) => self.mark_manual_tenure(),
             None => self.manual_move_announced_at = Some(now),
         }
@@ -118,10 +118,10 @@ impl Machine {
 
     /// Resets the per-tenure state when this node is not the holder.
     pub fn released(&mut self) {
-        self.tenure = None;
+        self.current_tenure = None;
         self.is_manual_tenure = false;
-        self.rearmed_targets.clear();
-        self.candidates.clear();
+        self.reenabled_targets.clear();
+        self.preferred_directors.clear();
     }
 
     /// Processes one poll by the holder and returns the next action. `observations` covers the directors that are
@@ -135,7 +135,7 @@ impl Machine {
         observations: &[Observation],
         sync_enabled: bool,
     ) -> Verdict {
-        if self.tenure != Some(tenure) {
+        if self.current_tenure != Some(tenure) {
             self.begin_tenure(now, tenure);
         }
         self.record_observations(now, observations);
@@ -153,27 +153,27 @@ impl Machine {
         };
         let to = observation.node;
         if let Err(reason) = &observation.fit {
-            return wait(to, Until::Fit(reason.clone()));
+            return wait_verdict(to, Until::Fit(reason.clone()));
         }
-        if self.is_manual_tenure && !self.rearmed_targets.contains(&to) {
-            return wait(to, Until::Operator);
+        if self.is_manual_tenure && !self.reenabled_targets.contains(&to) {
+            return wait_verdict(to, Until::Operator);
         }
         if let Some(backoff) = self.remaining_backoff(now, to) {
-            return wait(to, Until::Pause(backoff));
+            return wait_verdict(to, Until::Pause(backoff));
         }
         let (eligible_since, polls) = self
-            .candidates
+            .preferred_directors
             .get(&to)
             .and_then(|candidate| candidate.eligible_streak)
             .unwrap_or((now, 1));
         match policy {
             Failback::Never => Verdict::Stay,
-            Failback::Immediate if polls < 2 => wait(to, Until::Proven(POLL_INTERVAL)),
+            Failback::Immediate if polls < 2 => wait_verdict(to, Until::Proven(POLL_INTERVAL)),
             Failback::Immediate => Verdict::Move(to),
             Failback::Delayed(delay) => {
                 let remaining = delay.saturating_sub(now.since(eligible_since));
                 if !remaining.is_zero() {
-                    wait(to, Until::Proven(remaining))
+                    wait_verdict(to, Until::Proven(remaining))
                 } else if sync_enabled {
                     Verdict::Compare(to)
                 } else {
@@ -188,7 +188,7 @@ impl Machine {
     pub fn on_sync_checked(&self, to: NodeId, outcome: Result<(), String>) -> Verdict {
         match outcome {
             Ok(()) => Verdict::Move(to),
-            Err(reason) => wait(to, Until::Synchronised(reason)),
+            Err(reason) => wait_verdict(to, Until::Synchronised(reason)),
         }
     }
 
@@ -205,12 +205,12 @@ impl Machine {
         };
         self.failed_attempts.insert(to, FailedAttempts { backoff, retry_at: now.after(backoff) });
         // Polls from before the failed attempt no longer count.
-        self.candidates.remove(&to);
+        self.preferred_directors.remove(&to);
     }
 
     fn begin_tenure(&mut self, now: Mono, tenure: u64) {
         self.released();
-        self.tenure = Some(tenure);
+        self.current_tenure = Some(tenure);
         if self
             .manual_move_announced_at
             .take()
@@ -230,18 +230,20 @@ impl Machine {
 
     fn mark_manual_tenure(&mut self) {
         self.is_manual_tenure = true;
-        self.rearmed_targets.clear();
+        self.reenabled_targets.clear();
     }
 
     fn record_observations(&mut self, now: Mono, observations: &[Observation]) {
-        self.candidates
+        self.preferred_directors
             .retain(|node, _| observations.iter().any(|observation| observation.node == *node));
         for observation in observations {
-            let previous = self.candidates.get(&observation.node);
-            let same_run = previous.filter(|previous| previous.agent_run == observation.run);
-            let restarted = previous.is_some_and(|previous| previous.agent_run != observation.run);
+            let previous = self.preferred_directors.get(&observation.node);
+            let same_run =
+                previous.filter(|previous| previous.agent_incarnation == observation.run);
+            let restarted =
+                previous.is_some_and(|previous| previous.agent_incarnation != observation.run);
             if observation.fit.is_err() || restarted {
-                self.rearmed_targets.insert(observation.node);
+                self.reenabled_targets.insert(observation.node);
             }
             let eligible_streak = observation.fit.is_ok().then(|| {
                 let recent =
@@ -250,9 +252,9 @@ impl Machine {
                     recent.and_then(|same_run| same_run.eligible_streak).unwrap_or((now, 0));
                 (since, polls.saturating_add(1))
             });
-            self.candidates.insert(
+            self.preferred_directors.insert(
                 observation.node,
-                Candidate { agent_run: observation.run, eligible_streak, polled_at: now },
+                Candidate { agent_incarnation: observation.run, eligible_streak, polled_at: now },
             );
         }
     }
@@ -263,7 +265,7 @@ impl Machine {
     }
 }
 
-/// Maximum number of connections to compare. Of more connections, those with the lowest digests are sampled.
+/// Maximum number of connections that two directors compare. Those with the lowest digests are sampled.
 pub const SAMPLE: usize = 1024;
 
 /// A sample of the holder's connections, built while the connection table is read.
@@ -308,7 +310,7 @@ pub fn check_sync_ratio(synced: usize, sampled: usize) -> Result<(), String> {
     Err(format!("it has synchronized {synced} of {total} established connections, and needs 95 %"))
 }
 
-fn wait(to: NodeId, until: Until) -> Verdict {
+fn wait_verdict(to: NodeId, until: Until) -> Verdict {
     Verdict::Wait(Waiting { to, until })
 }
 

@@ -93,12 +93,12 @@ pub struct Check {
     /// The reason why the server is down. Taken from the replicated state until a local probe fails.
     fault: String,
     is_fault_inherited: bool,
-    /// A different failure reason seen while the server is down, and its count of consecutive probes.
+    /// A new failure reason that may replace `fault`, and the number of consecutive probes that reported it.
     candidate_fault: Option<(String, u32)>,
     /// Consecutive failed probes while the server is not yet down.
-    failures: u32,
+    consecutive_failures: u32,
     /// Consecutive successful probes while the server is down.
-    successes: u32,
+    consecutive_successes: u32,
     /// `None` while a probe is in flight.
     next_probe_at: Option<Mono>,
 }
@@ -118,8 +118,8 @@ impl Check {
             fault: known_fault.unwrap_or_default().to_owned(),
             is_fault_inherited: known_fault.is_some(),
             candidate_fault: None,
-            failures: 0,
-            successes: 0,
+            consecutive_failures: 0,
+            consecutive_successes: 0,
             next_probe_at: Some(first_probe_at),
         }
     }
@@ -135,8 +135,8 @@ impl Check {
         (self.health == Health::Down).then_some(&self.fault)
     }
 
-    /// Returns the failure reason only if a probe of this check has failed, not if the reason is inherited.
-    pub(crate) fn own_fault(&self) -> Option<&str> {
+    /// Returns the failure reason if a local probe found it, and `None` if it came from the replicated state.
+    pub(crate) fn locally_observed_fault(&self) -> Option<&str> {
         self.fault().filter(|_| !self.is_fault_inherited)
     }
 
@@ -177,37 +177,37 @@ impl Check {
     }
 
     fn record_success(&mut self, now: Mono) {
-        self.failures = 0;
+        self.consecutive_failures = 0;
         self.candidate_fault = None;
         self.next_probe_at = Some(now.after(self.settings.interval));
         if self.health == Health::Down {
-            self.successes += 1;
-            if self.successes < self.settings.rise {
+            self.consecutive_successes += 1;
+            if self.consecutive_successes < self.settings.rise {
                 return;
             }
-            self.successes = 0;
+            self.consecutive_successes = 0;
         }
         self.health = Health::Up;
     }
 
     fn record_failure(&mut self, failure: &str, now: Mono) {
         if self.health == Health::Down {
-            self.successes = 0;
+            self.consecutive_successes = 0;
             self.next_probe_at = Some(now.after(self.settings.interval));
             self.update_fault(failure);
-        } else if self.failures < self.settings.retries {
-            self.failures += 1;
+        } else if self.consecutive_failures < self.settings.retries {
+            self.consecutive_failures += 1;
             self.next_probe_at = Some(now.after(self.settings.delay_before_retry));
         } else {
-            self.fault = format_fault(failure, self.failures + 1);
-            (self.failures, self.is_fault_inherited) = (0, false);
+            self.fault = format_fault(failure, self.consecutive_failures + 1);
+            (self.consecutive_failures, self.is_fault_inherited) = (0, false);
             self.health = Health::Down;
             self.next_probe_at = Some(now.after(self.settings.interval));
         }
     }
 
-    /// Replaces the failure reason once as many consecutive probes report a new one as it takes to go down, because
-    /// each change is replicated to the whole fleet. A reason inherited from another leader is replaced immediately.
+    /// Replaces the failure reason after a new one repeats for as many probes as it takes to go down. The delay limits
+    /// writes to the Raft log. A reason from the replicated state is replaced immediately.
     fn update_fault(&mut self, failure: &str) {
         let inherited = std::mem::take(&mut self.is_fault_inherited);
         if self.fault.starts_with(failure) {

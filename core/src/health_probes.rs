@@ -18,7 +18,7 @@ pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
 pub use probe_location::Delegate;
 pub use probe_spec::{Query, queries};
-pub(crate) use routed_pools::from_document as routed_pools;
+pub(crate) use routed_pools::routed_pools_by_name as routed_pools;
 pub use routed_results::{Reach, RoutedResults};
 pub use scheduler::{Change, ProbeScheduler};
 pub use second_opinion::SecondOpinion;

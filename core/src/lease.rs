@@ -57,7 +57,7 @@ pub enum Input {
     },
     /// Raft's term, leader or commit state changed.
     Raft(RaftView),
-    /// Raft received an append or heartbeat from the current leader. Affects only campaign timing, never a promise.
+    /// Raft received an append or heartbeat from the leader. This can delay a campaign, but never extends a promise.
     LeaderHeard,
     /// The voters of the *applied* Raft configuration. Change one voter at a time, so that consecutive majorities
     /// intersect. A node that is not listed neither holds nor campaigns. It still makes promises, because its own view
@@ -79,7 +79,7 @@ pub enum Input {
         /// The target of the leadership transfer; other nodes delay their campaigns. It must still win its own lease.
         successor: Option<NodeId>,
     },
-    /// Request these durations from the next HOLD on. For tests; [`Timing::adaptive`] changes them automatically.
+    /// Sets the promise, lease and heartbeat durations from the next HOLD on. For tests; see also [`Timing::adaptive`].
     Ask(Span),
     /// Overrides [`Timing::release_margin`], the time before expiry at which an unrenewed lease is released. This only
     /// affects how long a holder waits for a late renewal. Use zero if no address must be removed from an interface,
@@ -126,7 +126,7 @@ impl std::fmt::Display for Standing {
     }
 }
 
-/// A request to the vote gate for a Raft step that could elect a leader (ADR 0002 rule 2).
+/// Raft's request for permission to take a step that could elect a leader, such as a vote (ADR 0002 rule 2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GateRequest {
     /// Request ID chosen by the caller, and returned in [`Effect::Pass`] or [`Effect::Drop`].
@@ -180,7 +180,7 @@ pub enum Effect {
     },
     /// The lease expired and a renewal is pending. Emit nothing until [`Effect::Resume`] or [`Effect::Release`].
     Lapse,
-    /// The expired lease was renewed, and no other node can have held meanwhile. Make up for withheld emissions.
+    /// The expired lease was renewed, and no other node can have held the VIPs meanwhile. Send what was skipped.
     Resume {
         until: Mono,
     },
@@ -226,7 +226,7 @@ mod tests {
 
     /// These texts are logged for operators, who do not know this module's identifiers.
     #[test]
-    fn standing_is_displayed_as_plain_text() {
+    fn eligibility_and_rank_are_displayed_as_plain_text() {
         let display = |eligible, rank, witness| Standing { eligible, rank, witness }.to_string();
         assert_eq!(display(true, 0, false), "is first in line for the VIPs");
         assert_eq!(display(true, 1, false), "is a standby behind 1 other director");

@@ -11,7 +11,7 @@ use crate::model::{Member, NodeId};
 /// failures than five.
 pub const MAX_VOTING_DIRECTORS: usize = 5;
 
-/// With fewer directors than this, real servers vote as witnesses, because it takes three voters to tolerate a failure.
+/// Number of voters needed to tolerate a failure. With fewer directors, real servers vote as witnesses.
 pub const FEWEST_VOTERS: usize = 3;
 
 /// Maximum number of committed entries that a learner may lack when it is promoted. A voter that lags further would
@@ -71,14 +71,14 @@ pub struct UnavailableMembers {
 }
 
 /// Returns the desired voters if all members are alive: up to [`MAX_VOTING_DIRECTORS`] directors, plus real servers if
-/// they complete [`FEWEST_VOTERS`], lowest IDs first. Empty only if there are no members.
+/// they bring the count to [`FEWEST_VOTERS`], lowest IDs first. Empty only if there are no members.
 #[must_use]
 pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<NodeId> {
     desired_voters(members, &BTreeSet::new(), &BTreeSet::new())
 }
 
-/// Like [`voters`], but prefers reachable members. A witness keeps its vote when one with a lower ID returns, because
-/// all witnesses are equivalent.
+/// Returns the members that should vote, preferring reachable ones. A witness keeps its vote when one with a lower ID
+/// returns, because all witnesses are equivalent.
 fn desired_voters<'a>(
     members: impl IntoIterator<Item = &'a Member>,
     silent: &BTreeSet<NodeId>,
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn directors_vote_and_witnesses_fill_up_to_three_voters() {
+    fn real_servers_vote_only_when_needed_to_reach_three_voters() {
         let table = [
             ("", ""),
             ("1d", "1"),
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn inactive_nodes_are_not_promoted_and_removals_keep_an_active_majority() {
+    fn membership_change_waits_when_it_would_rely_on_an_inactive_node() {
         // members, voters, learners, leader, active nodes, expected. All match indexes are at the commit index.
         let table = [
             // Witness 3 is dead and removed, and its replacement is rebooting.
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn membership_always_converges_and_leader_keeps_its_vote() {
+    fn membership_converges_without_the_leader_removing_its_own_vote() {
         // Check the transition between every pair of fleets with up to four nodes and these roles.
         let kinds = ["", "d", "r", "dr"];
         let fleets: Vec<Vec<Member>> = (1..256usize)

@@ -94,7 +94,7 @@ impl Document {
 pub struct Fleet {
     /// Empty until the first document is applied; then it must be the name given to `lvs-agent init`.
     pub name: String,
-    /// Takeover policy without a quorum.
+    /// Whether VIPs are kept or claimed when no majority of voters is reachable.
     pub no_quorum: NoQuorum,
     /// Whether a VIP group moves back to a preferred director that returns.
     pub failback: Failback,
@@ -108,10 +108,10 @@ pub struct Fleet {
 /// The policy for VIPs when no majority of voters is reachable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NoQuorum {
-    /// A VIP is held only under a lease, so without a quorum no director answers for it.
+    /// A VIP is held only under a lease, so without a quorum no director holds it.
     #[default]
     Strict,
-    /// A holder that loses the quorum keeps the VIPs as long as no other node contests them.
+    /// A holder that loses the quorum keeps the VIPs as long as no other node claims them.
     Sticky,
     /// Like `Sticky`. In addition, a director without a quorum claims a VIP that no node answers for.
     VrrpFallback,

@@ -40,7 +40,7 @@ pub struct Claim {
 pub struct FleetView {
     /// This node's ID.
     pub own: NodeId,
-    /// This node's epoch.
+    /// Number of times that the fleet was recovered from a surviving node, according to this node.
     pub epoch: u64,
     /// The applied state.
     pub state: Arc<State>,
@@ -48,8 +48,8 @@ pub struct FleetView {
     /// Removed nodes that are still in the Raft configuration.
     pub departing: BTreeSet<NodeId>,
     pub leader: Option<NodeId>,
-    /// Whether this node recently received a message from a known leader, or leads other voters. If so, it does not
-    /// need an unknown node to catch up.
+    /// Whether this node recently received a message from a known leader, or leads other voters. If not, it may have
+    /// missed a node's admission, and may need that unknown node to catch up.
     pub up_to_date: bool,
 }
 

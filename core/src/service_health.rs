@@ -254,7 +254,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The reasons why a service is not fully healthy, worst first. Empty if it is serving.
+/// A service's health, as the reasons why it is not fully healthy, worst first. Empty if it is fully healthy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict(pub Vec<Reason>);
 
@@ -271,8 +271,7 @@ impl Verdict {
         self.0.iter().any(|it| it.level() == Level::Down && !matches!(it, Reason::Sorry { .. }))
     }
 
-    /// Returns the worst reason that marks a configuration change as failed. Reasons that concern the VIP group are
-    /// ignored.
+    /// Returns the worst reason that counts as a failed configuration change. Ignores problems of the VIP group itself.
     #[must_use]
     pub fn failure(&self) -> Option<&Reason> {
         let is_failure = |it: &&Reason| {
@@ -311,7 +310,7 @@ impl Announced {
     pub fn from_routes(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
         let routes: Vec<(Option<Route>, bool)> = directors.collect();
         let families = [false, true].map(|ipv6| {
-            Self::evaluate_routes(
+            Self::route_problem(
                 routes
                     .iter()
                     .map(|(route, drained)| (route.map(|it| it.of_family(ipv6)), *drained)),
@@ -340,7 +339,7 @@ impl Announced {
         }
     }
 
-    fn evaluate_routes(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Option<Reason> {
+    fn route_problem(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Option<Reason> {
         let (mut known_announced, mut maybe_announced, mut ready, mut total) = (false, false, 0, 0);
         for (route, drained) in directors {
             let announces = route.is_none_or(|it| it.effective() != Announcement::Withdrawn);
@@ -378,9 +377,9 @@ pub struct Holder {
     pub unleased: bool,
     /// VIP groups that the holder cannot claim, each with the reason.
     pub unclaimable: BTreeMap<String, String>,
-    /// VIP groups for which the holder answers for no address.
+    /// VIP groups whose VIPs the holder has not claimed yet, or yields to another VRRP router.
     pub silent: BTreeSet<String>,
-    /// VIP groups whose `ensure` script has not succeeded since the claim, each with the reason.
+    /// VIP groups with a periodic (`ensure`) notify script that has not succeeded since the claim, with the reason.
     pub unconfirmed: BTreeMap<String, String>,
     /// VIP groups on whose network neither the gateway nor an arbiter answers.
     pub disconnected: BTreeSet<String>,

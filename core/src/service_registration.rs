@@ -130,8 +130,8 @@ fn health_from_verdict(verdict: &Verdict) -> Health {
         .map_or(Health::Passing, |it| Health::Warning(it.to_string()))
 }
 
-/// The leader's record of the fleet's entries in one registry. The health is `None` until this leader has published the
-/// entry.
+/// The leader's record of the fleet's entries in one registry, with each entry's published health. The health is `None`
+/// until this leader has published the entry.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger(BTreeMap<Entry, Option<Health>>);
 

@@ -12,7 +12,7 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// The state of a director that receives a consent request.
+/// The state of a director that receives a sole voter's request for consent to lead alone.
 #[derive(Clone, Copy, Debug)]
 pub struct Responder {
     pub id: NodeId,
@@ -23,7 +23,7 @@ pub struct Responder {
     pub sole_voter: bool,
 }
 
-/// The reason why a director refuses consent.
+/// The reason why a director refuses to let another lead as sole voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
     /// The responder is the leader, so the requester will follow it.

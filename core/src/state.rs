@@ -84,12 +84,11 @@ pub struct State {
     fleet_id: Option<FleetId>,
     /// The current document and earlier revisions.
     history: History,
-    /// The cluster version, as set by log entries.
-    version: u32,
+    recorded_cluster_version: u32,
     members: Arc<BTreeMap<NodeId, Member>>,
     /// Recently removed members, oldest first.
     former_members: VecDeque<Member>,
-    next_id: u64,
+    next_node_id: u64,
     /// Latest readiness report of each current member.
     readiness: ReadinessReports,
     /// Health check failures by pool and real server. Only for current real servers of pools with a health check.
@@ -121,11 +120,11 @@ pub struct State {
     pending_change: Option<PendingChange>,
     /// Route reports and director drains for routed VIP groups.
     routes: Routes,
-    /// Real servers that were down in the log. Set only in the local view of a director that is cut off from the log.
+    /// Real servers that were down when this director lost contact with the Raft log. `None` in the replicated state.
     down_when_detached: Option<Arc<BTreeSet<(String, SocketAddr)>>>,
-    /// This director's own health check failures. Set only in the view from which it programs its kernel.
+    /// Failures of this director's own health checks. Set only in the local copy that it programs its kernel from.
     local_failures: Arc<LocalFailures>,
-    /// Diff from the previous document to the current one, if this state applied the change.
+    /// The pools and services changed by the current revision; absent after a restore from a snapshot.
     document_diff: DocumentDiff,
 }
 
@@ -138,10 +137,10 @@ impl Default for State {
             fleet_id: None,
             recent_changes: Arc::default(),
             history: History::default(),
-            version: OLDEST,
+            recorded_cluster_version: OLDEST,
             members: Arc::default(),
             former_members: VecDeque::new(),
-            next_id: 1,
+            next_node_id: 1,
             readiness: ReadinessReports::default(),
             health_faults: BTreeMap::new(),
             slow_starts: SlowStarts::default(),
@@ -171,8 +170,9 @@ impl State {
     /// applied yet.
     #[must_use]
     pub fn init(fleet: impl Into<String>, first_node: Candidate) -> Self {
-        let mut state = Self { fleet_name: fleet.into(), version: LEVEL, ..Self::default() };
-        state.admit(first_node);
+        let mut state =
+            Self { fleet_name: fleet.into(), recorded_cluster_version: LEVEL, ..Self::default() };
+        state.admit_member(first_node);
         state
     }
 
@@ -287,7 +287,7 @@ impl State {
         }
     }
 
-    /// Whether the address belongs to a removed node and has been listed in a pool ever since the removal.
+    /// Whether the address belongs to a removed node and has stayed in a pool since. Such an address gets no traffic.
     #[must_use]
     pub fn has_left(&self, address: IpAddr) -> bool {
         self.removed_addresses.0.contains(&address)
@@ -321,8 +321,8 @@ impl State {
         let previous_servers = self.capture_real_servers(&document.pools);
         let before = Arc::clone(self.document());
         self.history.push(summary, document);
-        self.prune_discovered(&before);
-        self.seed_discovered_from_lists(&before);
+        self.prune_discovery_results(&before);
+        self.seed_discovery_from_static_servers(&before);
         self.prune_health();
         self.mark_new_servers_unprobed(previous_servers);
         self.prune_removed_addresses();
@@ -333,7 +333,7 @@ impl State {
     }
 
     /// Applies a delta to the current document and stores the result with [`Self::replace_document`].
-    fn amend_document(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
+    fn apply_document_delta(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
         self.raise_cluster_version(Feature::Deltas.level());
         let Amend { base, amendment, author, message, unix_ms } = amend;
         let document =
@@ -350,7 +350,7 @@ impl State {
 
     /// Raises the cluster version. Level 3 has no finalize entry: the first delta, audit record or event raises it.
     fn raise_cluster_version(&mut self, level: u32) {
-        self.version = self.version.max(level);
+        self.recorded_cluster_version = self.recorded_cluster_version.max(level);
     }
 
     /// Returns the rejection for a change that is not based on the current revision.
@@ -379,16 +379,16 @@ impl State {
             // A health result may be committed after the document that removes the health check.
             let fault = fault.filter(|_| self.is_health_checked(&pool, real_server));
             let key = (pool, real_server);
-            let was_inactive = self.is_inactive_at(&key);
+            let was_inactive = self.is_inactive_in_slow_start_pool(&key);
             let previous = match &fault {
                 Some(fault) => self.health_faults.insert(key.clone(), fault.clone()),
                 None => self.health_faults.remove(&key),
             };
             if let Some(was_inactive) = was_inactive {
-                self.slow_starts.update_activity(
+                self.slow_starts.begin_or_cancel(
                     key.clone(),
                     was_inactive,
-                    self.is_inactive_at(&key),
+                    self.is_inactive_in_slow_start_pool(&key),
                 );
             }
             // A real server that was never probed does not count as previously failing.
@@ -406,8 +406,9 @@ impl State {
     /// Returns why a real server is down, according to its health check or its discovery source.
     #[must_use]
     pub fn fault(&self, pool: &str, real_server: SocketAddr) -> Option<&Unhealthy> {
-        self.health_fault(pool, real_server)
-            .or_else(|| discovery_reported_health::fault(self.discovered(pool)?, real_server))
+        self.health_fault(pool, real_server).or_else(|| {
+            discovery_reported_health::reported_fault(self.discovered(pool)?, real_server)
+        })
     }
 
     /// Stores a discovery result. Emits an event and updates the slow start of each real server whose health changed.
@@ -415,17 +416,19 @@ impl State {
         let pool = next.pool.clone();
         let mut changed = self
             .discovered(&pool)
-            .map(|last| discovery_reported_health::health_changes(last, &next))
+            .map(|last| discovery_reported_health::servers_with_changed_health(last, &next))
             .unwrap_or_default();
         changed.retain(|address| self.health_fault(&pool, *address).is_none());
-        let was_inactive: Vec<_> =
-            changed.iter().map(|address| self.is_inactive_at(&(pool.clone(), *address))).collect();
+        let was_inactive: Vec<_> = changed
+            .iter()
+            .map(|address| self.is_inactive_in_slow_start_pool(&(pool.clone(), *address)))
+            .collect();
         self.discovered.insert(pool.clone(), next);
         for (address, was_inactive) in changed.into_iter().zip(was_inactive) {
             let key = (pool.clone(), address);
             if let Some(was_inactive) = was_inactive {
-                let is_inactive = self.is_inactive_at(&key);
-                self.slow_starts.update_activity(key, was_inactive, is_inactive);
+                let is_inactive = self.is_inactive_in_slow_start_pool(&key);
+                self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
             }
             let reason = self.fault(&pool, address).map(ToString::to_string);
             let kind = if reason.is_some() { Kind::RealServerDown } else { Kind::RealServerUp };
@@ -435,7 +438,7 @@ impl State {
         }
     }
 
-    fn record_discovered(&mut self, discovered: Discovered) -> Outcome {
+    fn record_discovery_result(&mut self, discovered: Discovered) -> Outcome {
         if self
             .document()
             .pool(&discovered.pool)
@@ -450,7 +453,7 @@ impl State {
 
     /// Drops the discovery results of pools that no longer have a source. If a pool's query has changed, the old result
     /// is kept and marked stale until a new one arrives, so that a typo in the source does not empty a serving pool.
-    fn prune_discovered(&mut self, before: &Document) {
+    fn prune_discovery_results(&mut self, before: &Document) {
         let document = Arc::clone(self.document());
         self.discovered.retain(|name, discovered| {
             let Some(discovery) = document.pool(name).and_then(discovery_source) else {
@@ -470,8 +473,8 @@ impl State {
 
     /// Keeps the listed real servers of a pool that switches to discovery, until the source responds. Older cluster
     /// versions empty the pool instead, because all members must behave identically.
-    fn seed_discovered_from_lists(&mut self, before: &Document) {
-        if self.version < Feature::Level3Keys.level() {
+    fn seed_discovery_from_static_servers(&mut self, before: &Document) {
+        if self.recorded_cluster_version < Feature::Level3Keys.level() {
             return;
         }
         let document = Arc::clone(self.document());
@@ -550,12 +553,12 @@ impl State {
     /// Ends the slow start of real servers that are removed or inactive, or whose pool no longer has a slow start.
     fn prune_slow_starts(&mut self) {
         let mut slow_starts = std::mem::take(&mut self.slow_starts);
-        slow_starts.0.retain(|key, _| self.is_inactive_at(key) == Some(false));
+        slow_starts.0.retain(|key, _| self.is_inactive_in_slow_start_pool(key) == Some(false));
         self.slow_starts = slow_starts;
     }
 
-    /// Captures the current real servers before a change. Returns `None` unless new servers start down in one of
-    /// `pools`.
+    /// Records the current real servers, to detect new ones after a change. Returns `None` unless one of `pools` has
+    /// `new_servers: down`.
     fn capture_real_servers(&self, pools: &[Pool]) -> Option<PreviousRealServers> {
         pools.iter().any(new_servers_start_down).then(|| {
             let mut previous = PreviousRealServers::default();
@@ -584,7 +587,7 @@ impl State {
         self.health_faults.extend(new.into_iter().map(|key| (key, Unhealthy::Unprobed)));
     }
 
-    /// Applies a drain or override change to `places`. Real servers that become active again begin their slow start.
+    /// Runs `update`, and begins the slow start of the real servers in `places` that it makes active again.
     fn update_drains_and_overrides(
         &mut self,
         places: &[Place],
@@ -606,15 +609,17 @@ impl State {
         let affected: Vec<_> = affected.collect();
         update(&mut self.drains_and_overrides, &mut self.events);
         for (key, was_inactive) in affected {
-            let is_inactive = self.is_inactive_at(&key);
-            self.slow_starts.update_activity(key, was_inactive, is_inactive);
+            let is_inactive = self.is_inactive_in_slow_start_pool(&key);
+            self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
         }
         Outcome::Noted
     }
 
-    /// Looks up [`Self::is_inactive`] by pool and address. `None` if the real server is not in a pool with a slow
-    /// start.
-    fn is_inactive_at(&self, (pool, address): &(String, SocketAddr)) -> Option<bool> {
+    /// Whether the real server gets no new connections. `None` if it is not in a pool with a slow start.
+    fn is_inactive_in_slow_start_pool(
+        &self,
+        (pool, address): &(String, SocketAddr),
+    ) -> Option<bool> {
         let pool = self.document().pool(pool).filter(|pool| pool.slow_start.is_some())?;
         let real_server = self
             .real_servers(pool)
@@ -633,7 +638,11 @@ impl State {
     }
 
     /// Returns a real server's weight after drains and overrides.
-    pub(crate) fn weight_of(&self, real_server: &RealServer, service: Option<&str>) -> u32 {
+    pub(crate) fn weight_after_overrides(
+        &self,
+        real_server: &RealServer,
+        service: Option<&str>,
+    ) -> u32 {
         self.drains_and_overrides.weight(real_server, service)
     }
 
@@ -651,15 +660,19 @@ impl State {
 
     /// Recomputes which pools are below their quorum. Ignores readiness reports, because those apply per service.
     fn evaluate_pool_quorums(&self) -> PoolsBelowQuorum {
-        self.pools_below_quorum.evaluate(&self.document().pools, |pool| self.available_weight(pool))
+        self.pools_below_quorum
+            .recompute(&self.document().pools, |pool| self.available_weight(pool))
     }
 
     /// Returns a pool's total weight after health checks, drains, overrides and node removals.
     fn available_weight(&self, pool: &Pool) -> u64 {
         let is_up = |real: &&RealServer| !self.has_left(real.address) && self.is_up(pool, real);
         let available = self.real_servers(pool).iter().filter(is_up);
-        let reweighted = available.map(|listed| self.dynamic_weights.apply_to(&pool.name, listed));
-        reweighted.map(|real_server| u64::from(self.weight_of(&real_server, None))).sum()
+        let reweighted =
+            available.map(|listed| self.dynamic_weights.with_dynamic_weight(&pool.name, listed));
+        reweighted
+            .map(|real_server| u64::from(self.weight_after_overrides(&real_server, None)))
+            .sum()
     }
 
     /// Whether the pool has a health check and contains the real server.

@@ -20,7 +20,7 @@ pub const LEVEL: u32 = 6;
 /// The feature level of the oldest release, which every release can read.
 pub const OLDEST: u32 = 2;
 
-/// The level of a client that does not declare one.
+/// The feature level assumed for a client that does not declare one.
 pub const UNDECLARED: u32 = 3;
 
 /// A feature of the replicated state that older releases cannot read.

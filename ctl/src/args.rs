@@ -27,7 +27,7 @@ pub(crate) struct Args {
 impl Args {
     /// Parses a command line that starts with the program name. Also returns the full subcommand name, such as
     /// `ipvs list`.
-    pub(crate) fn parse_with_name(
+    pub(crate) fn parse_with_subcommand_name(
         argv: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     ) -> Result<(Self, String), clap::Error> {
         let mut matches = Self::command().try_get_matches_from(argv).map_err(add_file_tip)?;
@@ -62,7 +62,9 @@ fn subcommand_name(matches: &ArgMatches) -> String {
 }
 
 /// Returns the lvsctl equivalent of a kubectl-style command, such as `node list` for `get nodes`.
-pub(crate) fn suggest_command(arguments: impl Iterator<Item = OsString>) -> Option<&'static str> {
+pub(crate) fn translate_kubectl_command(
+    arguments: impl Iterator<Item = OsString>,
+) -> Option<&'static str> {
     let words: Vec<String> = arguments.filter_map(|word| word.into_string().ok()).collect();
     words.windows(2).find_map(|pair| match (pair[0].as_str(), pair[1].as_str()) {
         ("get", "node" | "nodes") => Some("node list"),
@@ -111,7 +113,7 @@ mod tests {
             "json",
         ];
         for line in [before, after] {
-            let (args, name) = Args::parse_with_name(line).unwrap();
+            let (args, name) = Args::parse_with_subcommand_name(line).unwrap();
             assert_eq!(name, "status");
             assert_eq!(args.options.connection.endpoint, ["a", "b:1"]);
             assert!(args.options.connection.insecure);
@@ -122,21 +124,24 @@ mod tests {
     #[test]
     fn nested_subcommand_name_includes_parent() {
         let (_, name) =
-            Args::parse_with_name(["lvsctl", "ipvs", "-o", "json", "list", "--all"]).unwrap();
+            Args::parse_with_subcommand_name(["lvsctl", "ipvs", "-o", "json", "list", "--all"])
+                .unwrap();
         assert_eq!(name, "ipvs list");
     }
 
     #[test]
     fn positional_file_argument_suggests_file_flag() {
-        let parse_error =
-            |file: &str| Args::parse_with_name(["lvsctl", "apply", file]).unwrap_err().to_string();
+        let parse_error = |file: &str| {
+            Args::parse_with_subcommand_name(["lvsctl", "apply", file]).unwrap_err().to_string()
+        };
         assert!(parse_error("Cargo.toml").contains("tip: pass the file with -f: `-f Cargo.toml`"));
         assert!(!parse_error("nowhere.yaml").contains("tip"));
     }
 
     #[test]
     fn timeout_must_be_a_positive_duration_with_unit() {
-        let parse = |text: &str| Args::parse_with_name(["lvsctl", "--timeout", text, "version"]);
+        let parse =
+            |text: &str| Args::parse_with_subcommand_name(["lvsctl", "--timeout", text, "version"]);
         assert_eq!(
             parse("500ms").unwrap().0.options.connection.timeout,
             Duration::from_millis(500)

@@ -11,9 +11,10 @@ use lvsmesh_proto::version;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::config::{Config, Security, is_local};
+use crate::config::{Authentication, Config, is_local_socket};
 use crate::error::{
-    Exit, Failure, error_chain, is_inactive_member, is_no_quorum, tls_error_message,
+    Exit, Failure, format_error_chain, is_inactive_member_error, is_no_quorum_error,
+    tls_error_message,
 };
 use crate::telemetry;
 use crate::tls::{self, Certificates};
@@ -32,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Whether a call that failed without a response may be retried on another agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Retry {
+pub(crate) enum RetryPolicy {
     /// The call is idempotent, so a retry is always safe.
     Idempotent,
     /// Retry only if the first agent has certainly not forwarded the call.
@@ -50,9 +51,9 @@ pub(crate) struct Client {
 impl Client {
     /// Loads the certificates. Does not connect.
     pub(crate) fn new(config: Config, timeout: Duration) -> Result<Self, Failure> {
-        let tls = match config.security {
-            Security::Insecure | Security::Local => None,
-            Security::Tls { ca, cert, key } => Some(Certificates::read(&ca, &cert, &key)?),
+        let tls = match config.authentication {
+            Authentication::Insecure | Authentication::Local => None,
+            Authentication::Tls { ca, cert, key } => Some(Certificates::read(&ca, &cert, &key)?),
         };
         Ok(Self { endpoints: config.endpoints, tls, timeout })
     }
@@ -66,7 +67,7 @@ impl Client {
     /// that agent may be partitioned from the others.
     pub(crate) async fn call<Q: Clone, A>(
         &self,
-        retry: Retry,
+        retry: RetryPolicy,
         request: Q,
         rpc: impl AsyncFn(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
@@ -112,22 +113,22 @@ impl Client {
         request: Q,
         rpc: impl AsyncFn(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
-        let mut result = self.call(Retry::IfNotExecuted, request.clone(), &rpc).await;
+        let mut result = self.call(RetryPolicy::IfNotExecuted, request.clone(), &rpc).await;
         for _ in 0..MAX_RETRIES {
             if request_id.is_empty()
-                || !result.as_ref().is_err_and(|failure| failure.is_indeterminate)
+                || !result.as_ref().is_err_and(|failure| failure.may_have_executed)
             {
                 break;
             }
             tokio::time::sleep(RETRY_DELAY).await;
             let version =
-                self.call(Retry::Idempotent, VersionRequest {}, async |control, request| {
+                self.call(RetryPolicy::Idempotent, VersionRequest {}, async |control, request| {
                     control.version(request).await
                 });
             if !version.await.is_ok_and(|version| version.remembers_requests) {
                 break;
             }
-            result = self.call(Retry::IfNotExecuted, request.clone(), &rpc).await;
+            result = self.call(RetryPolicy::IfNotExecuted, request.clone(), &rpc).await;
         }
         result
     }
@@ -185,8 +186,8 @@ impl Client {
         Status::deadline_exceeded(format!("{peer} did not respond within {timeout_ms} ms"))
     }
 
-    /// Returns a failure if the agent closed the connection before accepting the call, so nothing was executed. The
-    /// likely cause is a certificate problem, which a separate TLS probe diagnoses.
+    /// Returns the reason why the agent closed the connection before it accepted the call, or `None` if the call failed
+    /// in another way. Runs a separate TLS probe, because the usual cause is a rejected certificate.
     async fn diagnose_closed_connection(&self, endpoint: &str, status: &Status) -> Option<Failure> {
         // Only client-side errors have a source.
         let is_client_error = std::error::Error::source(status).is_some();
@@ -194,9 +195,9 @@ impl Client {
             return None;
         }
         let refusal = match &self.tls {
-            _ if is_local(endpoint) => None,
+            _ if is_local_socket(endpoint) => None,
             Some(certificates) => certificates.probe_rejection(endpoint).await,
-            None => tls::is_required(endpoint).await.then(|| {
+            None => tls::agent_requires_tls(endpoint).await.then(|| {
                 "this agent requires a client certificate, but --insecure sends none".to_owned()
             }),
         };
@@ -210,16 +211,16 @@ impl Client {
     /// Builds the error for unreachable endpoints, with a specific hint if all of them are local sockets.
     fn all_unreachable_error(&self, unreachable: Vec<Failure>) -> Failure {
         let failure = merge_connect_errors(unreachable);
-        match self.endpoints.iter().all(|endpoint| is_local(endpoint)) {
-            true => failure.hint("check the local agent with `systemctl status lvs-agent`, or use another one with --endpoint HOST and a certificate"),
+        match self.endpoints.iter().all(|endpoint| is_local_socket(endpoint)) {
+            true => failure.with_hint("check the local agent with `systemctl status lvs-agent`, or use another one with --endpoint HOST and a certificate"),
             false => failure,
         }
     }
 
     async fn connect(&self, endpoint: &str) -> Result<ControlClient<Channel>, Failure> {
-        let tls = self.tls.as_ref().filter(|_| !is_local(endpoint));
+        let tls = self.tls.as_ref().filter(|_| !is_local_socket(endpoint));
         let uri = match tls {
-            _ if is_local(endpoint) => endpoint.to_owned(),
+            _ if is_local_socket(endpoint) => endpoint.to_owned(),
             Some(_) => format!("https://{endpoint}"),
             None => format!("http://{endpoint}"),
         };
@@ -227,7 +228,7 @@ impl Client {
             |reason: String, exit| Failure::new(exit, format!("{endpoint}: {reason}"));
         let transport_error = |error: tonic::transport::Error| match tls_error_message(&error) {
             Some(refusal) => unreachable(refusal, Exit::Denied),
-            None => unreachable(error_chain(&error), Exit::Failed),
+            None => unreachable(format_error_chain(&error), Exit::Failed),
         };
         let mut connection =
             Endpoint::from_shared(uri).map_err(transport_error)?.connect_timeout(CONNECT_TIMEOUT);
@@ -252,22 +253,24 @@ fn was_never_sent(status: &Status) -> bool {
     status.code() == Code::Cancelled && status.message().starts_with("operation was canceled")
 }
 
-fn should_try_next_endpoint(status: &Status, retry: Retry) -> bool {
+fn should_try_next_endpoint(status: &Status, retry: RetryPolicy) -> bool {
     match retry {
-        _ if is_no_quorum(status)
-            || is_inactive_member(status)
+        _ if is_no_quorum_error(status)
+            || is_inactive_member_error(status)
             || tls_error_message(status).is_some() =>
         {
             true
         }
-        Retry::Idempotent => matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded),
-        Retry::IfNotExecuted => false,
+        RetryPolicy::Idempotent => {
+            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+        }
+        RetryPolicy::IfNotExecuted => false,
     }
 }
 
 /// Combines the connection errors of all endpoints into one failure.
 fn merge_connect_errors(mut unreachable: Vec<Failure>) -> Failure {
-    let all_denied = unreachable.iter().all(|failure| failure.exit == Exit::Denied);
+    let all_denied = unreachable.iter().all(|failure| failure.exit_code == Exit::Denied);
     let exit = if all_denied { Exit::Denied } else { Exit::Failed };
     let hint = if all_denied {
         "check that --ca, --cert and --key belong to this fleet. After a CA rotation, create a new login with `lvsctl operator create`, as root on a director. If the agents run with --insecure, lvsctl needs --insecure too"
@@ -283,5 +286,5 @@ fn merge_connect_errors(mut unreachable: Vec<Failure>) -> Failure {
             ..Failure::new(exit, format!("cannot reach any of {count} agents"))
         },
     };
-    failure.hint(hint)
+    failure.with_hint(hint)
 }

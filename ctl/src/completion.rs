@@ -21,14 +21,14 @@ use command_line::CommandLine;
 /// First argument of a completion request from a shell.
 const COMPLETE_COMMAND: &str = "__complete";
 
-/// Sentinel candidate for an argument that takes a file name.
+/// Placeholder candidate which signals that the argument takes a file name, so the shell completes it.
 const FILE_SENTINEL: &str = "\0file";
 
 /// Maximum length of a description in characters, so that each candidate fits on one line.
 const MAX_DESCRIPTION_LEN: usize = 100;
 
 /// Handles a completion request. Returns `None` if the program was invoked normally.
-pub(crate) fn handle_request(command: impl FnOnce() -> Command) -> Option<ExitCode> {
+pub(crate) fn handle_completion_request(command: impl FnOnce() -> Command) -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     if arguments.next()? != COMPLETE_COMMAND {
         return None;
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn completion_offers_commands_options_and_files_by_position() {
+    fn completion_offers_commands_options_or_files_depending_on_the_word() {
         let commands = candidates_for("lvsctl ").unwrap();
         assert!(commands.contains(&"drain".to_owned()), "{commands:?}");
         assert!(commands.iter().all(|word| !word.starts_with('-')), "{commands:?}");

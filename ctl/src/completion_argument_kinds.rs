@@ -13,19 +13,16 @@ pub(crate) enum Names {
     /// Names of services, pools or VIP groups, depending on the subcommand or on the section given to `lvsctl get`.
     Objects,
     /// Document keys of the subcommand's object, such as `scheduler=` for `lvsctl service`.
-    Keys,
+    DocumentKeys,
     /// Node names and `ADDRESS:PORT`, limited to the given service, if any. For `undrain`, only drained real servers.
     RealServers,
     Revisions,
     Tokens,
     Operators,
-    /// Operator roles.
-    Roles,
+    OperatorRoles,
     Contexts,
-    /// Output formats for `-o`.
-    Forms,
-    /// Subcommand names.
-    Commands,
+    OutputFormats,
+    Subcommands,
 }
 
 impl ArgExt for Names {}

@@ -75,12 +75,12 @@ pub(crate) struct TlsArgs {
 pub(crate) struct Config {
     /// `HOST:PORT` or `unix:PATH`, at least one, to be tried in this order.
     pub(crate) endpoints: Vec<String>,
-    pub(crate) security: Security,
+    pub(crate) authentication: Authentication,
 }
 
 /// How the client and the agent authenticate each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Security {
+pub(crate) enum Authentication {
     /// Mutual TLS.
     Tls { ca: Pem, cert: Pem, key: Pem },
     /// No authentication.
@@ -89,8 +89,8 @@ pub(crate) enum Security {
     Local,
 }
 
-/// Merges flags, environment variables and the configuration file under `home`. If nothing is configured, uses `socket`
-/// if it is accessible.
+/// Builds the connection configuration from flags, environment variables and the file under `home`. If none of them
+/// configures anything, uses the local agent's `socket`, provided that it is accessible.
 pub(crate) fn load(
     connection: &ConnectionArgs,
     home: Option<&Path>,
@@ -100,7 +100,7 @@ pub(crate) fn load(
     let requested_context = connection.context.as_ref().filter(|name| !name.is_empty());
     let context = match (requested_context, &contexts) {
         (Some(name), _) => name.clone(),
-        (None, Some(contexts)) => contexts.current()?,
+        (None, Some(contexts)) => contexts.current_name()?,
         (None, None) => contexts::DEFAULT_CONTEXT.to_owned(),
     };
     let file = match &contexts {
@@ -111,27 +111,26 @@ pub(crate) fn load(
     let path = contexts.map(|contexts| contexts.config_path(&context));
     if is_unconfigured(connection, &file) && is_socket_accessible(socket) {
         let endpoints = vec![format!("{UNIX_PREFIX}{}", socket.display())];
-        return Ok(Config { endpoints, security: Security::Local });
+        return Ok(Config { endpoints, authentication: Authentication::Local });
     }
     if is_unconfigured(connection, &file) && is_agent_stopped(socket) {
         let hint = "start it with `systemctl start lvs-agent`; `lvsctl doctor --local` diagnoses the machine without it";
-        return Err(Failure::usage("lvs-agent is not running on this machine").hint(hint));
+        return Err(Failure::usage("lvs-agent is not running on this machine").with_hint(hint));
     }
     let configured = configured_endpoints(connection, &file);
     let endpoints =
         configured.iter().map(|text| parse_endpoint(text)).collect::<Result<Vec<_>, _>>()?;
-    let security = match endpoints.iter().all(|endpoint| is_local(endpoint)) {
-        true => Security::Local,
-        false => resolve_security(connection, file, path.as_deref(), home)?,
+    let authentication = match endpoints.iter().all(|endpoint| is_local_socket(endpoint)) {
+        true => Authentication::Local,
+        false => resolve_authentication(connection, file, path.as_deref(), home)?,
     };
-    match configured.iter().find_map(|text| scheme_mismatch(text, &security)) {
+    match configured.iter().find_map(|text| scheme_mismatch_error(text, &authentication)) {
         Some(failure) => Err(failure),
-        None => Ok(Config { endpoints, security }),
+        None => Ok(Config { endpoints, authentication }),
     }
 }
 
-/// Whether the endpoint is a socket on this machine.
-pub(crate) fn is_local(endpoint: &str) -> bool {
+pub(crate) fn is_local_socket(endpoint: &str) -> bool {
     endpoint.starts_with(UNIX_PREFIX)
 }
 
@@ -151,7 +150,7 @@ fn is_socket_accessible(socket: &Path) -> bool {
     !matches!(error_kind, Some(ErrorKind::NotFound | ErrorKind::PermissionDenied))
 }
 
-/// Whether an agent has run here and its socket is gone. The systemd unit preserves the runtime directory.
+/// Whether the local agent has stopped: its socket is gone, but its runtime directory, which systemd preserves, exists.
 fn is_agent_stopped(socket: &Path) -> bool {
     socket.try_exists().is_ok_and(|exists| !exists) && socket.parent().is_some_and(Path::is_dir)
 }
@@ -168,7 +167,7 @@ fn configured_endpoints(connection: &ConnectionArgs, file: &ConfigFile) -> Vec<S
     if configured.is_empty() {
         return vec![format!("127.0.0.1:{DEFAULT_PORT}")];
     }
-    let split_list = |text: &String| match is_local(text.trim()) {
+    let split_list = |text: &String| match is_local_socket(text.trim()) {
         // A path may have a comma.
         true => vec![text.clone()],
         false => text.split(',').map(|part| part.trim().to_owned()).collect(),
@@ -177,19 +176,19 @@ fn configured_endpoints(connection: &ConnectionArgs, file: &ConfigFile) -> Vec<S
 }
 
 /// Returns an error if the endpoint's URL scheme contradicts the TLS configuration.
-fn scheme_mismatch(text: &str, security: &Security) -> Option<Failure> {
+fn scheme_mismatch_error(text: &str, security: &Authentication) -> Option<Failure> {
     match security {
-        Security::Insecure if text.starts_with(HTTPS_PREFIX) => Some(
+        Authentication::Insecure if text.starts_with(HTTPS_PREFIX) => Some(
             Failure::usage(format!("endpoint `{text}` uses TLS, but --insecure is set"))
-                .hint("remove `https://`, or remove --insecure"),
+                .with_hint("remove `https://`, or remove --insecure"),
         ),
-        Security::Tls { .. } if text.starts_with(HTTP_PREFIX) => Some(
+        Authentication::Tls { .. } if text.starts_with(HTTP_PREFIX) => Some(
             Failure::usage(format!(
                 "endpoint `{text}` does not use TLS, but certificates are configured"
             ))
-            .hint("remove `http://`, or use --insecure if the fleet runs without TLS"),
+            .with_hint("remove `http://`, or use --insecure if the fleet runs without TLS"),
         ),
-        Security::Insecure | Security::Tls { .. } | Security::Local => None,
+        Authentication::Insecure | Authentication::Tls { .. } | Authentication::Local => None,
     }
 }
 
@@ -234,14 +233,14 @@ fn parse_endpoint(text: &str) -> Result<String, Failure> {
     }
 }
 
-fn resolve_security(
+fn resolve_authentication(
     connection: &ConnectionArgs,
     file: ConfigFile,
     path: Option<&Path>,
     home: Option<&Path>,
-) -> Result<Security, Failure> {
+) -> Result<Authentication, Failure> {
     if connection.insecure {
-        return Ok(Security::Insecure);
+        return Ok(Authentication::Insecure);
     }
     let flags = &connection.tls;
     if flags.ca.is_none() && flags.cert.is_none() && flags.key.is_none() && file.insecure {
@@ -251,8 +250,8 @@ fn resolve_security(
                 "{}: `insecure: true` cannot be combined with `ca`, `cert` or `key`",
                 path.display()
             ))
-            .hint("remove one or the other")),
-            (None | Some(_), _) => Ok(Security::Insecure),
+            .with_hint("remove one or the other")),
+            (None | Some(_), _) => Ok(Authentication::Insecure),
         };
     }
     // Resolve relative paths against the file's directory, so that the working directory does not matter.
@@ -271,13 +270,13 @@ fn resolve_security(
     let cert = pick(&flags.cert, file.cert);
     let key = pick(&flags.key, file.key);
     match (ca, cert, key) {
-        (Some(ca), Some(cert), Some(key)) => Ok(Security::Tls { ca, cert, key }),
+        (Some(ca), Some(cert), Some(key)) => Ok(Authentication::Tls { ca, cert, key }),
         (ca, cert, key) => {
             let missing: Vec<&str> = [("--ca", ca), ("--cert", cert), ("--key", key)]
                 .into_iter()
                 .filter_map(|(flag, file)| file.is_none().then_some(flag))
                 .collect();
-            Err(Failure::usage(format!("no client certificate: {} missing", missing.join(", "))).hint(
+            Err(Failure::usage(format!("no client certificate: {} missing", missing.join(", "))).with_hint(
                 "root on a fleet node needs no certificate. Elsewhere, run `lvsctl login FILE` with a file from `lvsctl operator create`, or set an operator certificate with these options or in ~/.config/lvsmesh/config.yaml. Use --insecure if the fleet runs without TLS",
             ))
         }

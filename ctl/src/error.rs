@@ -14,8 +14,7 @@ pub(crate) enum Exit {
     Success,
     Failed,
     Usage,
-    /// Changes are pending.
-    Pending,
+    ChangesPending,
     /// The fleet has reduced capacity or redundancy.
     Degraded,
     NotFound,
@@ -35,7 +34,7 @@ impl Exit {
             Self::Success => 0,
             Self::Failed => 1,
             Self::Usage => 2,
-            Self::Pending | Self::Degraded => 3,
+            Self::ChangesPending | Self::Degraded => 3,
             Self::NotFound => 4,
             Self::Conflict => 5,
             Self::NoQuorum => 6,
@@ -48,7 +47,7 @@ impl Exit {
 /// The error of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    pub(crate) exit: Exit,
+    pub(crate) exit_code: Exit,
     /// One line, with causes appended after colons.
     pub(crate) message: String,
     /// Additional lines, printed indented below the message.
@@ -56,26 +55,27 @@ pub(crate) struct Failure {
     /// A suggested fix.
     pub(crate) hint: Option<String>,
     /// Whether the request may have been executed although no result was received.
-    pub(crate) is_indeterminate: bool,
+    pub(crate) may_have_executed: bool,
 }
 
 impl Failure {
-    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
+    pub(crate) fn new(exit_code: Exit, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { exit, message, details: Vec::new(), hint: None, is_indeterminate: false }
+        Self { exit_code, message, details: Vec::new(), hint: None, may_have_executed: false }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
     }
 
-    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
+    pub(crate) fn with_hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
     }
 
     /// Builds the error for an invalid document, whether lvsctl or an agent found the faults.
     pub(crate) fn from_faults(name: &str, faults: &[Fault]) -> Self {
-        /// More faults than this usually share one cause in the program that generated the document.
+        /// Maximum number of document faults listed. More usually share one cause in the program that generated the
+        /// document.
         const MAX_SHOWN_FAULTS: usize = 50;
         let count = match faults.len() {
             1 => "1 error".to_owned(),
@@ -107,7 +107,7 @@ impl Failure {
             return Self::from_faults("the document", &faults);
         }
 
-        let no_quorum = is_no_quorum(status) || reason_code(status) == Some("unconfirmed");
+        let no_quorum = is_no_quorum_error(status) || reason_code(status) == Some("unconfirmed");
         let exit = match status.code() {
             _ if tls_error_message(status).is_some() => Exit::Denied,
             Code::Aborted => Exit::Conflict,
@@ -144,7 +144,7 @@ impl Failure {
         }
         // Only client-side errors have a source.
         if let Some(source) = error_source(status) {
-            let cause = error_chain(source);
+            let cause = format_error_chain(source);
             if !message.contains(&cause) {
                 message =
                     if cause.contains(&message) { cause } else { format!("{message}: {cause}") };
@@ -160,9 +160,10 @@ impl Failure {
         let is_transport_error =
             error_source(status).is_some() && tls_error_message(status).is_none();
         // A lost quorum does not count as indeterminate, because an immediate retry would not help.
-        let is_indeterminate = is_transport_error || reason_code(status) == Some("unconfirmed-yet");
+        let may_have_executed =
+            is_transport_error || reason_code(status) == Some("unconfirmed-yet");
         let details = conflict.map_or_else(Vec::new, describe_conflicting_revisions);
-        Self { details, hint, is_indeterminate, ..Self::new(exit, message) }
+        Self { details, hint, may_have_executed, ..Self::new(exit, message) }
     }
 
     /// Formats the failure for standard error: `error: …`, the details, a blank line, and `hint: …`.
@@ -207,19 +208,19 @@ fn default_hint(exit: Exit) -> Option<String> {
         Exit::Success
         | Exit::Failed
         | Exit::Usage
-        | Exit::Pending
+        | Exit::ChangesPending
         | Exit::Degraded
         | Exit::NotFound => None,
     }
 }
 
 /// Whether the agent reports that it has no quorum, in which case nothing was changed.
-pub(crate) fn is_no_quorum(status: &Status) -> bool {
+pub(crate) fn is_no_quorum_error(status: &Status) -> bool {
     reason_code(status) == Some("no-quorum")
 }
 
-/// Whether the agent is not a member or its log has failed. Such an agent has not forwarded the request.
-pub(crate) fn is_inactive_member(status: &Status) -> bool {
+/// Whether the agent rejected the request, without forwarding it, because it is not a member or its Raft log failed.
+pub(crate) fn is_inactive_member_error(status: &Status) -> bool {
     matches!(reason_code(status), Some("no-member" | "no-log"))
 }
 
@@ -238,7 +239,7 @@ fn text_trailer(status: &Status, name: &'static str) -> Option<String> {
 }
 
 /// Replaces OS and TLS library messages for a connection closed by the peer with a clearer one.
-fn simplify_cause(cause: String) -> String {
+fn reword_connection_closed(cause: String) -> String {
     let closed_markers = ["tls handshake eof", "(os error 32)", "(os error 104)"];
     if closed_markers.iter().any(|marker| cause.contains(marker)) {
         return "the agent closed the connection; it may be overloaded".to_owned();
@@ -248,11 +249,11 @@ fn simplify_cause(cause: String) -> String {
 
 /// Joins an error and its sources, as in `transport error: connection refused`. Omits a source whose text is already
 /// included.
-pub(crate) fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = simplify_cause(error.to_string());
+pub(crate) fn format_error_chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut text = reword_connection_closed(error.to_string());
     let mut next = error_source(error);
     while let Some(error) = next {
-        let cause = simplify_cause(error.to_string());
+        let cause = reword_connection_closed(error.to_string());
         if !text.contains(&cause) {
             text = format!("{text}: {cause}");
         }

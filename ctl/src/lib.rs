@@ -50,16 +50,16 @@ pub fn usage() -> clap::Command {
 /// Runs `lvsctl` with the process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    if let Some(exit_code) = completion::handle_request(Args::command) {
+    if let Some(exit_code) = completion::handle_completion_request(Args::command) {
         return exit_code;
     }
-    let (args, name) = match Args::parse_with_name(std::env::args_os()) {
+    let (args, name) = match Args::parse_with_subcommand_name(std::env::args_os()) {
         Ok(parsed) => parsed,
         Err(error) => {
             // clap prints help to stdout and errors to stderr. A closed pipe is ignored.
             drop(error.print());
             if let Some(command) =
-                args::suggest_command(std::env::args_os()).filter(|_| error.use_stderr())
+                args::translate_kubectl_command(std::env::args_os()).filter(|_| error.use_stderr())
             {
                 output::print_stderr(&format!("hint: use `lvsctl {command}`"));
             }
@@ -83,7 +83,7 @@ async fn run(args: Args, name: &str) -> Result<Outcome, Failure> {
         let result = args.command.run(&args.options).await;
         let result = result.and_then(|done| args.options.apply_jsonpath(done));
         if let Err(failure) = &result {
-            tracing::error!(exit = failure.exit.code(), "{}", failure.message);
+            tracing::error!(exit = failure.exit_code.code(), "{}", failure.message);
         }
         result
     }
@@ -96,15 +96,15 @@ async fn run(args: Args, name: &str) -> Result<Outcome, Failure> {
 /// Prints the outcome or the failure, and returns the exit code.
 fn print_result(result: Result<Outcome, Failure>) -> u8 {
     let (stdout, stderr, exit) = match result {
-        Ok(Outcome { stdout, stderr, exit }) => (stdout, stderr, exit),
-        Err(failure) => (String::new(), failure.render(), failure.exit),
+        Ok(Outcome { stdout, stderr, exit_code }) => (stdout, stderr, exit_code),
+        Err(failure) => (String::new(), failure.render(), failure.exit_code),
     };
     let printed = output::write_stdout(&stdout);
     stderr.lines().for_each(output::print_stderr);
     match printed {
         Err(failure) => {
             failure.render().lines().for_each(output::print_stderr);
-            failure.exit.code()
+            failure.exit_code.code()
         }
         // A closed pipe, as in `lvsctl status | head -1`, is not an error.
         Ok(_) => exit.code(),

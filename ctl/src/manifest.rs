@@ -19,7 +19,7 @@ pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
             Exit::Failed,
             format!("{name} is not an lvsmesh document, but {description}"),
         )
-        .hint(format!("convert it with `lvsctl import {command} FILE`")));
+        .with_hint(format!("convert it with `lvsctl import {command} FILE`")));
     }
     let tree = parsed.map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
     if tree == Value::Null {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
-use crate::config::{self, Config, ConnectionArgs, Security};
+use crate::config::{self, Authentication, Config, ConnectionArgs};
 use crate::error::Failure;
 use crate::output::{Format, Outcome, OutputSpec, parse_output_spec};
 
@@ -21,7 +21,7 @@ pub(crate) struct Options {
         global = true,
         value_name = "FORMAT",
         value_parser = parse_output_spec,
-        add = Names::Forms,
+        add = Names::OutputFormats,
         help = "Output format: table, wide, json, yaml, or jsonpath={.services[*].name}"
     )]
     pub(crate) output: Option<OutputSpec>,
@@ -42,11 +42,11 @@ impl Options {
     }
 
     /// Returns the output format for `--watch`, which does not support JSONPath.
-    pub(crate) fn stream_format(&self) -> Result<Format, Failure> {
+    pub(crate) fn watch_format(&self) -> Result<Format, Failure> {
         match &self.output {
             Some(OutputSpec::JsonPath(_)) => {
                 Err(Failure::usage("--watch cannot be combined with jsonpath")
-                    .hint("-o json prints one object per line, which jq can filter"))
+                    .with_hint("-o json prints one object per line, which jq can filter"))
             }
             Some(OutputSpec::Format(_)) | None => Ok(self.format()),
         }
@@ -78,7 +78,7 @@ impl Options {
         let contexts =
             config::contexts::Contexts::in_home(&PathBuf::from(std::env::var_os("HOME")?));
         let requested = self.connection.context.clone().filter(|name| !name.is_empty());
-        let name = requested.or_else(|| contexts.current().ok())?;
+        let name = requested.or_else(|| contexts.current_name().ok())?;
         let file = contexts.read(&name).ok().filter(|_| self.connection.tls.cert.is_none())?;
         Some((name, file))
     }
@@ -87,14 +87,17 @@ impl Options {
     pub(crate) fn local_client(&self) -> Result<Client, Failure> {
         let endpoints = match &self.connection.endpoint[..] {
             [] => vec![format!("{}{}", config::UNIX_PREFIX, config::DEFAULT_SOCKET_PATH)],
-            sockets if sockets.iter().all(|endpoint| config::is_local(endpoint)) => {
+            sockets if sockets.iter().all(|endpoint| config::is_local_socket(endpoint)) => {
                 sockets.to_vec()
             }
             _ => {
                 return Err(Failure::usage("--self uses the local agent's socket, so it cannot be combined with a remote --endpoint")
-                    .hint("remove --endpoint, or name the node instead of --self"));
+                    .with_hint("remove --endpoint, or name the node instead of --self"));
             }
         };
-        Client::new(Config { endpoints, security: Security::Local }, self.connection.timeout)
+        Client::new(
+            Config { endpoints, authentication: Authentication::Local },
+            self.connection.timeout,
+        )
     }
 }

@@ -54,13 +54,13 @@ pub(crate) fn parse_output_spec(argument: &str) -> Result<OutputSpec, String> {
 pub(crate) struct Outcome {
     pub(crate) stdout: String,
     pub(crate) stderr: String,
-    pub(crate) exit: Exit,
+    pub(crate) exit_code: Exit,
 }
 
 impl Outcome {
     /// Returns a successful outcome that prints `stdout`.
     pub(crate) fn success(stdout: String) -> Self {
-        Self { stdout, stderr: String::new(), exit: Exit::Success }
+        Self { stdout, stderr: String::new(), exit_code: Exit::Success }
     }
 
     /// Appends `warnings` to the standard error output.
@@ -69,8 +69,8 @@ impl Outcome {
         self
     }
 
-    pub(crate) fn with_exit(self, exit: Exit) -> Self {
-        Self { exit, ..self }
+    pub(crate) fn with_exit_code(self, exit_code: Exit) -> Self {
+        Self { exit_code, ..self }
     }
 }
 

@@ -14,7 +14,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use crate::error::{Exit, Failure, tls_error_message};
 
-/// The DNS name in every agent's certificate. The CA identifies the fleet.
+/// The TLS server name in every agent's certificate. It is the same in all fleets, which differ by their CA.
 const SERVER_NAME: &str = "lvsmesh";
 
 /// Connect, read and write timeout of the diagnostic probes.
@@ -24,7 +24,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// Such an agent responds to plaintext HTTP/2 with an alert and closes the connection, so a normal call sees either the
 /// alert or a broken pipe. To avoid this race, the probe sends only as many bytes as the agent reads.
-pub(crate) async fn is_required(endpoint: &str) -> bool {
+pub(crate) async fn agent_requires_tls(endpoint: &str) -> bool {
     /// Content type of a TLS alert record (RFC 8446, 5.1).
     const ALERT: u8 = 21;
     let endpoint = endpoint.to_owned();

@@ -15,19 +15,19 @@ pub fn commit(_input: TokenStream) -> TokenStream {
     // Cargo recompiles the caller when a variable or a file that it has read changes.
     let mut inputs = r#"const _: Option<&str> = option_env!("LVSMESH_COMMIT");"#.to_owned();
     let commit = from_env.or_else(|| {
-        let directory = rev_parse(&["--absolute-git-dir"])?;
+        let directory = git_rev_parse(&["--absolute-git-dir"])?;
         for file in ["HEAD", "logs/HEAD"].map(|name| format!("{directory}/{name}")) {
             if Path::new(&file).exists() {
                 inputs += &format!("const _: &[u8] = include_bytes!({file:?});");
             }
         }
-        rev_parse(&["--short=7", "HEAD"])
+        git_rev_parse(&["--short=7", "HEAD"])
     });
     let commit = commit.as_deref().unwrap_or("unknown");
     format!("{{ {inputs} {commit:?} }}").parse().expect("the expansion is valid Rust")
 }
 
-fn rev_parse(arguments: &[&str]) -> Option<String> {
+fn git_rev_parse(arguments: &[&str]) -> Option<String> {
     // An explicit directory, because a source archive may have been unpacked inside another repository.
     let repository = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR")?).join("../.git");
     let mut git = Command::new("git");

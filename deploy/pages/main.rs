@@ -28,7 +28,7 @@ fn main() -> io::Result<()> {
     if reference {
         return write_reference(&directory);
     }
-    man::write(&directory)?;
+    man::write_man_pages_and_completions(&directory)?;
     fs::write(directory.join("document.schema.json"), schema::render_schema())?;
     fs::write(directory.join("agent.toml"), config::template())
 }
@@ -38,14 +38,18 @@ fn write_reference(root: &Path) -> io::Result<()> {
         (
             "lvsctl.md",
             include_str!("prefaces/lvsctl.txt"),
-            reference::render_commands(&lvsmesh_ctl::usage()),
+            reference::render_command_reference(&lvsmesh_ctl::usage()),
         ),
         (
             "lvs-agent.md",
             include_str!("prefaces/lvs-agent.txt"),
-            reference::render_commands(&Arguments::command()),
+            reference::render_command_reference(&Arguments::command()),
         ),
-        ("document.md", include_str!("prefaces/document.txt"), reference::render_document()),
+        (
+            "document.md",
+            include_str!("prefaces/document.txt"),
+            reference::render_document_reference(),
+        ),
     ];
     let directory = root.join("docs/reference");
     fs::create_dir_all(&directory)?;

@@ -14,16 +14,16 @@ use lvsmesh_agent::config;
 /// A program's `clap` definition, with additional manual page content.
 struct Program {
     command: Command,
-    section: &'static str,
+    man_section: &'static str,
     /// Entries of the FILES section: path and description.
     files: &'static [(&'static str, &'static str)],
     see_also: &'static str,
 }
 
-pub(crate) fn write(directory: &Path) -> io::Result<()> {
+pub(crate) fn write_man_pages_and_completions(directory: &Path) -> io::Result<()> {
     let agent = Program {
         command: Arguments::command(),
-        section: "8",
+        man_section: "8",
         files: &[
             (
                 config::PATH,
@@ -39,7 +39,7 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
     };
     let lvsctl = Program {
         command: lvsmesh_ctl::usage(),
-        section: "1",
+        man_section: "1",
         files: &[(
             "~/.config/lvsmesh/config.yaml",
             "Agent endpoints and the operator's certificate. Not needed as root on a director.",
@@ -76,7 +76,7 @@ fn write_man_pages(program: &Program, command: &Command, folder: &Path) -> io::R
     for command in command.get_subcommands().filter(|command| !command.is_hide_set()) {
         write_man_pages(program, command, folder)?;
     }
-    let page = Man::new(command.clone()).section(program.section).manual("lvsmesh");
+    let page = Man::new(command.clone()).section(program.man_section).manual("lvsmesh");
     let mut text = Vec::new();
     page.render(&mut text)?;
     if command.get_name() == program.command.get_name() {

@@ -23,7 +23,7 @@ fn escape_cell(text: &str) -> String {
 const SHARED_OPTION_THRESHOLD: usize = 4;
 
 /// Renders the global options, the shared options, and a section for each command.
-pub(crate) fn render_commands(program: &Command) -> String {
+pub(crate) fn render_command_reference(program: &Command) -> String {
     let mut program = program.clone().disable_help_subcommand(true);
     program.build();
     let mut leaves = Vec::new();
@@ -133,8 +133,8 @@ fn argument_table(rows: &[String]) -> String {
     format!("\n| argument | meaning |\n|---|---|\n{}", rows.concat())
 }
 
-/// Renders a section for each top-level key, with a row for each key below it.
-pub(crate) fn render_document() -> String {
+/// Renders the reference for the configuration document: a section for each top-level key, with a row per nested key.
+pub(crate) fn render_document_reference() -> String {
     let (mut page, mut tables) = (String::new(), KeyTableRenderer::default());
     for key in DOCUMENT.keys {
         let Some(object) = key.kind.object() else { continue };
@@ -144,23 +144,27 @@ pub(crate) fn render_document() -> String {
             tables.render_rows(&nested_path("", key), object)
         );
     }
-    page + &format!("\nNot implemented, and refused by name: {}.\n", tables.planned.join(", "))
+    page + &format!(
+        "\nNot implemented, and refused by name: {}.\n",
+        tables.unimplemented_keys.join(", ")
+    )
 }
 
 #[derive(Default)]
 struct KeyTableRenderer {
     /// The path at which each object type was first described. Later uses refer to that path.
-    described: BTreeMap<&'static str, String>,
-    planned: Vec<String>,
+    first_path_by_object_type: BTreeMap<&'static str, String>,
+    unimplemented_keys: Vec<String>,
 }
 
 impl KeyTableRenderer {
     fn render_rows(&mut self, path: &str, object: &'static Object) -> String {
-        self.planned.extend(object.planned.iter().map(|key| format!("`{path}.{key}`")));
+        self.unimplemented_keys.extend(object.planned.iter().map(|key| format!("`{path}.{key}`")));
         let mut rows = String::new();
         for key in object.keys {
             let nested = key.kind.object();
-            let described_at = nested.and_then(|nested| self.described.get(nested.name)).cloned();
+            let described_at =
+                nested.and_then(|nested| self.first_path_by_object_type.get(nested.name)).cloned();
             let values = described_at
                 .as_ref()
                 .map_or_else(|| describe_values(key.kind), |at| format!("as `{at}`"));
@@ -173,7 +177,7 @@ impl KeyTableRenderer {
             if let (Some(nested), None) = (nested, described_at) {
                 let path = nested_path(&format!("{path}."), key);
                 rows += &self.render_rows(&path, nested);
-                self.described.insert(nested.name, path);
+                self.first_path_by_object_type.insert(nested.name, path);
             }
         }
         rows

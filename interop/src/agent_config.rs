@@ -13,6 +13,7 @@ pub type Entries = BTreeMap<String, Entry>;
 pub struct AgentFile {
     pub name: Option<String>,
     pub roles: Vec<String>,
+    /// Maps the document's interface names to this machine's.
     #[serde(skip_serializing_if = "is_default")]
     pub interfaces: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
@@ -27,14 +28,17 @@ pub struct AgentFile {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Section {
+    /// This director's base priority, to which tracking weights are added.
     pub priority: Option<u8>,
     pub fifo: Option<String>,
+    /// Maximum time that a notify script may delay the scripts of the next state.
     pub wait: Option<String>,
-    /// Section-level keys: the default `user` and timing, and `notify.command`.
+    /// Keys set directly in the section: the default `user` and timing of its entries, and `notify.command`.
     #[serde(flatten)]
     pub usual: Entry,
     #[serde(skip_serializing_if = "is_default")]
     pub commands: BTreeMap<String, Vec<String>>,
+    /// Instance names passed to notify scripts, by VIP group.
     #[serde(skip_serializing_if = "is_default")]
     pub instances: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
@@ -56,6 +60,7 @@ pub struct Entry {
     pub vip: Option<String>,
     pub service: Option<String>,
     pub real_server: Option<String>,
+    /// States that trigger a notify script.
     pub on: Option<Vec<String>>,
     pub command: Option<Vec<String>>,
     pub user: Option<User>,
@@ -63,8 +68,10 @@ pub struct Entry {
     pub process: Option<String>,
     pub full_command: Option<bool>,
     pub arguments: Option<Vec<String>>,
+    /// How a tracked process's `arguments` are compared: `exact`, `initial` or `partial`.
     #[serde(rename = "match")]
     pub matching: Option<String>,
+    /// Minimum number of matching processes.
     pub quorum: Option<u32>,
     pub quorum_max: Option<u32>,
     pub path: Option<String>,
@@ -75,7 +82,9 @@ pub struct Entry {
     pub fall: Option<u32>,
     pub rise: Option<u32>,
     pub weight: Option<i32>,
+    /// Whether the director may hold the VIPs only while this tracked item passes.
     pub mandatory: Option<bool>,
+    /// If set, the notify script is retried and repeated while this machine is master.
     pub ensure: Option<String>,
 }
 

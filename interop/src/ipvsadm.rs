@@ -19,10 +19,10 @@ mod tests;
 
 /// Timeout in seconds for `-p` without a value, as in ipvsadm 1.31.
 const DEFAULT_PERSISTENCE_SECS: u32 = 360;
-/// Maximum weight or persistence timeout. It is the kernel's limit for weights: ipvsadm stops at 65535 and at 31 days.
+/// Maximum weight or persistence timeout: the kernel's limit for weights. ipvsadm allows only 65535 and 31 days.
 const MAX_WEIGHT_OR_TIMEOUT: u32 = i32::MAX.cast_unsigned();
 
-/// Parses a saved table.
+/// Parses an IPVS table saved as ipvsadm rules (`ipvsadm -Sn`).
 ///
 /// # Errors
 ///

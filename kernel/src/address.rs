@@ -32,7 +32,6 @@ const NLM_F_DUMP_INTR: u16 = 0x10;
 /// Maximum number of attempts at a dump that keeps being interrupted.
 const MAX_DUMP_ATTEMPTS: u32 = 8;
 
-/// One network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
     /// Interface index. It changes if the interface is deleted and recreated.
@@ -67,14 +66,14 @@ impl Link {
 #[derive(Debug)]
 pub struct Addresses {
     handle: Handle,
-    connection: JoinHandle<()>,
+    connection_task: JoinHandle<()>,
     /// Socket for ioctls in the connection's network namespace.
     ioctl_socket: UnixDatagram,
 }
 
 impl Drop for Addresses {
     fn drop(&mut self) {
-        self.connection.abort();
+        self.connection_task.abort();
     }
 }
 
@@ -89,7 +88,7 @@ impl Addresses {
             .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
         let ioctl_socket = UnixDatagram::unbound()
             .map_err(|error| KernelError::from_io("open", "a Unix socket", &error))?;
-        Ok(Self { handle, connection: tokio::spawn(connection), ioctl_socket })
+        Ok(Self { handle, connection_task: tokio::spawn(connection), ioctl_socket })
     }
 
     /// Lists the network interfaces by name.
@@ -129,7 +128,7 @@ impl Addresses {
                             interface,
                             address,
                             prefix: message.header.prefix_len,
-                            marked: is_marked(&message),
+                            marked: has_lvsmesh_protocol_mark(&message),
                         });
                     }
                     // The interface was deleted after the dump.
@@ -328,7 +327,7 @@ impl Addresses {
             }
         }
         // Every request gets at least an ACK or `NLMSG_DONE`, but netlink-proto does not pass on `NLMSG_DONE`.
-        if responses.is_empty() && flags & NLM_F_ACK != 0 && self.connection.is_finished() {
+        if responses.is_empty() && flags & NLM_F_ACK != 0 && self.connection_task.is_finished() {
             return Err(closed_error());
         }
         Ok(responses)
@@ -350,7 +349,7 @@ fn local_address(message: &AddressMessage) -> Option<IpAddr> {
     fallback
 }
 
-fn is_marked(message: &AddressMessage) -> bool {
+fn has_lvsmesh_protocol_mark(message: &AddressMessage) -> bool {
     let mark = AddressProtocol::from(PROTOCOL_MARK);
     message.attributes.contains(&AddressAttribute::Protocol(mark))
 }

@@ -40,13 +40,13 @@ pub struct Device {
     lifetime_secs: u32,
 }
 
-/// Makes the addresses local, so that IPVS gets their packets. On `lo` they would keep FRR from announcing them.
+/// The unannounced device. It makes VIPs local, so that IPVS gets their packets; on `lo`, FRR would not announce them.
 pub const QUIET: Device =
     Device { name: "lvs-quiet", metric: 300, lifetime_secs: INFINITE_LIFETIME };
-/// Announced as a last resort.
+/// The device whose addresses the routing daemon announces as a last resort.
 pub const SPARE: Device =
     Device { name: "lvs-spare", metric: 200, lifetime_secs: INFINITE_LIFETIME };
-/// Announced with the best metric. The kernel removes an address that the agent does not renew.
+/// The device whose addresses are announced with the best metric. They expire unless the agent renews them.
 pub const READY: Device = Device { name: "lvs-ready", metric: 100, lifetime_secs: 5 };
 
 /// The devices, in the order in which an address is added to them.
@@ -92,7 +92,7 @@ async fn list_vips(
     Ok(found)
 }
 
-/// Switches to the layout for FRR 10, which lasts until the devices are removed. Call [`assign`] afterwards.
+/// Rearranges the devices for FRR 10, which ignores metrics, until they are removed. Call [`assign`] afterwards.
 ///
 /// # Errors
 ///

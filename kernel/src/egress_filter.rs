@@ -56,7 +56,7 @@ impl KeyKind {
     }
 }
 
-/// An address or virtual router that a machine can claim, and whose claims the filter can drop.
+/// An address or virtual router whose ARP, NDP or VRRP packets the filter drops once a deadline has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guarded {
     /// An address on any interface. A link-local address (`fe80::/10`) is guarded only on `ifindex`.
@@ -116,7 +116,7 @@ impl Guarded {
     }
 }
 
-/// Handle of one deadline and its count of dropped packets.
+/// Identifies one slot of the egress filter, which stores a deadline and a count of dropped packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot(u32);
 
@@ -125,7 +125,7 @@ pub struct Slot(u32);
 pub struct EgressFilter {
     guarded_map: OwnedFd,
     program: Arc<Program>,
-    slot_words: &'static [AtomicU64],
+    mapped_slots: &'static [AtomicU64],
     free_slots: Vec<u32>,
 }
 
@@ -186,10 +186,10 @@ impl EgressFilter {
             KernelError::refused("load", format!("the eBPF filter's program{verifier}"), errno)
         })?;
         let words = SLOT_LEN / 8 * usize::try_from(SLOT_COUNT).unwrap_or(0);
-        let slot_words = mmap_bpf_array(slots.as_fd(), words)
+        let mapped_slots = mmap_bpf_array(slots.as_fd(), words)
             .map_err(load_error("the eBPF filter's deadlines"))?;
         let program = Arc::new(Program(program));
-        Ok(Self { guarded_map, program, slot_words, free_slots: (0..SLOT_COUNT).rev().collect() })
+        Ok(Self { guarded_map, program, mapped_slots, free_slots: (0..SLOT_COUNT).rev().collect() })
     }
 
     #[must_use]
@@ -210,7 +210,8 @@ impl EgressFilter {
         self.free_slots.push(slot.0);
     }
 
-    /// Guards `guarded`: from now on, the filter passes its claims only until the slot's deadline.
+    /// Adds an address or virtual router to the filter, which then drops its ARP, NDP or VRRP after the slot's
+    /// deadline.
     ///
     /// # Errors
     ///
@@ -219,7 +220,7 @@ impl EgressFilter {
         bpf_map_update(self.guarded_map.as_fd(), &guarded.key(), slot.0)
     }
 
-    /// Stops guarding `guarded`, so that its claims always pass. Succeeds if it is not guarded.
+    /// Removes an address or virtual router from the filter, so that its packets always pass. Succeeds if it is absent.
     ///
     /// # Errors
     ///
@@ -253,13 +254,13 @@ impl EgressFilter {
     /// Returns the number of packets dropped since the program was loaded.
     #[must_use]
     pub fn dropped_packets(&self) -> u64 {
-        let counts = self.slot_words.iter().skip(1).step_by(2);
+        let counts = self.mapped_slots.iter().skip(1).step_by(2);
         counts.map(|count| count.load(Ordering::Acquire)).sum()
     }
 
     fn slot_word(&self, slot: &Slot, offset: usize) -> &AtomicU64 {
         let slot = usize::try_from(slot.0).unwrap_or(0);
-        &self.slot_words[slot * 2 + offset]
+        &self.mapped_slots[slot * 2 + offset]
     }
 }
 

@@ -192,9 +192,9 @@ pub fn chain(error: &dyn std::error::Error) -> String {
 }
 
 /// Returns the operation and object that describe `action` in a [`KernelError`].
-pub(crate) fn describe(action: &Action) -> (&'static str, String) {
+pub(crate) fn describe_action(action: &Action) -> (&'static str, String) {
     match action {
-        Action::Table(action) => describe_table(action),
+        Action::Table(action) => describe_table_action(action),
         Action::Globals(action) => match action {
             GlobalsAction::SetTimeout { which, seconds } => {
                 ("set IPVS timeout", format!("{} to {seconds} s", which.name()))
@@ -211,13 +211,13 @@ pub(crate) fn describe(action: &Action) -> (&'static str, String) {
             }
             HostAction::SetSysctl { name, value } => ("set sysctl", format!("{name} to {value}")),
         },
-        Action::Path(action) => describe_path(action),
+        Action::Path(action) => describe_path_action(action),
         Action::Marks(MarksAction::Set(_)) => ("set nftables table", format!("inet {TABLE}")),
         Action::Marks(MarksAction::Clear) => ("remove nftables table", format!("inet {TABLE}")),
     }
 }
 
-fn describe_table(action: &TableAction) -> (&'static str, String) {
+fn describe_table_action(action: &TableAction) -> (&'static str, String) {
     let service = ServiceLabel(*action.service());
     match action {
         TableAction::AddService(_, spec) => {
@@ -239,8 +239,8 @@ fn describe_table(action: &TableAction) -> (&'static str, String) {
     }
 }
 
-/// Like [`describe`], for tunnel, GUE port, rule and route actions.
-pub(crate) fn describe_path(action: &PathAction) -> (&'static str, String) {
+/// Returns the operation and object that describe a tunnel, GUE port, rule or route action in a [`KernelError`].
+pub(crate) fn describe_path_action(action: &PathAction) -> (&'static str, String) {
     match action {
         PathAction::AddTunnel(tunnel) => (ADD_TUNNEL, tunnel.to_string()),
         PathAction::RaiseTunnel(name) => ("set up tunnel", name.clone()),
@@ -289,7 +289,7 @@ mod tests {
             address: "192.0.2.1".parse().unwrap(),
             port: 80,
         };
-        let (operation, object) = describe(&TableAction::RemoveService(key).into());
+        let (operation, object) = describe_action(&TableAction::RemoveService(key).into());
         let error = KernelError::refused(operation, object, Errno::ESRCH);
         assert_eq!(chain(&error), "cannot remove service TCP 192.0.2.1:80: ESRCH: No such process");
         assert_eq!(error.errno(), Some(Errno::ESRCH));
@@ -328,7 +328,7 @@ mod tests {
                 ipv4: true,
                 ipv6: false,
             };
-            let (operation, object) = describe_path(&PathAction::AddTunnel(tunnel));
+            let (operation, object) = describe_path_action(&PathAction::AddTunnel(tunnel));
             let hint = KernelError::refused(operation, object, Errno::EOPNOTSUPP).hint();
             assert!(
                 hint.as_ref().is_some_and(|hint| hint.contains(expected)),
@@ -336,7 +336,7 @@ mod tests {
             );
         }
         let port = GuePort { ipv6: false, port: 6080 };
-        let (operation, object) = describe_path(&PathAction::AddPort(port));
+        let (operation, object) = describe_path_action(&PathAction::AddPort(port));
         let hint = KernelError::refused(operation, object, Errno::ENOENT).hint().unwrap();
         assert!(hint.contains("CONFIG_NET_FOU"), "{hint}");
     }

@@ -14,7 +14,7 @@ use lvsmesh_core::plan::{
 };
 use lvsmesh_core::plan::{firewall_marks, forwarding};
 
-use crate::error::{Errno, KernelError, describe};
+use crate::error::{Errno, KernelError, describe_action};
 use crate::{Kernel, Scope};
 
 /// An in-memory kernel. Clones share state, so a test can keep one to inject drift and to inspect the agent's changes.
@@ -152,7 +152,7 @@ const LOOPBACK6: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 impl Kernel for FakeKernel {
     async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {
         let mut state = self.state();
-        state.check_readable("addresses")?;
+        state.fail_read_if_injected("addresses")?;
         state.reads.whole += usize::from(scope.ipvs);
         state.host_reads += 1;
         Ok(Observed {
@@ -194,7 +194,7 @@ impl Kernel for FakeKernel {
             Some((0, errno)) => Err(Refusal::Errno(errno)),
             pending_failure => {
                 state.fail_after = pending_failure.map(|(remaining, errno)| (remaining - 1, errno));
-                state.apply(action)
+                state.apply_action(action)
             }
         };
         match outcome {
@@ -202,14 +202,14 @@ impl Kernel for FakeKernel {
                 state.performed.push(action.clone());
                 if state.lose_answers > 0 {
                     state.lose_answers -= 1;
-                    let (operation, object) = describe(action);
+                    let (operation, object) = describe_action(action);
                     return Err(KernelError::refused(operation, object, Errno::ENOBUFS));
                 }
                 Ok(())
             }
             Err(Refusal::NoIpvs) => Err(KernelError::IpvsMissing),
             Err(Refusal::Errno(errno)) => {
-                let (operation, object) = describe(action);
+                let (operation, object) = describe_action(action);
                 Err(KernelError::refused(operation, object, errno))
             }
         }
@@ -225,7 +225,7 @@ impl Kernel for FakeKernel {
 
     async fn services(&mut self) -> Result<Option<BTreeMap<ServiceKey, ServiceSpec>>, KernelError> {
         let mut state = self.state();
-        state.check_readable("IPVS services")?;
+        state.fail_read_if_injected("IPVS services")?;
         state.reads.lists += 1;
         let table = state.table.as_ref();
         Ok(table
@@ -237,7 +237,7 @@ impl Kernel for FakeKernel {
         keys: &BTreeSet<ServiceKey>,
     ) -> Result<Option<Table>, KernelError> {
         let mut state = self.state();
-        state.check_readable("IPVS services")?;
+        state.fail_read_if_injected("IPVS services")?;
         state.reads.services.extend(keys);
         let table = state.table.as_ref();
         Ok(table.map(|table| {
@@ -248,7 +248,7 @@ impl Kernel for FakeKernel {
 }
 
 fn timeout_error(action: &Action) -> KernelError {
-    let (operation, object) = describe(action);
+    let (operation, object) = describe_action(action);
     KernelError::TimedOut { operation, object, after: crate::TIMEOUT }
 }
 
@@ -264,7 +264,7 @@ impl From<Errno> for Refusal {
 }
 
 impl FakeState {
-    fn check_readable(&mut self, object: &str) -> Result<(), KernelError> {
+    fn fail_read_if_injected(&mut self, object: &str) -> Result<(), KernelError> {
         match self.fail_observation.take() {
             Some(errno) => Err(KernelError::refused("list", object, errno)),
             None if self.dies_after == Some(0) => Err(KernelError::TimedOut {
@@ -276,7 +276,7 @@ impl FakeState {
         }
     }
 
-    fn apply(&mut self, action: &Action) -> Result<(), Refusal> {
+    fn apply_action(&mut self, action: &Action) -> Result<(), Refusal> {
         match action {
             Action::Table(action) => self.change_table(action),
             Action::Globals(action) => self.change_globals(action),

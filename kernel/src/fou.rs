@@ -10,8 +10,8 @@ use neli::genl::Nlattr;
 use neli::types::Buffer;
 use nix::errno::Errno;
 
-use crate::error::{KernelError, describe_path, load_module};
-use crate::genl::{Family, RequestKind, attribute, attribute_values};
+use crate::error::{KernelError, describe_path_action, load_module};
+use crate::genl::{Family, RequestKind, attribute_values, encode_attribute};
 
 // <linux/fou.h>
 const FAMILY: &str = "fou";
@@ -51,10 +51,10 @@ pub(crate) async fn list() -> Result<Option<BTreeMap<GuePort, bool>>, KernelErro
 pub(crate) async fn add(port: GuePort) -> Result<(), KernelError> {
     static MODPROBE_TRIED: AtomicBool = AtomicBool::new(false);
 
-    let kind = attribute(FOU_ATTR_TYPE, &[FOU_ENCAP_GUE]);
+    let kind = encode_attribute(FOU_ATTR_TYPE, &[FOU_ENCAP_GUE]);
     let attributes: Vec<_> = encode_port(port).into_iter().chain([kind]).collect();
     let action = PathAction::AddPort(port);
-    let outcome = perform(&action, FOU_CMD_ADD, attributes.clone()).await;
+    let outcome = send_port_command(&action, FOU_CMD_ADD, attributes.clone()).await;
     let is_module_missing =
         outcome.as_ref().is_err_and(|error| error.errno() == Some(Errno::ENOENT));
     if !is_module_missing || MODPROBE_TRIED.swap(true, Ordering::Relaxed) {
@@ -63,7 +63,7 @@ pub(crate) async fn add(port: GuePort) -> Result<(), KernelError> {
     if let Err(error) = load_module("fou") {
         tracing::warn!(%error, "cannot load the `fou` kernel module, which GUE tunnels need");
     }
-    perform(&action, FOU_CMD_ADD, attributes).await
+    send_port_command(&action, FOU_CMD_ADD, attributes).await
 }
 
 /// Stops receiving GUE on a port.
@@ -72,15 +72,15 @@ pub(crate) async fn add(port: GuePort) -> Result<(), KernelError> {
 ///
 /// `ENOENT` if there is no such port.
 pub(crate) async fn remove(port: GuePort) -> Result<(), KernelError> {
-    perform(&PathAction::RemovePort(port), FOU_CMD_DEL, encode_port(port).into()).await
+    send_port_command(&PathAction::RemovePort(port), FOU_CMD_DEL, encode_port(port).into()).await
 }
 
-async fn perform(
+async fn send_port_command(
     action: &PathAction,
     command: u8,
     attributes: Vec<Nlattr<u16, Buffer>>,
 ) -> Result<(), KernelError> {
-    let (operation, object) = describe_path(action);
+    let (operation, object) = describe_path_action(action);
     let exchange = async {
         let mut family = Family::open(FAMILY, VERSION).await?;
         family.request(RequestKind::Single, command, attributes).await
@@ -90,7 +90,10 @@ async fn perform(
 
 fn encode_port(port: GuePort) -> [Nlattr<u16, Buffer>; 2] {
     let family = if port.ipv6 { AF_INET6 } else { AF_INET };
-    [attribute(FOU_ATTR_PORT, &port.port.to_be_bytes()), attribute(FOU_ATTR_AF, &[family])]
+    [
+        encode_attribute(FOU_ATTR_PORT, &port.port.to_be_bytes()),
+        encode_attribute(FOU_ATTR_AF, &[family]),
+    ]
 }
 
 fn decode_port<'a>(attributes: impl Iterator<Item = (u16, &'a [u8])>) -> Option<(GuePort, bool)> {
@@ -122,13 +125,13 @@ mod tests {
     fn port_encoding_round_trips() {
         for ipv6 in [false, true] {
             let port = GuePort { ipv6, port: 6080 };
-            let kind = |kind| attribute(FOU_ATTR_TYPE, &[kind]);
+            let kind = |kind| encode_attribute(FOU_ATTR_TYPE, &[kind]);
             let gue = encode_port(port).into_iter().chain([kind(FOU_ENCAP_GUE)]);
             assert_eq!(decode_attributes(gue), Some((port, true)));
             let direct = encode_port(port).into_iter().chain([kind(1)]);
             assert_eq!(decode_attributes(direct), Some((port, false)));
         }
-        assert_eq!(decode_attributes([attribute(FOU_ATTR_AF, &[AF_INET])]), None, "no port");
-        assert_eq!(decode_attributes([attribute(FOU_ATTR_PORT, &[1])]), None, "half a port");
+        assert_eq!(decode_attributes([encode_attribute(FOU_ATTR_AF, &[AF_INET])]), None, "no port");
+        assert_eq!(decode_attributes([encode_attribute(FOU_ATTR_PORT, &[1])]), None, "half a port");
     }
 }

@@ -21,7 +21,7 @@ pub fn gateways(interface: &str) -> Vec<IpAddr> {
         }
     }
     if found.is_empty() {
-        crate::interface::policy_gateways(interface).unwrap_or_default()
+        crate::interface::policy_routing_gateways(interface).unwrap_or_default()
     } else {
         found
     }

@@ -58,7 +58,7 @@ impl Family {
         let handle =
             NlSocketHandle::connect(NlFamily::Generic, None, Groups::empty()).map_err(to_errno)?;
         let mut family = Self { handle, id: GENL_ID_CTRL, version: CTRL_VERSION, sequence: 0 };
-        let name = attribute(CTRL_ATTR_FAMILY_NAME, &[name.as_bytes(), &[0]].concat());
+        let name = encode_attribute(CTRL_ATTR_FAMILY_NAME, &[name.as_bytes(), &[0]].concat());
         let responses = family.request(RequestKind::Single, CTRL_CMD_GETFAMILY, vec![name]).await?;
         let ids = responses.iter().flat_map(attribute_values);
         let mut ids = ids.filter(|(kind, _)| *kind == CTRL_ATTR_FAMILY_ID);
@@ -118,7 +118,7 @@ impl Family {
                     continue;
                 }
                 match message.nl_payload() {
-                    NlPayload::Payload(bytes) => responses.push(decode(bytes)?),
+                    NlPayload::Payload(bytes) => responses.push(decode_attributes(bytes)?),
                     NlPayload::Err(error) => return Err(Errno::from_raw(-*error.error())),
                     // `NLMSG_DONE` carries a negative code if the dump was aborted.
                     NlPayload::DumpExtAck(end) if *end.error() < 0 => {
@@ -133,7 +133,7 @@ impl Family {
     }
 }
 
-pub(crate) fn attribute(kind: u16, value: &[u8]) -> Nlattr<u16, Buffer> {
+pub(crate) fn encode_attribute(kind: u16, value: &[u8]) -> Nlattr<u16, Buffer> {
     let kind = AttrTypeBuilder::default().nla_type(kind).build().expect("the type is set");
     NlattrBuilder::default()
         .nla_type(kind)
@@ -149,7 +149,7 @@ pub(crate) fn attribute_values(response: &Attributes) -> impl Iterator<Item = (u
         .map(|attribute| (*attribute.nla_type().nla_type(), attribute.nla_payload().as_ref()))
 }
 
-fn decode(bytes: &Buffer) -> Result<Attributes, Errno> {
+fn decode_attributes(bytes: &Buffer) -> Result<Attributes, Errno> {
     let bytes = bytes.as_ref();
     let message =
         Genlmsghdr::<u8, u16>::from_bytes_with_input(&mut Cursor::new(bytes), bytes.len());

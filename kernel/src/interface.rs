@@ -54,7 +54,7 @@ pub fn look_up(name: &str) -> io::Result<Interface> {
 }
 
 /// Returns the gateways on the interface that a route lookup selects for traffic from its own addresses.
-pub(crate) fn policy_gateways(name: &str) -> io::Result<Vec<IpAddr>> {
+pub(crate) fn policy_routing_gateways(name: &str) -> io::Result<Vec<IpAddr>> {
     // Reserved addresses, which only a default route covers. Nothing is sent to them.
     const REMOTE_ADDRESSES: (Ipv4Addr, Ipv6Addr) =
         (Ipv4Addr::new(240, 0, 0, 1), Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1));
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn look_up_returns_loopback_addresses_and_enodev_for_unknown_name() {
+    fn interface_lookup_finds_loopback_and_fails_for_an_unknown_name() {
         let loopback = look_up("lo").unwrap();
         assert_eq!((loopback.index, loopback.mac), (1, Some([0; 6])));
         assert!(loopback.addresses.contains(&"127.0.0.1/8".parse().unwrap()), "{loopback:?}");

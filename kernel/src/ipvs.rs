@@ -24,7 +24,7 @@ use socket::{Failure, MAX_BATCH_LEN, MAX_DUMP_ATTEMPTS, Request, Socket};
 pub use statistics::Statistics;
 
 use crate::TIMEOUT;
-use crate::error::{KernelError, ServiceLabel, describe};
+use crate::error::{KernelError, ServiceLabel, describe_action};
 use crate::genl::Family;
 
 /// `IPVS_GENL_VERSION`, <linux/ip_vs.h>.
@@ -153,7 +153,7 @@ impl Ipvs {
         Ok(services.into_iter().map(|(key, (spec, _))| (key, spec)).collect())
     }
 
-    /// Like [`services`](Self::services), with each service's statistics.
+    /// Lists all services with their statistics, but without their destinations.
     ///
     /// # Errors
     ///
@@ -311,7 +311,9 @@ impl Ipvs {
             let mut requests = Vec::with_capacity(batch.len());
             let is_sent: Vec<_> = batch
                 .iter()
-                .map(|action| self.encode(action).map(|request| requests.push(request)).is_some())
+                .map(|action| {
+                    self.encode_action(action).map(|request| requests.push(request)).is_some()
+                })
                 .collect();
             let mut results = self.socket.submit(&requests).await.into_iter();
             outcomes.extend(batch.iter().zip(is_sent).map(|(action, is_sent)| {
@@ -320,7 +322,7 @@ impl Ipvs {
                     false => Err(Failure::Errno(Errno::EOPNOTSUPP)),
                 };
                 outcome.map_err(|failure| {
-                    let (operation, object) = describe(action);
+                    let (operation, object) = describe_action(action);
                     to_kernel_error(operation, &object, failure)
                 })
             }));
@@ -329,7 +331,7 @@ impl Ipvs {
     }
 
     /// Encodes an action as a request. Returns `None` for a non-IPVS action.
-    fn encode(&self, action: &Action) -> Option<Request> {
+    fn encode_action(&self, action: &Action) -> Option<Request> {
         use codec::{encode_destination, encode_service};
 
         let (command, attributes) = match action {

@@ -77,7 +77,7 @@ pub struct Scope {
     pub globals: bool,
     /// Sysctls to read. Any that do not exist are absent from [`Observed::sysctls`].
     pub sysctls: BTreeSet<Sysctl>,
-    /// Also reads `accept_redirects` of the interfaces whose subnet contains one of these addresses. See
+    /// Addresses for which to read the `accept_redirects` sysctl of each interface whose subnet contains them. See
     /// [`redirect_sysctls`].
     pub redirects: BTreeSet<IpAddr>,
     /// Whether to read tunnel devices, policy rules and routes.

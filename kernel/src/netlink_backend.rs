@@ -85,13 +85,13 @@ impl Kernel for Linux {
         let addresses = self.addresses.addresses().await?;
         let mut observed = Observed { table, addresses, globals, ..Observed::default() };
         if scope.paths {
-            observed.paths = tunnels_and_routes::observe(&self.addresses).await?;
+            observed.paths = tunnels_and_routes::read_tunnels_and_routes(&self.addresses).await?;
         }
         if scope.gue {
             observed.paths.ports = fou::list().await?;
         }
         if scope.marks {
-            observed.marks = nft::observe().await?;
+            observed.marks = nft::read_mark_table().await?;
         }
         for name in &scope.sysctls_to_read(&observed.addresses) {
             if let Some(value) = sysctl::read(name)? {
@@ -113,9 +113,11 @@ impl Kernel for Linux {
                 }
                 HostAction::SetSysctl { name, value } => sysctl::write(name, *value),
             },
-            Action::Path(action) => tunnels_and_routes::perform(&self.addresses, action).await,
-            Action::Marks(MarksAction::Set(rules)) => nft::set(rules).await,
-            Action::Marks(MarksAction::Clear) => nft::clear().await,
+            Action::Path(action) => {
+                tunnels_and_routes::perform_path_action(&self.addresses, action).await
+            }
+            Action::Marks(MarksAction::Set(rules)) => nft::replace_mark_table(rules).await,
+            Action::Marks(MarksAction::Clear) => nft::delete_mark_table().await,
         }
     }
 

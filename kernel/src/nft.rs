@@ -24,8 +24,8 @@ const CHAIN: &str = "prerouting";
 /// `NF_IP_PRI_MANGLE` (include/uapi/linux/netfilter_ipv4.h).
 const PRIORITY: i64 = -150;
 
-/// Reads the table.
-pub(crate) async fn observe() -> Result<ObservedMarks, KernelError> {
+/// Reads lvsmesh's nftables table of firewall mark rules.
+pub(crate) async fn read_mark_table() -> Result<ObservedMarks, KernelError> {
     const OPERATION: &str = "read nftables table";
 
     let maybe_output = run_nft(OPERATION, &["--json", "list", "table", "inet", TABLE], "").await?;
@@ -47,13 +47,12 @@ pub(crate) async fn observe() -> Result<ObservedMarks, KernelError> {
     Ok(ObservedMarks::Present { rules: parse_rules(&json) })
 }
 
-/// Replaces the table.
-pub(crate) async fn set(marks: &Marks) -> Result<(), KernelError> {
+/// Replaces lvsmesh's nftables table with the rules for `marks`.
+pub(crate) async fn replace_mark_table(marks: &Marks) -> Result<(), KernelError> {
     apply_script("set nftables table", &render_script(marks)).await
 }
 
-/// Deletes the table.
-pub(crate) async fn clear() -> Result<(), KernelError> {
+pub(crate) async fn delete_mark_table() -> Result<(), KernelError> {
     apply_script("remove nftables table", &format!("delete table inet {TABLE}\n")).await
 }
 

@@ -26,8 +26,8 @@ const IPV6_DEFAULT_METRIC: u32 = 1024;
 const REQUEST_FLAGS: u16 = NLM_F_REQUEST | NLM_F_ACK;
 const CREATE_FLAGS: u16 = REQUEST_FLAGS | NLM_F_CREATE;
 
-/// Makes `routes` and `rules` the only ones with the VIP groups' protocol number. Returns one message per rejected
-/// change.
+/// Adds and removes VIP groups' routes and rules so that exactly `routes` and `rules` exist. Returns one message per
+/// rejected change.
 ///
 /// # Errors
 ///
@@ -223,7 +223,7 @@ fn parse_marked_rule(message: &RuleMessage) -> Option<VipRule> {
     marked.then_some(rule)
 }
 
-/// Removes all marked routes and rules, and all virtual MAC devices. Returns one message per failure.
+/// Removes all routes, rules and virtual MAC devices of VIP groups. Returns one message per failure.
 pub async fn withdraw() -> Vec<String> {
     let removed = async {
         let kernel = Addresses::open()?;

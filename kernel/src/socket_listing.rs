@@ -28,7 +28,7 @@ const UNCONNECTED: u8 = 0x07;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SocketEntry {
     /// The port of a raw socket is its protocol.
-    local: SocketAddr,
+    local_address: SocketAddr,
     state: u8,
     inode: u64,
 }
@@ -58,9 +58,9 @@ fn listening_from_proc(tcp: bool) -> Option<Vec<SocketAddr>> {
 fn addresses_in_state(reader: impl io::BufRead, wanted_state: u8) -> Option<Vec<SocketAddr>> {
     let mut sockets = Vec::new();
     for line in reader.lines().skip(1) {
-        let SocketEntry { local, state, .. } = parse_entry(&line.ok()?)?;
+        let SocketEntry { local_address, state, .. } = parse_entry(&line.ok()?)?;
         if state == wanted_state {
-            sockets.push(local);
+            sockets.push(local_address);
         } else if wanted_state == TCP_LISTEN {
             // Listeners come first, and a million other sockets may follow.
             break;
@@ -73,7 +73,7 @@ fn addresses_in_state(reader: impl io::BufRead, wanted_state: u8) -> Option<Vec<
 #[must_use]
 pub fn vrrp_speakers() -> Vec<Option<Program>> {
     let inodes = vrrp_sockets();
-    let owners = find_owners(&inodes);
+    let owners = find_socket_owners(&inodes);
     let has_unknown_owner = inodes.iter().any(|inode| !owners.contains_key(inode));
     let identified: BTreeSet<Program> =
         owners.into_values().filter(|(name, _)| name != AGENT_PROCESS_NAME).collect();
@@ -85,11 +85,11 @@ pub fn vrrp_speakers() -> Vec<Option<Program>> {
 /// The inodes of all VRRP sockets, including this process's.
 #[must_use]
 pub fn vrrp_sockets() -> BTreeSet<u64> {
-    let tables = [read_table("raw"), read_table("raw6")].concat();
+    let tables = [read_proc_net_table("raw"), read_proc_net_table("raw6")].concat();
     tables
         .lines()
         .filter_map(parse_entry)
-        .filter(|socket| socket.local.port() == IPPROTO_VRRP)
+        .filter(|socket| socket.local_address.port() == IPPROTO_VRRP)
         .map(|socket| socket.inode)
         .collect()
 }
@@ -97,22 +97,24 @@ pub fn vrrp_sockets() -> BTreeSet<u64> {
 /// Returns the process that has bound a TCP or UDP port, if it can be identified.
 #[must_use]
 pub fn port_owner(tcp: bool, port: u16) -> Option<Program> {
-    let tables = if tcp { ["tcp", "tcp6"] } else { ["udp", "udp6"] }.map(read_table).concat();
-    let is_bound_to_port =
-        |socket: &SocketEntry| socket.local.port() == port && (!tcp || socket.state == TCP_LISTEN);
+    let tables =
+        if tcp { ["tcp", "tcp6"] } else { ["udp", "udp6"] }.map(read_proc_net_table).concat();
+    let is_bound_to_port = |socket: &SocketEntry| {
+        socket.local_address.port() == port && (!tcp || socket.state == TCP_LISTEN)
+    };
     let inodes =
         tables.lines().filter_map(parse_entry).filter(is_bound_to_port).map(|socket| socket.inode);
-    find_owners(&inodes.collect()).into_values().next()
+    find_socket_owners(&inodes.collect()).into_values().next()
 }
 
-fn read_table(name: &str) -> String {
+fn read_proc_net_table(name: &str) -> String {
     fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
 }
 
 /// Parses a line such as `1: 00000000:0070 00000000:0000 07 00000000:00000000 00:00000000 00000000 0 0 52341 2 ...`.
 fn parse_entry(line: &str) -> Option<SocketEntry> {
-    let (local, state) = parse_socket(line)?;
-    Some(SocketEntry { local, state, inode: line.split_whitespace().nth(9)?.parse().ok()? })
+    let (local_address, state) = parse_socket(line)?;
+    Some(SocketEntry { local_address, state, inode: line.split_whitespace().nth(9)?.parse().ok()? })
 }
 
 fn processes() -> impl Iterator<Item = Program> {
@@ -125,7 +127,7 @@ fn processes() -> impl Iterator<Item = Program> {
 }
 
 /// Maps socket inodes to their processes, for the processes that this one may inspect.
-fn find_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
+fn find_socket_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
     let mut owners = BTreeMap::new();
     if inodes.is_empty() {
         return owners;
@@ -161,7 +163,7 @@ mod tests {
         let line = "  1: 00000000:0070 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 52341 2 0000000000000000 0";
         assert_eq!(
             parse_entry(line),
-            Some(SocketEntry { local: ([0; 4], 112).into(), state: 7, inode: 52341 })
+            Some(SocketEntry { local_address: ([0; 4], 112).into(), state: 7, inode: 52341 })
         );
         assert_eq!(parse_entry("  sl  local_address rem_address   st tx_queue rx_queue"), None);
     }
@@ -200,7 +202,7 @@ mod tests {
             let words = octets.chunks_exact(4).map(|word| u32::from_ne_bytes(word.try_into().unwrap()));
             let address_text: String = words.map(|word| format!("{word:08X}")).collect();
             let line = format!("  12: {address_text}:{port:04X} 00000000:0000 {state:02X} 00000000:00000000 00:00000000 0 0 0 9");
-            prop_assert_eq!(parse_entry(&line), Some(SocketEntry { local: SocketAddr::new(address, port), state, inode: 9 }));
+            prop_assert_eq!(parse_entry(&line), Some(SocketEntry { local_address: SocketAddr::new(address, port), state, inode: 9 }));
         }
 
         #[test]

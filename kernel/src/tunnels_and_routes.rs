@@ -20,14 +20,16 @@ use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePor
 use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
 
 use crate::address::Addresses;
-use crate::error::{KernelError, describe_path};
+use crate::error::{KernelError, describe_path_action};
 use crate::{PROTOCOL_MARK, fou};
 
 /// The alias (`IFLA_IFALIAS`) that marks the devices that lvsmesh creates.
 const ALIAS: &str = "lvsmesh";
 
 /// Reads the tunnel devices, rules and routes that have the form that lvsmesh creates.
-pub(crate) async fn observe(addresses: &Addresses) -> Result<ObservedPaths, KernelError> {
+pub(crate) async fn read_tunnels_and_routes(
+    addresses: &Addresses,
+) -> Result<ObservedPaths, KernelError> {
     Ok(ObservedPaths {
         tunnels: list_tunnels(addresses).await?,
         ports: None,
@@ -36,8 +38,11 @@ pub(crate) async fn observe(addresses: &Addresses) -> Result<ObservedPaths, Kern
     })
 }
 
-pub(crate) async fn perform(addresses: &Addresses, action: &PathAction) -> Result<(), KernelError> {
-    let (operation, object) = describe_path(action);
+pub(crate) async fn perform_path_action(
+    addresses: &Addresses,
+    action: &PathAction,
+) -> Result<(), KernelError> {
+    let (operation, object) = describe_path_action(action);
     let create_flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     let request_flags = NLM_F_REQUEST | NLM_F_ACK;
     let (request, flags) = match action {
@@ -47,10 +52,10 @@ pub(crate) async fn perform(addresses: &Addresses, action: &PathAction) -> Resul
             let request = RouteNetlinkMessage::NewLink(new_tunnel_message(tunnel));
             addresses.request_with_ack(operation, &object, request, create_flags).await?;
             // The alias can only be set on an existing device (`do_setlink`, net/core/rtnetlink.c).
-            (RouteNetlinkMessage::SetLink(mark_and_set_up_message(&tunnel.name())), request_flags)
+            (RouteNetlinkMessage::SetLink(set_alias_and_up_message(&tunnel.name())), request_flags)
         }
         PathAction::RaiseTunnel(name) => {
-            (RouteNetlinkMessage::SetLink(mark_and_set_up_message(name)), request_flags)
+            (RouteNetlinkMessage::SetLink(set_alias_and_up_message(name)), request_flags)
         }
         PathAction::RemoveTunnel(name) => {
             (RouteNetlinkMessage::DelLink(link_message(name)), request_flags)
@@ -86,7 +91,7 @@ fn link_message(name: &str) -> LinkMessage {
     message
 }
 
-fn mark_and_set_up_message(name: &str) -> LinkMessage {
+fn set_alias_and_up_message(name: &str) -> LinkMessage {
     let mut message = link_message(name);
     message.attributes.push(LinkAttribute::IfAlias(ALIAS.to_owned()));
     message.header.flags = LinkFlags::Up;
@@ -165,7 +170,8 @@ fn parse_tunnel(message: &LinkMessage) -> Option<(String, SeenTunnel)> {
 /// key.
 fn parse_plain_tunnel(info: &[LinkInfo]) -> Option<(TunnelKind, IpAddr, bool)> {
     let mut kind = None;
-    let mut settings = TunnelSettings { is_plain: true, ..TunnelSettings::default() };
+    let mut settings =
+        TunnelSettings { has_only_supported_settings: true, ..TunnelSettings::default() };
     for part in info {
         if let LinkInfo::Kind(link_kind) = part {
             let name = link_kind.to_string();
@@ -183,66 +189,67 @@ fn parse_plain_tunnel(info: &[LinkInfo]) -> Option<(TunnelKind, IpAddr, bool)> {
         TunnelKind::Sit => 41,
         TunnelKind::Ip6tnl | TunnelKind::Gre | TunnelKind::Ip6gre => 0,
     };
-    let is_plain = settings.is_plain && settings.protocol.unwrap_or(protocol) == protocol;
-    if is_plain { Some((kind?, settings.local?, settings.checksum)) } else { None }
+    let is_plain =
+        settings.has_only_supported_settings && settings.protocol.unwrap_or(protocol) == protocol;
+    if is_plain { Some((kind?, settings.local_address?, settings.checksum)) } else { None }
 }
 
 #[derive(Default)]
 struct TunnelSettings {
-    local: Option<IpAddr>,
+    local_address: Option<IpAddr>,
     protocol: Option<u8>,
     checksum: bool,
-    is_plain: bool,
+    has_only_supported_settings: bool,
 }
 
 impl TunnelSettings {
     fn read_ip_attribute(&mut self, attribute: &InfoIpTunnel) {
         if let InfoIpTunnel::Local(local) = attribute {
-            self.local = Some(*local);
+            self.local_address = Some(*local);
         } else if let InfoIpTunnel::Remote(remote) = attribute {
-            self.is_plain &= remote.is_unspecified();
+            self.has_only_supported_settings &= remote.is_unspecified();
         } else if let InfoIpTunnel::Protocol(protocol) = attribute {
             self.protocol = Some(u8::from(*protocol));
         } else if let InfoIpTunnel::Ipv6Flags(flags) = attribute {
-            self.is_plain &= flags.contains(Ip6TunnelFlags::AllowLocalRemote);
+            self.has_only_supported_settings &= flags.contains(Ip6TunnelFlags::AllowLocalRemote);
         } else if let InfoIpTunnel::Link(link) = attribute {
-            self.is_plain &= *link == 0;
+            self.has_only_supported_settings &= *link == 0;
         } else if let InfoIpTunnel::CollectMetadata = attribute {
-            self.is_plain = false;
+            self.has_only_supported_settings = false;
         }
     }
 
     fn read_gre_attribute(&mut self, attribute: &InfoGre) {
         if let InfoGre::Local(local) = attribute {
-            self.local = Some((*local).into());
+            self.local_address = Some((*local).into());
         } else if let InfoGre::Remote(remote) = attribute {
-            self.is_plain &= remote.is_unspecified();
+            self.has_only_supported_settings &= remote.is_unspecified();
         } else if let InfoGre::IFlags(flags) = attribute {
             self.read_gre_flags(*flags);
         } else if let InfoGre::Link(link) = attribute {
-            self.is_plain &= *link == 0;
+            self.has_only_supported_settings &= *link == 0;
         } else if let InfoGre::CollectMetadata = attribute {
-            self.is_plain = false;
+            self.has_only_supported_settings = false;
         }
     }
 
     fn read_gre6_attribute(&mut self, attribute: &InfoGre6) {
         if let InfoGre6::Local(local) = attribute {
-            self.local = Some((*local).into());
+            self.local_address = Some((*local).into());
         } else if let InfoGre6::Remote(remote) = attribute {
-            self.is_plain &= remote.is_unspecified();
+            self.has_only_supported_settings &= remote.is_unspecified();
         } else if let InfoGre6::IFlags(flags) = attribute {
             self.read_gre_flags(*flags);
         } else if let InfoGre6::Link(link) = attribute {
-            self.is_plain &= *link == 0;
+            self.has_only_supported_settings &= *link == 0;
         } else if let InfoGre6::CollectMetadata = attribute {
-            self.is_plain = false;
+            self.has_only_supported_settings = false;
         }
     }
 
     fn read_gre_flags(&mut self, flags: GreIOFlags) {
         self.checksum = flags.contains(GreIOFlags::Checksum);
-        self.is_plain &= !flags.intersects(GreIOFlags::Key | GreIOFlags::Seq);
+        self.has_only_supported_settings &= !flags.intersects(GreIOFlags::Key | GreIOFlags::Seq);
     }
 }
 

@@ -43,8 +43,8 @@ const ACK_TIMEOUT: Duration = Duration::from_millis(200);
 /// Pre-encoded requests to claim and release one address on one interface.
 #[derive(Clone, Debug)]
 pub struct PreparedAddress {
-    claim: Message<MAX_CLAIM_LEN>,
-    release: Message<MAX_RELEASE_LEN>,
+    claim_request: Message<MAX_CLAIM_LEN>,
+    release_request: Message<MAX_RELEASE_LEN>,
     address: IpAddr,
     ifindex: u32,
 }
@@ -100,7 +100,7 @@ impl PreparedAddress {
         let mut release = Encoder::<MAX_RELEASE_LEN>::new(RTM_DELADDR, NLM_F_REQUEST | NLM_F_ACK);
         release.put_address(ifindex, address);
 
-        Self { claim: claim.finish(), release: release.finish(), address, ifindex }
+        Self { claim_request: claim.finish(), release_request: release.finish(), address, ifindex }
     }
 
     #[must_use]
@@ -149,7 +149,7 @@ impl RouteSocket {
     /// `ENODEV` if there is no such interface, `EPERM` without CAP_NET_ADMIN, `EACCES` for an IPv6 address if IPv6 is
     /// disabled (`disable_ipv6`), `EAGAIN` if there is no response within 200 ms.
     pub fn claim(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
-        self.send_and_wait_for_ack(address.claim.as_mut_slice())
+        self.send_and_wait_for_ack(address.claim_request.as_mut_slice())
     }
 
     /// Deletes the address. Succeeds if the address or its interface is already gone.
@@ -158,7 +158,7 @@ impl RouteSocket {
     ///
     /// As for [`claim`](Self::claim), except `EADDRNOTAVAIL` and `ENODEV`.
     pub fn release(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
-        match self.send_and_wait_for_ack(address.release.as_mut_slice()) {
+        match self.send_and_wait_for_ack(address.release_request.as_mut_slice()) {
             Err(Errno::EADDRNOTAVAIL | Errno::ENODEV) => Ok(()),
             outcome => outcome,
         }
@@ -204,13 +204,13 @@ fn parse_ack(message: &[u8], sequence: u32) -> Option<i32> {
 /// Encodes a netlink message of at most `N` bytes. Attributes are aligned to 4 bytes (`NLA_ALIGNTO`).
 struct Encoder<const N: usize> {
     bytes: [u8; N],
-    filled: usize,
+    filled_len: usize,
 }
 
 impl<const N: usize> Encoder<N> {
     /// Writes the `nlmsghdr` type and flags. `finish` fills in the length. The sequence number and port stay 0.
     fn new(kind: u16, flags: u16) -> Self {
-        let mut encoder = Self { bytes: [0; N], filled: 0 };
+        let mut encoder = Self { bytes: [0; N], filled_len: 0 };
         encoder.put(&[0; 4]);
         encoder.put(&kind.to_ne_bytes());
         encoder.put(&flags.to_ne_bytes());
@@ -240,18 +240,18 @@ impl<const N: usize> Encoder<N> {
         self.put(&length.to_ne_bytes());
         self.put(&kind.to_ne_bytes());
         self.put(value);
-        self.filled = self.filled.next_multiple_of(4);
+        self.filled_len = self.filled_len.next_multiple_of(4);
     }
 
     fn put(&mut self, bytes: &[u8]) {
-        self.bytes[self.filled..self.filled + bytes.len()].copy_from_slice(bytes);
-        self.filled += bytes.len();
+        self.bytes[self.filled_len..self.filled_len + bytes.len()].copy_from_slice(bytes);
+        self.filled_len += bytes.len();
     }
 
     fn finish(mut self) -> Message<N> {
-        let length = u32::try_from(self.filled).expect("a message has some ten bytes");
+        let length = u32::try_from(self.filled_len).expect("a message has some ten bytes");
         self.bytes[..4].copy_from_slice(&length.to_ne_bytes());
-        Message { bytes: self.bytes, length: self.filled }
+        Message { bytes: self.bytes, length: self.filled_len }
     }
 }
 
@@ -272,7 +272,7 @@ mod tests {
 
     fn decoded_claim(address: IpAddr, lifetime: Duration) -> AddressMessage {
         let mut prepared = PreparedAddress::new(7, address, lifetime);
-        let bytes = prepared.claim.as_mut_slice();
+        let bytes = prepared.claim_request.as_mut_slice();
         let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(bytes).unwrap();
         let NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewAddress(message)) =
             message.payload

@@ -44,7 +44,7 @@ pub struct ProbeChannels(Mutex<SharedSockets>);
 struct SharedSockets {
     packet_sender: Option<Arc<PacketSender>>,
     rtnetlink: Option<Arc<Addresses>>,
-    listeners: BTreeMap<IpAddr, ReplyListener>,
+    listeners_by_local_address: BTreeMap<IpAddr, ReplyListener>,
 }
 
 /// Receives packets for one of this machine's addresses, until it is dropped.
@@ -62,7 +62,7 @@ type SendPacket = Box<dyn Fn(&[u8]) -> io::Result<()> + Send + Sync>;
 /// A packet channel from a local port to a VIP on one real server.
 pub struct ProbeChannel {
     local_address: SocketAddr,
-    send: SendPacket,
+    send_packet: SendPacket,
     replies: mpsc::Receiver<Vec<u8>>,
     _reservation: Option<PortReservation>,
 }
@@ -144,7 +144,7 @@ impl ProbeChannels {
         let local_address = SocketAddr::new(local_address, port);
         Ok(Some(ProbeChannel {
             local_address,
-            send: Box::new(send),
+            send_packet: Box::new(send),
             replies,
             _reservation: Some(reservation),
         }))
@@ -170,7 +170,7 @@ impl ProbeChannels {
     /// Starts receiving packets from `vip` to `local_address`, and returns that address's reply queues.
     fn listen_for_replies(&self, local_address: IpAddr, vip: IpAddr) -> io::Result<ReplyQueues> {
         let mut sockets = lock(&self.0);
-        if let Some(listener) = sockets.listeners.get_mut(&local_address) {
+        if let Some(listener) = sockets.listeners_by_local_address.get_mut(&local_address) {
             if listener.vips.insert(vip) {
                 let vips: Vec<IpAddr> = listener.vips.iter().copied().collect();
                 if let Err(error) = listener.socket.set_sources(&vips) {
@@ -190,7 +190,7 @@ impl ProbeChannels {
             reply_queues: Arc::clone(&reply_queues),
             _reader: reader,
         };
-        sockets.listeners.insert(local_address, listener);
+        sockets.listeners_by_local_address.insert(local_address, listener);
         Ok(reply_queues)
     }
 }

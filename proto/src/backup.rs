@@ -24,7 +24,7 @@ use crate::convert::{self, DecodeError};
 use crate::internal::v1::SnapshotHeader;
 
 const MAGIC: &[u8; 16] = b"lvsmesh snapshot";
-const LAYOUT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 const PREAMBLE_LEN: usize = 32;
 const CHECKSUM_LEN: usize = 32;
 
@@ -42,7 +42,7 @@ pub enum BackupError {
     #[error("not an lvsmesh snapshot: it does not begin with `lvsmesh snapshot`")]
     Foreign,
     /// The file has an unsupported format version.
-    #[error("unsupported snapshot format {found}: expected {LAYOUT}")]
+    #[error("unsupported snapshot format {found}: expected {FORMAT_VERSION}")]
     Layout { found: u32 },
     /// The file is truncated or has trailing data.
     #[error("it is {} bytes long instead of {expected}: {}", found, if found < expected { "it is truncated" } else { "it has trailing data" })]
@@ -100,9 +100,9 @@ pub fn encode_for(client_level: u32, header: SnapshotHeader, state: &State) -> V
         (Vec::new(), Vec::new(), full_state)
     } else if client_level > UNDECLARED {
         // Such a client decodes `SnapshotHeader::state`, and would reject the file.
-        (Vec::new(), full_state, convert::encode_snapshot_at(client_level, state))
+        (Vec::new(), full_state, convert::encode_snapshot_for_level(client_level, state))
     } else {
-        (full_state, Vec::new(), convert::encode_excerpt(state))
+        (full_state, Vec::new(), convert::encode_legacy_snapshot(state))
     };
     let header = SnapshotHeader {
         state: embedded,
@@ -116,7 +116,7 @@ pub fn encode_for(client_level: u32, header: SnapshotHeader, state: &State) -> V
     let header_length = u32::try_from(header.len()).unwrap_or(u32::MAX);
     let mut file = Vec::with_capacity(PREAMBLE_LEN + header.len() + state.len() + CHECKSUM_LEN);
     file.extend_from_slice(MAGIC);
-    file.extend_from_slice(&LAYOUT.to_be_bytes());
+    file.extend_from_slice(&FORMAT_VERSION.to_be_bytes());
     file.extend_from_slice(&header_length.to_be_bytes());
     file.extend_from_slice(&(state.len() as u64).to_be_bytes());
     file.extend_from_slice(&header);
@@ -141,7 +141,7 @@ pub fn decode(file: &[u8]) -> Result<Backup, BackupError> {
         return Err(BackupError::Length { expected: (PREAMBLE_LEN + CHECKSUM_LEN) as u64, found });
     };
     let (layout, header_length, state_length) = parse_preamble(preamble);
-    if layout != LAYOUT {
+    if layout != FORMAT_VERSION {
         return Err(BackupError::Layout { found: layout });
     }
     let expected = u64::from(header_length)
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn file_for_older_client_has_readable_body_and_full_state() {
+    fn file_for_older_client_is_encoded_at_its_level_without_losing_state() {
         for client_level in UNDECLARED + 1..LEVEL {
             let file = encode_for(client_level, SnapshotHeader::default(), &sample_state());
             assert_eq!(decode(&file).unwrap().state, sample_state());
@@ -274,7 +274,7 @@ mod tests {
 
             let file = encode_for(4, SnapshotHeader::default(), &state);
             assert_eq!(decode(&file).unwrap().state, state);
-            let body = convert::encode_snapshot_at(4, &state);
+            let body = convert::encode_snapshot_for_level(4, &state);
             assert_eq!(Snapshot::decode(&*body).unwrap().level, 4);
             let visible = convert::decode_snapshot(&body).unwrap();
             assert_eq!(visible.revision(), state.revision());
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn file_saved_by_newer_fleet_is_readable() {
+    fn file_is_readable_when_saved_at_newer_cluster_version() {
         let mut newer = sample_state().parts();
         newer.version = LEVEL + 1;
         let file = encode(SnapshotHeader::default(), &State::from_parts(newer).unwrap());

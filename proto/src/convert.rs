@@ -16,7 +16,7 @@ pub use raft_log::{
     DecodeError, Entry, decode_entry, decode_snapshot, encode_entry, encode_entry_at,
     encode_snapshot, hash_state, uses_delta_history,
 };
-pub(crate) use raft_log::{encode_excerpt, encode_snapshot_at};
+pub(crate) use raft_log::{encode_legacy_snapshot, encode_snapshot_for_level};
 
 #[cfg(test)]
 #[path = "../../core/src/document/arbitrary.rs"]

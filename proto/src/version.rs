@@ -11,7 +11,7 @@ pub const COMMIT: &str = env!("LVSMESH_COMMIT");
 #[doc(hidden)]
 pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("LVSMESH_COMMIT"), ")");
 
-/// The results of [`commit`] and [`build`].
+/// The commit and the version string that [`commit`] and [`build`] return.
 static BUILD_INFO: OnceLock<(&str, String)> = OnceLock::new();
 
 /// Sets the commit of this program; later calls have no effect. Libraries do not embed it, so that a new commit does

@@ -17,56 +17,59 @@ use lvsmesh_tests::cluster::{Cluster, Software};
 use lvsmesh_tests::{Lab, timing};
 
 const STRICT: Software = Software::Lvsmesh("strict");
-const CONTENDERS: [Software; 3] =
+const COMPARED_SOFTWARE: [Software; 3] =
     [Software::Keepalived, STRICT, Software::Lvsmesh("vrrp-fallback")];
 
 /// Environment variable that is set for the run in the VM, which continues the table without a header.
 const NO_HEADER_ENV: &str = "LVSMESH_NO_HEADER";
 
-/// How long clients are observed after the failure: if they are served, and if they are not.
+/// How long clients are observed after the failure: first the time if they are served, then the time if they are not.
 const OBSERVATION_TIME: (Duration, Duration) = (Duration::from_secs(6), Duration::from_secs(20));
 
 /// Result of one round, as observed by the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Measurement {
     /// Whether clients were still not served at the end of the round.
-    down: bool,
+    still_down: bool,
     downtime: Duration,
     double_answers: usize,
     /// Whether `lvsctl status` contradicted the clients.
-    misreported: bool,
+    status_misreported: bool,
 }
 
 fn run_round(accident: &Accident, software: Software) -> Measurement {
     let mut cluster = Cluster::allowing_double_answers(software, timing::profile());
     let clients = accident.set_up(&mut cluster);
-    let (capture, started_at) = (cluster.lab.capture(), Instant::now());
+    let (capture, started_at) = (cluster.lab.start_capture(), Instant::now());
     (accident.inject_fault)(&mut cluster);
     while started_at.elapsed()
-        < if clients.are_served() { OBSERVATION_TIME.0 } else { OBSERVATION_TIME.1 }
+        < if clients.recent_clients_served() { OBSERVATION_TIME.0 } else { OBSERVATION_TIME.1 }
     {
         std::thread::sleep(Duration::from_millis(100));
     }
     let double_answers = capture.double_answers(accident.vip).len();
-    let (down, downtime) = (!clients.are_served(), clients.downtime(started_at));
-    let misreported = accident.status_mismatch(&cluster, &clients).is_some();
-    Measurement { down, downtime, double_answers, misreported }
+    let (still_down, downtime) = (!clients.recent_clients_served(), clients.downtime(started_at));
+    let status_misreported = accident.status_mismatch(&cluster, &clients).is_some();
+    Measurement { still_down, downtime, double_answers, status_misreported }
 }
 
 /// Combines rounds: median downtime, total double answers, and down or misreported if any round was.
-fn summarize(mut rounds: Vec<Measurement>) -> Measurement {
+fn summarize_rounds(mut rounds: Vec<Measurement>) -> Measurement {
     rounds.sort();
     Measurement {
-        down: rounds.iter().any(|round| round.down),
+        still_down: rounds.iter().any(|round| round.still_down),
         downtime: rounds[rounds.len() / 2].downtime,
         double_answers: rounds.iter().map(|round| round.double_answers).sum(),
-        misreported: rounds.iter().any(|round| round.misreported),
+        status_misreported: rounds.iter().any(|round| round.status_misreported),
     }
 }
 
-fn format_cell(Measurement { down, downtime, double_answers, misreported }: Measurement) -> String {
-    let time = if down { "down".to_owned() } else { format!("{:.2} s", downtime.as_secs_f64()) };
-    let time = if misreported { format!("{time}, misreported") } else { time };
+fn format_cell(
+    Measurement { still_down, downtime, double_answers, status_misreported }: Measurement,
+) -> String {
+    let time =
+        if still_down { "down".to_owned() } else { format!("{:.2} s", downtime.as_secs_f64()) };
+    let time = if status_misreported { format!("{time}, misreported") } else { time };
     if double_answers == 0 { time } else { format!("{time}, {double_answers} answered twice") }
 }
 
@@ -91,15 +94,17 @@ fn main() -> io::Result<ExitCode> {
     let (run_locally, run_in_vm) =
         if Lab::has_ipvs() { (IPVS_ACCIDENTS, &[][..]) } else { (&[][..], IPVS_ACCIDENTS) };
     for accident in ACCIDENTS.iter().chain(run_locally).filter(is_selected) {
-        let results: Vec<[Measurement; 3]> =
-            (0..rounds).map(|_| CONTENDERS.map(|software| run_round(accident, software))).collect();
-        let summaries =
-            [0, 1, 2].map(|column| summarize(results.iter().map(|round| round[column]).collect()));
+        let results: Vec<[Measurement; 3]> = (0..rounds)
+            .map(|_| COMPARED_SOFTWARE.map(|software| run_round(accident, software)))
+            .collect();
+        let summaries = [0, 1, 2]
+            .map(|column| summarize_rounds(results.iter().map(|round| round[column]).collect()));
         let [keepalived, strict, fallback] = summaries;
         failed |= strict.double_answers > 0
-            || strict.misreported
-            || fallback.misreported
-            || (!keepalived.down && (fallback.down || (strict.down && accident.keeps_quorum)));
+            || strict.status_misreported
+            || fallback.status_misreported
+            || (!keepalived.still_down
+                && (fallback.still_down || (strict.still_down && accident.keeps_quorum)));
         let name = accident.name.replace('_', " ").replace("standbys", "standby's");
         writeln!(out, "| {name} | {} |", summaries.map(format_cell).join(" | "))?;
     }

@@ -38,7 +38,7 @@ struct Arguments {
 
 fn main() {
     let arguments = Arguments::parse();
-    let options = Options { profile: "wan".to_owned(), ..Options::default() };
+    let options = Options { timing_profile: "wan".to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(reference_lab(), &options);
     fleet.apply(&Document::vip_only());
     let watcher = RevisionWatcher::start(&fleet);
@@ -67,7 +67,8 @@ fn main() {
     };
     let write_document = |name: &str, weight: u32| {
         let path = fleet.ctl.directory.join(name);
-        std::fs::write(&path, document(&arguments, weight)).expect("the lab is writable");
+        std::fs::write(&path, document_with_weight(&arguments, weight))
+            .expect("the lab is writable");
         path.to_string_lossy().into_owned()
     };
     let initial = write_document("whole.yaml", 1);
@@ -94,7 +95,7 @@ fn real_server_address(number: u16) -> IpAddr {
 }
 
 /// Builds a document with one pool per service. `weight` applies to a single real server.
-fn document(arguments: &Arguments, weight: u32) -> String {
+fn document_with_weight(arguments: &Arguments, weight: u32) -> String {
     let (mut pools, mut services) = (String::new(), String::new());
     for service_index in 0..arguments.services {
         let port = 1000 + service_index;

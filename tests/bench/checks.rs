@@ -30,7 +30,7 @@ use nix::unistd::{Pid, SysconfVar, sysconf};
 const FLEET: &str = "checks";
 const DIRECTOR: (&str, Ipv4Addr) = ("lvs-1", Ipv4Addr::new(192, 168, 3, 1));
 /// The host that owns the addresses of all real servers.
-const SERVERS: (&str, Ipv4Addr) = ("servers", Ipv4Addr::new(192, 168, 3, 2));
+const REAL_SERVER_HOST: (&str, Ipv4Addr) = ("servers", Ipv4Addr::new(192, 168, 3, 2));
 
 #[derive(Parser)]
 #[command(about = "What a TCP check costs, beside keepalived")]
@@ -50,7 +50,7 @@ struct Options {
 /// Result of one run of one program.
 #[derive(Clone, Copy)]
 struct Measurement {
-    checks: u64,
+    check_count: u64,
     /// CPU time per check, in microseconds.
     cpu_us_per_check: f64,
 }
@@ -58,7 +58,7 @@ struct Measurement {
 struct Testbed {
     lab: Lab,
     accepted_connections: Arc<AtomicU64>,
-    duration: Duration,
+    measurement_time: Duration,
 }
 
 fn main() -> ExitCode {
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
         lvsmesh.push(testbed.benchmark_lvsmesh(&options));
         let format_last = |runs: &[Measurement]| {
             runs.last().map_or("not run".to_owned(), |run| {
-                let rate = run.checks as f64 / testbed.duration.as_secs_f64();
+                let rate = run.check_count as f64 / testbed.measurement_time.as_secs_f64();
                 format!("{:.1} us a check, {rate:.0} checks a second", run.cpu_us_per_check)
             })
         };
@@ -83,12 +83,12 @@ fn main() -> ExitCode {
             format_last(&lvsmesh)
         );
     }
-    let lvsmesh_cost = median_cost(&lvsmesh);
+    let lvsmesh_cost = median_cpu_us_per_check(&lvsmesh);
     println!("medians: lvsmesh {lvsmesh_cost:.1} us of processor time a check");
     if !has_ipvs {
         return ExitCode::SUCCESS;
     }
-    let keepalived_cost = median_cost(&keepalived);
+    let keepalived_cost = median_cpu_us_per_check(&keepalived);
     println!(
         "         keepalived {keepalived_cost:.1} us; ratio {:.2} (at most 1)",
         lvsmesh_cost / keepalived_cost
@@ -96,24 +96,25 @@ fn main() -> ExitCode {
     if lvsmesh_cost <= keepalived_cost { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn median_cost(runs: &[Measurement]) -> f64 {
+fn median_cpu_us_per_check(runs: &[Measurement]) -> f64 {
     let mut costs: Vec<f64> = runs.iter().map(|run| run.cpu_us_per_check).collect();
     costs.sort_by(f64::total_cmp);
     costs[costs.len() / 2]
 }
 
-fn real_server(number: u16) -> Ipv4Addr {
+fn real_server_address(number: u16) -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(10, 2, 0, 1).to_bits() + u32::from(number))
 }
 
 impl Testbed {
-    fn new(duration: Duration) -> Self {
-        let lab = Lab::new(&[DIRECTOR, SERVERS]);
-        let gateway = SERVERS.1.to_string();
-        ip_route(lab.node(DIRECTOR.0), &["add", "10.2.0.0/16", "via", &gateway]);
-        ip_route(lab.node(SERVERS.0), &["add", "local", "10.2.0.0/16", "dev", "lo"]);
+    fn new(measurement_time: Duration) -> Self {
+        let lab = Lab::new(&[DIRECTOR, REAL_SERVER_HOST]);
+        let gateway = REAL_SERVER_HOST.1.to_string();
+        run_ip_route(lab.node(DIRECTOR.0), &["add", "10.2.0.0/16", "via", &gateway]);
+        run_ip_route(lab.node(REAL_SERVER_HOST.0), &["add", "local", "10.2.0.0/16", "dev", "lo"]);
         let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80));
-        let listener = lab.node(SERVERS.0).namespace.run_inside(listen).expect("the port is free");
+        let listener =
+            lab.node(REAL_SERVER_HOST.0).namespace.run_inside(listen).expect("the port is free");
         let accepted_connections = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&accepted_connections);
         // The thread runs until the program exits.
@@ -122,16 +123,16 @@ impl Testbed {
                 count.fetch_add(u64::from(connection.is_ok()), Ordering::Relaxed);
             }
         });
-        Self { lab, accepted_connections, duration }
+        Self { lab, accepted_connections, measurement_time }
     }
 
     /// After a warm-up, measures the CPU time of all processes on the director and the number of checks.
-    fn measure(&self) -> (Duration, u64) {
+    fn measure_cpu_and_checks(&self) -> (Duration, u64) {
         let director = &self.lab.node(DIRECTOR.0).namespace;
         std::thread::sleep(Duration::from_secs(10));
         let (cpu_time, accepted_before) =
             (cpu_time(director), self.accepted_connections.load(Ordering::Relaxed));
-        std::thread::sleep(self.duration);
+        std::thread::sleep(self.measurement_time);
         (
             self::cpu_time(director) - cpu_time,
             self.accepted_connections.load(Ordering::Relaxed) - accepted_before,
@@ -141,14 +142,14 @@ impl Testbed {
     /// Measures the cost per check. `idle` is the baseline CPU time without checks.
     fn measure_check_cost(&self, (idle, idle_checks): (Duration, u64)) -> Measurement {
         assert_eq!(idle_checks, 0, "nobody checks yet");
-        let (busy, checks) = self.measure();
-        assert!(checks > 0, "real servers are checked");
-        let cpu_us_per_check = busy.saturating_sub(idle).as_secs_f64() * 1e6 / checks as f64;
-        Measurement { checks, cpu_us_per_check }
+        let (busy, check_count) = self.measure_cpu_and_checks();
+        assert!(check_count > 0, "real servers are checked");
+        let cpu_us_per_check = busy.saturating_sub(idle).as_secs_f64() * 1e6 / check_count as f64;
+        Measurement { check_count, cpu_us_per_check }
     }
 
     fn benchmark_keepalived(&self, options: &Options) -> Measurement {
-        let idle = self.with_keepalived(options, false, Self::measure);
+        let idle = self.with_keepalived(options, false, Self::measure_cpu_and_checks);
         self.with_keepalived(options, true, |testbed| testbed.measure_check_cost(idle))
     }
 
@@ -166,7 +167,7 @@ impl Testbed {
         );
         for number in 0..options.real_servers {
             let check = if with_checks { "TCP_CHECK {\n connect_timeout 3\n }" } else { "" };
-            let real_server = real_server(number);
+            let real_server = real_server_address(number);
             write!(text, " real_server {real_server} 80 {{\n weight 1\n {check}\n }}\n")
                 .expect("a string takes everything");
         }
@@ -193,7 +194,7 @@ impl Testbed {
         let settings = Settings {
             roles: vec!["director"],
             tls: Some(authority.issue_node(&self.lab.directory(DIRECTOR.0), DIRECTOR.0)),
-            profile: "default".to_owned(),
+            timing_profile: "default".to_owned(),
             realtime: false,
             egress_filter: false,
             otlp_endpoint: None,
@@ -211,13 +212,13 @@ impl Testbed {
         };
         let apply = |with_checks| {
             let started_at = Instant::now();
-            while ctl.apply(&document(options, with_checks), &["--yes"]).code != 0 {
+            while ctl.apply(&benchmark_document(options, with_checks), &["--yes"]).code != 0 {
                 assert!(started_at.elapsed() < Duration::from_secs(60), "the document is taken");
                 std::thread::sleep(Duration::from_millis(200));
             }
         };
         apply(false);
-        let idle = self.measure();
+        let idle = self.measure_cpu_and_checks();
         apply(true);
         let measurement = self.measure_check_cost(idle);
         agent.stop_with(Signal::SIGTERM);
@@ -226,9 +227,9 @@ impl Testbed {
     }
 }
 
-fn document(options: &Options, with_checks: bool) -> String {
+fn benchmark_document(options: &Options, with_checks: bool) -> String {
     let real_servers: String = (0..options.real_servers)
-        .map(|number| format!("      - {{ address: {}, port: 80 }}\n", real_server(number)))
+        .map(|number| format!("      - {{ address: {}, port: 80 }}\n", real_server_address(number)))
         .collect();
     let check = match with_checks {
         true => format!("    check: {{ kind: tcp, interval: {}ms }}\n", options.interval),
@@ -247,7 +248,7 @@ pools:
     )
 }
 
-fn ip_route(node: &Node, args: &[&str]) {
+fn run_ip_route(node: &Node, args: &[&str]) {
     let mut command = Command::new("ip");
     command.arg("route").args(args);
     let exit_status = node.namespace.spawn_process(&mut command).and_then(|mut child| child.wait());

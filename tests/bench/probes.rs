@@ -19,7 +19,7 @@ const MEASUREMENT_TIME: Duration = Duration::from_secs(40);
 fn main() {
     Lab::require_ipvs();
     let fleet = Fleet::start_on(
-        reference_lab().with_management(),
+        reference_lab().with_management_network(),
         &Options { dedicated_directors: true, without_witness: true, ..Options::default() },
     );
     let arp = "sysctl -q net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2";
@@ -35,16 +35,18 @@ fn main() {
         "| checks | holder's CPU | standby's CPU | packets/s to the real server |\n|---|---|---|---|"
     );
     for enabled in [false, true] {
-        let _applied =
-            fleet.ctl.apply(&document(enabled), &["--yes", "--timeout", "120s"]).expect_success();
+        let _applied = fleet
+            .ctl
+            .apply(&document_with_probes(enabled), &["--yes", "--timeout", "120s"])
+            .expect_success();
         fleet.wait_until_converged();
         let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
         std::thread::sleep(Duration::from_secs(15));
         let connect = |port: u16| drop(TcpStream::connect((VIP, port)).expect("the service works"));
         fleet.client().namespace.run_inside(|| (1000..2000).cycle().take(5000).for_each(connect));
-        let before = read_counters(&fleet);
+        let before = read_cpu_and_packet_counters(&fleet);
         std::thread::sleep(MEASUREMENT_TIME);
-        let after = read_counters(&fleet);
+        let after = read_cpu_and_packet_counters(&fleet);
         let [holder, standby, packets] = std::array::from_fn(|index| {
             (after[index] - before[index]) / MEASUREMENT_TIME.as_secs_f64()
         });
@@ -55,8 +57,8 @@ fn main() {
     }
 }
 
-fn document(enabled: bool) -> String {
-    let keys = format!("vip: web, probe: {enabled}, passive_check: {enabled}");
+fn document_with_probes(probes_enabled: bool) -> String {
+    let keys = format!("vip: web, probe: {probes_enabled}, passive_check: {probes_enabled}");
     let entries = (1000..2000).map(|port: u16| {
         (
             format!(
@@ -73,7 +75,7 @@ fn document(enabled: bool) -> String {
 }
 
 /// Returns each director's CPU time in hundredths of a second, and the real server's received packet count.
-fn read_counters(fleet: &Fleet) -> [f64; 3] {
+fn read_cpu_and_packet_counters(fleet: &Fleet) -> [f64; 3] {
     let cpu = |name: &str| {
         fleet
             .lab

@@ -18,7 +18,7 @@ use lvsmesh_tests::peers::Keepalived;
 use lvsmesh_tests::routed::{Daemon, Network, RoutedFleet, VIP, director, document, real_server};
 use lvsmesh_tests::{Lab, eventually};
 
-const CONNECTIONS: usize = 300;
+const CONNECTION_COUNT: usize = 300;
 
 /// Maps each real server's number to its weight.
 type Pool = BTreeMap<u8, u32>;
@@ -40,22 +40,22 @@ fn main() {
     println!(
         "| | sync | a real server is added | one is drained | a director dies | it returns |\n|---|---|---|---|---|---|"
     );
-    for sync in [true, false] {
+    for connection_sync in [true, false] {
         let network = || Network::start(&[Daemon::Bird; 3], 7);
         run_scenario(
             "keepalived",
-            sync,
+            connection_sync,
             &mut KeepalivedDirectors {
                 instances: BTreeMap::new(),
                 pool: Pool::new(),
-                sync,
+                connection_sync,
                 network: network(),
             },
         );
         run_scenario(
             "lvsmesh",
-            sync,
-            &mut LvsmeshDirectors { fleet: RoutedFleet::start(network(), ""), sync },
+            connection_sync,
+            &mut LvsmeshDirectors { fleet: RoutedFleet::start(network(), ""), connection_sync },
         );
     }
 }
@@ -65,7 +65,7 @@ fn run_scenario(name: &str, sync: bool, directors: &mut dyn Directors) {
         |count: u8| (1..=count).map(|number| (number, 10 + u32::from(number) * 7 % 31)).collect();
     directors.configure(&pool(6));
     directors.network().wait_for_next_hops(&[1, 2, 3]);
-    let mut connections = directors.network().connect(CONNECTIONS);
+    let mut connections = directors.network().open_connections(CONNECTION_COUNT);
     let servers = connections.probe_servers();
     let mut count_lost = |network: &Network, hops: usize| {
         let mut converged_at = None;
@@ -74,7 +74,7 @@ fn run_scenario(name: &str, sync: bool, directors: &mut dyn Directors) {
             if network.next_hops(VIP).len() == hops
                 && converged_at.get_or_insert_with(Instant::now).elapsed() >= Duration::from_secs(4)
             {
-                return CONNECTIONS - survivors;
+                return CONNECTION_COUNT - survivors;
             }
             std::thread::sleep(Duration::from_secs(2));
         }
@@ -96,7 +96,7 @@ fn run_scenario(name: &str, sync: bool, directors: &mut dyn Directors) {
 
 struct LvsmeshDirectors {
     fleet: RoutedFleet,
-    sync: bool,
+    connection_sync: bool,
 }
 
 impl Directors for LvsmeshDirectors {
@@ -105,7 +105,8 @@ impl Directors for LvsmeshDirectors {
     }
 
     fn configure(&mut self, pool: &Pool) {
-        let settings = if self.sync { ", ipvs: { sync: { interface: eth0, id: 7 } }" } else { "" };
+        let settings =
+            if self.connection_sync { ", ipvs: { sync: { interface: eth0, id: 7 } }" } else { "" };
         self.fleet.apply(&document(settings, "", "", pool.clone()));
         self.fleet.wait_until_ready();
     }
@@ -128,7 +129,7 @@ impl Directors for LvsmeshDirectors {
 struct KeepalivedDirectors {
     instances: BTreeMap<String, Keepalived>,
     pool: Pool,
-    sync: bool,
+    connection_sync: bool,
     network: Network,
 }
 
@@ -143,7 +144,7 @@ impl KeepalivedDirectors {
         )
     }
 
-    fn wait_for_table(&self, name: &str) {
+    fn wait_for_ipvs_table(&self, name: &str) {
         eventually("keepalived has its table", Duration::from_secs(20), || {
             let table = self.network.shell_output(name, "ipvsadm -Sn");
             self.pool
@@ -158,7 +159,7 @@ impl KeepalivedDirectors {
     fn boot(&mut self, name: &str) {
         let lab = &self.network.lab;
         lab.run_on(name, "cd /proc/sys/net/ipv4; echo 1 >conf/all/arp_ignore; echo 2 >conf/all/arp_announce; echo 1 >vs/sloppy_tcp; echo 1 >vs/schedule_icmp");
-        if self.sync {
+        if self.connection_sync {
             lab.run_on(name, "cd /proc/sys/net/ipv4/vs; echo 0 0 >sync_threshold; echo 10 >sync_refresh_period
                           for role in master backup; do ipvsadm --start-daemon $role --mcast-interface eth0 --syncid 7; done");
         }
@@ -166,7 +167,7 @@ impl KeepalivedDirectors {
             name.to_owned(),
             Keepalived::start_with_config(lab, lab.node(name), &self.config()),
         );
-        self.wait_for_table(name);
+        self.wait_for_ipvs_table(name);
         lab.run_on(
             name,
             &format!("ip link add lvs-ready up type dummy; ip address add {VIP} dev lvs-ready"),
@@ -186,7 +187,7 @@ impl Directors for KeepalivedDirectors {
                 Some(keepalived) => keepalived.reload(&self.config()),
                 None => self.boot(&name),
             }
-            self.wait_for_table(&name);
+            self.wait_for_ipvs_table(&name);
         }
     }
 

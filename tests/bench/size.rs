@@ -22,7 +22,7 @@ use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::process::cpu_time;
 use lvsmesh_tests::{Lab, eventually};
 
-/// After this time, agents have closed the connections that only the change needed.
+/// Time after a change by which agents have closed the connections that they opened for it.
 const SETTLE_TIME: Duration = Duration::from_secs(35);
 const IDLE_MEASUREMENT_TIME: Duration = Duration::from_secs(20);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -94,7 +94,7 @@ fn node_address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(192, 168, 3, number)
 }
 
-/// Nodes 1 and 2 are directors. The addresses from .254 downwards are VIPs.
+/// Returns the name of node `number`. Nodes 1 and 2 are directors.
 fn node_name(number: u8) -> String {
     format!("m-{number}")
 }
@@ -122,7 +122,7 @@ impl Fleet {
             let settings = Settings {
                 roles: vec![if number < 2 { "director" } else { "realserver" }],
                 tls: Some(authority.issue_node(&lab.directory(name), name)),
-                profile: "wan".to_owned(),
+                timing_profile: "wan".to_owned(),
                 realtime: false,
                 egress_filter: false,
                 otlp_endpoint: None,
@@ -163,11 +163,11 @@ impl Fleet {
         usage
     }
 
-    /// On a kernel without IPVS, the first service makes the directors ineligible, which causes an election. This keeps
-    /// that fault out of the measurements. The service has no real servers, so none of them has anything to configure
-    /// yet.
+    /// Adds a service without real servers before the measurements. On a kernel without IPVS, the first service makes
+    /// the directors ineligible and causes an election, which must not be measured. With an empty pool, no real server
+    /// has anything to configure yet.
     fn add_empty_service(&self) {
-        let _applied = self.ctl.apply(&document(0, 1), &["--yes"]).expect_success();
+        let _applied = self.ctl.apply(&document_with_vips(0, 1), &["--yes"]).expect_success();
         std::thread::sleep(SETTLE_TIME);
         self.wait_for_status(|status| {
             status.quorum && status.nodes.iter().all(|node| node.revision == 1)
@@ -178,7 +178,8 @@ impl Fleet {
     fn measure_rollout(&self, machines: u8, vips: u8) -> (Duration, u64) {
         let before = self.metric("lvsmesh_raft_commit");
         let started_at = Instant::now();
-        let _applied = self.ctl.apply(&document(machines, vips), &["--yes"]).expect_success();
+        let _applied =
+            self.ctl.apply(&document_with_vips(machines, vips), &["--yes"]).expect_success();
         self.wait_for_status(|status| {
             all_real_servers_ready(status, machines)
                 && status.nodes.iter().all(|node| node.revision == u64::from(vips) + 1)
@@ -217,7 +218,7 @@ fn packets_sent(node: &Node) -> u64 {
 }
 
 /// Builds a document with a group of `addresses` VIPs and one service that uses all real servers.
-fn document(machines: u8, addresses: u8) -> String {
+fn document_with_vips(machines: u8, addresses: u8) -> String {
     let vips: Vec<String> =
         (0..addresses).map(|number| Ipv4Addr::new(192, 168, 3, 254 - number).to_string()).collect();
     let real_servers: String = (3..=machines)

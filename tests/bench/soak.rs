@@ -30,27 +30,31 @@ struct Arguments {
     minutes: u32,
 }
 
-const ROWS: u32 = 12;
+const REPORT_ROW_COUNT: u32 = 12;
 const FLAP_INTERVAL: Duration = Duration::from_millis(100);
 const PORTS: Range<u16> = 8000..8010;
 
 fn main() {
-    let interval = Duration::from_secs(60) * Arguments::parse().minutes / ROWS;
+    let interval = Duration::from_secs(60) * Arguments::parse().minutes / REPORT_ROW_COUNT;
     let fleet = Fleet::start_on(
         reference_lab(),
-        &Options { dedicated_directors: true, profile: "wan".to_owned(), ..Options::default() },
+        &Options {
+            dedicated_directors: true,
+            timing_profile: "wan".to_owned(),
+            ..Options::default()
+        },
     );
     let (started_at, mut listeners, mut step) = (Instant::now(), BTreeMap::new(), 0);
     println!(
         "| minutes | revisions | log entries | anonymous memory | data directory | file descriptors |\n|---|---|---|---|---|---|"
     );
-    for row in 1..=ROWS {
+    for row in 1..=REPORT_ROW_COUNT {
         let mut peak = [0; 3];
         while started_at.elapsed() < interval * row {
             step += 1;
             let listen =
                 |port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("the port is free");
-            let _outcome = fleet.ctl.apply(&document(step), &["--yes"]);
+            let _outcome = fleet.ctl.apply(&document_for_step(step), &["--yes"]);
             for port in PORTS.chain(PORTS) {
                 if listeners.remove(&port).is_none() {
                     listeners.insert(port, fleet.client().namespace.run_inside(|| listen(port)));
@@ -85,8 +89,8 @@ fn main() {
     }
 }
 
-/// The pool has no service, so that the fleet has a holder on a kernel without IPVS too.
-fn document(step: u32) -> String {
+/// Returns a document whose weights depend on `step`. It has no service, so that there is a holder even without IPVS.
+fn document_for_step(step: u32) -> String {
     let servers: Vec<String> = PORTS
         .map(|port| {
             format!("{{ address: {}, port: {port}, weight: {} }}", CLIENT.1, 1 + step % 1000)

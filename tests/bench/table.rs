@@ -48,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Successive values of the changed weight.
+/// The weights that one real server is given in turn, one for each measured change.
 const WEIGHTS: RangeInclusive<u32> = 2..=6;
 
 /// Pause between two changes. It grows by `PAUSE_INCREMENT` each time, so that changes do not synchronize with the
@@ -85,36 +85,36 @@ fn main() -> std::process::ExitCode {
         (Times::default(), Times::default(), Times::default());
     let mut operations = BTreeSet::new();
     for round in 1..=options.rounds {
-        run_keepalived(&options, &mut keepalived);
-        run_ipvsadm(&options, &mut ipvsadm);
-        operations.extend(run_lvsmesh(&options, &mut lvsmesh));
+        benchmark_keepalived(&options, &mut keepalived);
+        benchmark_ipvsadm(&options, &mut ipvsadm);
+        operations.extend(benchmark_lvsmesh(&options, &mut lvsmesh));
         println!(
             "round {round}: keepalived {:?} {:?}, ipvsadm -R {:?}, lvsmesh {:?} {:?}",
-            last(&keepalived.initial_load),
-            last_round(&keepalived.weight_change),
-            last(&ipvsadm.initial_load),
-            last(&lvsmesh.initial_load),
-            last_round(&lvsmesh.weight_change)
+            last_duration(&keepalived.initial_load),
+            last_round_durations(&keepalived.weight_change),
+            last_duration(&ipvsadm.initial_load),
+            last_duration(&lvsmesh.initial_load),
+            last_round_durations(&lvsmesh.weight_change)
         );
     }
     let initial_load_ratio =
-        median(&mut lvsmesh.initial_load) / median(&mut keepalived.initial_load);
+        median_seconds(&mut lvsmesh.initial_load) / median_seconds(&mut keepalived.initial_load);
     let weight_change_ratio =
-        median(&mut lvsmesh.weight_change) / median(&mut keepalived.weight_change);
+        median_seconds(&mut lvsmesh.weight_change) / median_seconds(&mut keepalived.weight_change);
     println!(
         "medians in s, {} services with {} real servers each",
         options.services, options.real_servers
     );
     println!(
         "  first programming  keepalived {:.3}  ipvsadm -R {:.3}  lvsmesh {:.3}",
-        median(&mut keepalived.initial_load),
-        median(&mut ipvsadm.initial_load),
-        median(&mut lvsmesh.initial_load)
+        median_seconds(&mut keepalived.initial_load),
+        median_seconds(&mut ipvsadm.initial_load),
+        median_seconds(&mut lvsmesh.initial_load)
     );
     println!(
         "  one weight         keepalived {:.4}  lvsmesh {:.4}",
-        median(&mut keepalived.weight_change),
-        median(&mut lvsmesh.weight_change)
+        median_seconds(&mut keepalived.weight_change),
+        median_seconds(&mut lvsmesh.weight_change)
     );
     println!(
         "  lvsmesh / keepalived: first {initial_load_ratio:.3} (at most 0.5), one weight {weight_change_ratio:.4} (at most 0.01), operations {operations:?} (1)"
@@ -128,20 +128,20 @@ fn main() -> std::process::ExitCode {
     }
 }
 
-fn last(times: &[Duration]) -> Duration {
+fn last_duration(times: &[Duration]) -> Duration {
     times.last().copied().unwrap_or_default()
 }
 
-fn last_round(times: &[Duration]) -> &[Duration] {
+fn last_round_durations(times: &[Duration]) -> &[Duration] {
     &times[times.len() - WEIGHTS.count()..]
 }
 
-fn median(times: &mut [Duration]) -> f64 {
+fn median_seconds(times: &mut [Duration]) -> f64 {
     times.sort_unstable();
     times[times.len() / 2].as_secs_f64()
 }
 
-fn real_servers(options: &Options, service: u16) -> impl Iterator<Item = IpAddr> {
+fn real_server_addresses(options: &Options, service: u16) -> impl Iterator<Item = IpAddr> {
     let base =
         Ipv4Addr::new(10, 0, 0, 1).to_bits() + u32::from(service) * u32::from(options.real_servers);
     (0..u32::from(options.real_servers))
@@ -155,7 +155,7 @@ fn changed_service_index(options: &Options) -> u16 {
     options.services / 2
 }
 
-fn document(options: &Options, weight: u32) -> Document {
+fn document_with_weight(options: &Options, weight: u32) -> Document {
     let vip = Vip {
         prefixes: std::collections::BTreeMap::new(),
         unnumbered: false,
@@ -191,7 +191,7 @@ fn document(options: &Options, weight: u32) -> Document {
     for service_index in 0..options.services {
         let name = format!("s{service_index}");
         let port = 1000 + service_index;
-        let mut servers: Vec<_> = real_servers(options, service_index)
+        let mut servers: Vec<_> = real_server_addresses(options, service_index)
             .map(|real| RealServer::new(real, port, 1))
             .collect();
         if service_index == changed_service_index(options) {
@@ -231,7 +231,7 @@ fn single_director_state() -> State {
 
 fn desired_table(options: &Options, weight: u32) -> Table {
     let mut state = single_director_state();
-    apply_document(&mut state, document(options, weight));
+    apply_document(&mut state, document_with_weight(options, weight));
     plan_node(&state, NodeId(1), false).table
 }
 
@@ -276,7 +276,7 @@ impl WeightWatcher {
     fn start(namespace: &Namespace, options: &Options, weight: u32) -> Self {
         let key =
             *desired_table(options, 1).keys().nth(changed_service_index(options).into()).unwrap();
-        let real = real_servers(options, changed_service_index(options)).next().unwrap();
+        let real = real_server_addresses(options, changed_service_index(options)).next().unwrap();
         let (ready_tx, ready_rx) = std::sync::mpsc::channel();
         let watcher = namespace.spawn_thread(move || {
             let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -323,7 +323,7 @@ fn namespace_with_loopback() -> Namespace {
     namespace
 }
 
-fn run_keepalived(options: &Options, times: &mut Times) {
+fn benchmark_keepalived(options: &Options, times: &mut Times) {
     let namespace = namespace_with_loopback();
     let directory = tempfile::tempdir().unwrap();
     let config = directory.path().join("keepalived.conf");
@@ -336,7 +336,7 @@ fn run_keepalived(options: &Options, times: &mut Times) {
                 "virtual_server {VIP} {port} {{\n lb_algo wlc\n lb_kind DR\n protocol TCP"
             )
             .unwrap();
-            for (index, real) in real_servers(options, service_index).enumerate() {
+            for (index, real) in real_server_addresses(options, service_index).enumerate() {
                 let weight = if service_index == changed_service_index(options) && index == 0 {
                     weight
                 } else {
@@ -379,7 +379,7 @@ fn signal(child: &Child, signal: Signal) {
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), signal).unwrap();
 }
 
-fn run_ipvsadm(options: &Options, times: &mut Times) {
+fn benchmark_ipvsadm(options: &Options, times: &mut Times) {
     let namespace = namespace_with_loopback();
     let directory = tempfile::tempdir().unwrap();
     let rules = directory.path().join("rules");
@@ -387,7 +387,7 @@ fn run_ipvsadm(options: &Options, times: &mut Times) {
     for service_index in 0..options.services {
         let port = 1000 + service_index;
         writeln!(text, "-A -t {VIP}:{port} -s wlc").unwrap();
-        for real in real_servers(options, service_index) {
+        for real in real_server_addresses(options, service_index) {
             writeln!(text, "-a -t {VIP}:{port} -r {real}:{port} -g -w 1").unwrap();
         }
     }
@@ -403,14 +403,14 @@ fn run_ipvsadm(options: &Options, times: &mut Times) {
     times.initial_load.push(ended - started);
 }
 
-/// Returns how many operations each change of the weight took.
-fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
+/// Times the initial load and the weight changes. Returns the distinct numbers of operations that a change took.
+fn benchmark_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
     let namespace = namespace_with_loopback();
     let directory = tempfile::tempdir().unwrap();
     let mut state = single_director_state();
-    let first = apply_document(&mut state, document(options, 1));
+    let first = apply_document(&mut state, document_with_weight(options, 1));
     let changes: Vec<_> = WEIGHTS
-        .map(|weight| (weight, apply_document(&mut state, document(options, weight))))
+        .map(|weight| (weight, apply_document(&mut state, document_with_weight(options, weight))))
         .collect();
     let (applied_tx, applied_rx) = watch::channel(first);
     let (report_tx, report) = watch::channel(NodeReport::default());

@@ -85,7 +85,7 @@ fn main() {
     let mut results = ReceiverMode::ALL.map(|mode| (mode, Vec::new()));
     for _ in 0..rounds {
         for (mode, measurements) in &mut results {
-            let measurement = measure(*mode);
+            let measurement = measure_telemetry_cost(*mode);
             println!(
                 "  {}: {:.1} % of a core, {:.1} MiB, dark {:.0} ms",
                 mode.name(),
@@ -113,7 +113,7 @@ fn main() {
     }
 }
 
-fn measure(mode: ReceiverMode) -> Measurement {
+fn measure_telemetry_cost(mode: ReceiverMode) -> Measurement {
     let lab = reference_lab();
     let (mut receiver, mut unresponsive) = (None, None);
     let otlp_endpoint = match mode {
@@ -131,14 +131,14 @@ fn measure(mode: ReceiverMode) -> Measurement {
     let mut fleet = Fleet::start_on(lab, &Options { otlp_endpoint, ..Options::default() });
     // lvsctl's own telemetry is not measured.
     fleet.ctl.otlp_endpoint = None;
-    fleet.apply(&document(1));
+    fleet.apply(&document_with_weight(1));
     let _first = fleet.wait_for_holder();
     let _echoes: Vec<Echo> =
         fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
 
     let (before, started_at) = (total_cpu_time(&fleet), Instant::now());
     for weight in 2.. {
-        fleet.apply(&document(weight));
+        fleet.apply(&document_with_weight(weight));
         std::thread::sleep(CHANGE_INTERVAL);
         if started_at.elapsed() >= WORKLOAD_DURATION {
             break;
@@ -173,8 +173,8 @@ fn measure(mode: ReceiverMode) -> Measurement {
     }
 }
 
-/// A VIP, and a pool that can change on a kernel without IPVS.
-fn document(weight: u32) -> Document {
+/// Returns a document with a VIP and a pool, whose weight can change even on a kernel without IPVS.
+fn document_with_weight(weight: u32) -> Document {
     let pools_and_services = format!(
         "pools: [{{ name: rack, real_servers: [{{ address: {}, port: 80, weight: {weight} }}] }}]\n",
         RS_1.1

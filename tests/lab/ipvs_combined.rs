@@ -15,7 +15,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{eventually, timing};
 use socket2::{Domain, Socket, Type};
 
-const CLIENT_OCTETS: std::ops::Range<u8> = 200..224;
+const CLIENT_ADDRESS_LAST_OCTETS: std::ops::Range<u8> = 200..224;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const BOTH_SERVERS: &[&str] = &[RS_1.0, RS_2.0];
 
@@ -114,7 +114,7 @@ impl Service<'_> {
             Operation::Discovery => {
                 let targets: Vec<String> =
                     members.iter().map(|(_, address)| format!("{address}:{port}")).collect();
-                let file = self.cluster.lab.root().join(format!("{port}.json"));
+                let file = self.cluster.lab.root_directory().join(format!("{port}.json"));
                 let temp_file = file.with_extension("next");
                 std::fs::write(&temp_file, format!(r#"[{{"targets": {targets:?}}}]"#))
                     .expect("the lab's directory is writable");
@@ -187,7 +187,8 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
 
     /// Sends a request from `port` of every client address. Returns the names of the responding servers.
     fn request_from_all_clients(&self, port: u16) -> std::io::Result<BTreeSet<String>> {
-        let clients = CLIENT_OCTETS.map(|octet| SocketAddr::from(([192, 168, 3, octet], port)));
+        let clients =
+            CLIENT_ADDRESS_LAST_OCTETS.map(|octet| SocketAddr::from(([192, 168, 3, octet], port)));
         self.cluster
             .lab
             .node(CLIENT.0)
@@ -214,7 +215,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
         });
     }
 
-    fn run_operation(&self) {
+    fn take_rs_2_out_and_back(&self) {
         let run = |arguments: &[&str]| drop(self.ctl.run(arguments).expect_success());
         let (operation, rs_2) = (self.scenario.operation, RS_2.1.to_string());
         match operation {
@@ -282,7 +283,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let operation = scope.spawn(|| {
-                self.run_operation();
+                self.take_rs_2_out_and_back();
                 self.wait_until_served_by(initial_servers, 0);
             });
             while !done.swap(operation.is_finished(), Ordering::Relaxed) {
@@ -299,8 +300,9 @@ fn cluster_with_many_clients() -> Cluster {
     let mut cluster = Cluster::new(Software::Lvsmesh("strict"), timing::profile());
     cluster.enable_load_balancing();
     cluster.boot(Topology::WithWitness);
-    let addresses: Vec<String> =
-        CLIENT_OCTETS.map(|octet| format!("address add 192.168.3.{octet}/24 dev eth0")).collect();
+    let addresses: Vec<String> = CLIENT_ADDRESS_LAST_OCTETS
+        .map(|octet| format!("address add 192.168.3.{octet}/24 dev eth0"))
+        .collect();
     cluster.lab.run_on(CLIENT.0, &format!("echo '{}' | ip -batch -", addresses.join("\n")));
     cluster
 }
@@ -312,12 +314,12 @@ fn run_scenarios(cluster: &Cluster, scenarios: &[Scenario]) {
 }
 
 #[test]
-fn drain_with_sh_refuses_no_client_and_udp_flows_leave_a_dead_server() {
+fn clients_stay_served_when_server_is_drained_under_sh_or_fails_under_udp_rr() {
     run_scenarios(&cluster_with_many_clients(), &SCENARIOS[..2]);
 }
 
 #[test]
-fn remaining_scheduler_and_operation_scenarios_refuse_no_client() {
+fn clients_stay_served_when_a_server_leaves_and_returns_under_each_scheduler() {
     run_scenarios(&cluster_with_many_clients(), &SCENARIOS[2..]);
 }
 
@@ -331,7 +333,7 @@ fn reused_client_port_reaches_main_pool_after_sorry_server_is_removed() {
         .ctl
         .apply(&service.document(&[], 9), &["--yes", "--wait", "ready"])
         .expect_success();
-    let client = SocketAddr::from(([192, 168, 3, CLIENT_OCTETS.start], 5000));
+    let client = SocketAddr::from(([192, 168, 3, CLIENT_ADDRESS_LAST_OCTETS.start], 5000));
     for (command, server) in [("drain", RS_1.0), ("undrain", RS_2.0)] {
         let _done = service.ctl.run(&[command, &RS_2.1.to_string()]).expect_success();
         service.wait_until_served_by(&[server], 0);
@@ -363,7 +365,8 @@ fn rebuilt_mh_table_matches_holder_while_a_real_server_is_drained() {
     let scenario = Scenario::new("mh", "tcp", Operation::Drain);
     let server_per_client = |cluster: &Cluster| {
         let service = Service { cluster, ctl: cluster.ctl(LVS_1.0), scenario, port: 100 };
-        let clients = CLIENT_OCTETS.map(|octet| SocketAddr::from(([192, 168, 3, octet], 0)));
+        let clients =
+            CLIENT_ADDRESS_LAST_OCTETS.map(|octet| SocketAddr::from(([192, 168, 3, octet], 0)));
         cluster
             .lab
             .node(CLIENT.0)

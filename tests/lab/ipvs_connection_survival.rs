@@ -20,13 +20,13 @@ fn start_echo_fleet() -> Fleet {
 }
 
 /// Returns the reference document with extra `fleet` settings. An empty `scheduler` selects the default.
-fn document(fleet: &str, scheduler: &str) -> Document {
+fn reference_document_with(fleet: &str, scheduler: &str) -> Document {
     let reference = Document::reference("0s");
     let pools_and_services = reference.pools_and_services.replace("scheduler: wlc, ", scheduler);
     Document { extra_fleet_keys: fleet.to_owned(), pools_and_services, ..reference }
 }
 
-/// Applies the document, and waits until both real servers are ready and `lvs-1` holds. Returns lvsctl's output.
+/// Applies the document and waits until both real servers are ready and `lvs-1` is the holder. Returns lvsctl's output.
 fn apply_and_wait(fleet: &Fleet, document: &Document) -> String {
     let output = fleet.ctl.apply(&document.to_yaml(), &["-m", "the lab's"]).expect_success();
     fleet.wait_for_status("both servers get traffic", Duration::from_secs(60), |status| {
@@ -85,17 +85,20 @@ fn fail_back(fleet: &mut Fleet) {
 #[test]
 fn connections_survive_failover_with_hashing_and_break_with_round_robin() {
     let mut fleet = start_echo_fleet();
-    let output = apply_and_wait(&fleet, &document("", "scheduler: rr, "));
+    let output = apply_and_wait(&fleet, &reference_document_with("", "scheduler: rr, "));
     assert!(output.contains("warning: fleet.ipvs.connections"), "{output}");
     let (mut connections, servers) = open_six_connections(&fleet);
     let survivors = fail_over_and_count_survivors(&mut fleet, &mut connections, &servers);
     assert!(survivors < 6, "nothing keeps them, and the warning said so");
 
     fail_back(&mut fleet);
-    let output =
-        apply_and_wait(&fleet, &document(", ipvs: { connections: keep }", "scheduler: rr, "));
+    let output = apply_and_wait(
+        &fleet,
+        &reference_document_with(", ipvs: { connections: keep }", "scheduler: rr, "),
+    );
     assert!(output.contains("warning: services[0].scheduler: rr"), "{output}");
-    let output = apply_and_wait(&fleet, &document(", ipvs: { connections: keep }", ""));
+    let output =
+        apply_and_wait(&fleet, &reference_document_with(", ipvs: { connections: keep }", ""));
     assert!(!output.contains("warning"), "{output}");
     let table = fleet.ctl.run(&["ipvs", "list", "--node", LVS_1.0]).expect_success();
     assert!(table.contains("mh (mh-fallback,mh-port)"), "{table}");
@@ -125,7 +128,7 @@ fn connections_survive_failover_with_sync_and_sync_role_follows_holder() {
     let mut fleet = start_echo_fleet();
     let settings = ", ipvs: { connections: keep, sync: { interface: eth0, id: 7 }, timeouts: { tcp: 3600s }, \
                     sysctls: { values: [{ name: drop_entry, value: 1 }] } }";
-    let output = apply_and_wait(&fleet, &document(settings, "scheduler: rr, "));
+    let output = apply_and_wait(&fleet, &reference_document_with(settings, "scheduler: rr, "));
     assert!(!output.contains("warning"), "{output}");
     wait_for_ipvs_output(&fleet, LVS_1.0, "daemon", "master sync daemon");
     wait_for_ipvs_output(&fleet, LVS_2.0, "daemon", "backup sync daemon");
@@ -156,7 +159,7 @@ fn connections_survive_failover_with_sync_and_sync_role_follows_holder() {
     assert!(!roles.contains("backup"), "both run: {roles}");
 
     fail_back(&mut fleet);
-    apply_and_wait(&fleet, &document("", "scheduler: rr, "));
+    apply_and_wait(&fleet, &reference_document_with("", "scheduler: rr, "));
     for node in [LVS_1.0, LVS_2.0] {
         let daemons = fleet.ctl.run(&["ipvs", "daemon", "--node", node]).expect_success();
         assert!(!daemons.contains("sync daemon"), "{node}: {daemons}");
@@ -173,7 +176,7 @@ fn connections_survive_failover_with_sync_and_sync_role_follows_holder() {
 #[test]
 fn apply_with_drain_lets_removed_real_server_finish_its_connections() {
     let fleet = start_echo_fleet();
-    let before = document("", "scheduler: rr, ");
+    let before = reference_document_with("", "scheduler: rr, ");
     let _output = apply_and_wait(&fleet, &before);
     let (mut connections, servers) = open_six_connections(&fleet);
     let removed_entry = format!("address: {}", RS_1.1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, RS_2, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::pages::{WebServer, fetch};
+use lvsmesh_tests::pages::{WebServer, fetch_server_name};
 use lvsmesh_tests::peers::MailServer;
 use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
 use lvsmesh_tests::{Lab, eventually};
@@ -39,11 +39,9 @@ fn start_pair_with_mail() -> (Cluster, [WebServer; 2], MailServer) {
 
 /// Returns the servers that answer six consecutive requests, or `None` if a request fails.
 fn responding_servers(cluster: &Cluster) -> Option<BTreeSet<String>> {
-    cluster
-        .lab
-        .node(CLIENT.0)
-        .namespace
-        .run_inside(|| (0..6).map(|_| fetch(HTTP_SERVICE, http_timeout()).ok()).collect())
+    cluster.lab.node(CLIENT.0).namespace.run_inside(|| {
+        (0..6).map(|_| fetch_server_name(HTTP_SERVICE, http_timeout()).ok()).collect()
+    })
 }
 
 fn wait_until_served_by(cluster: &Cluster, names: &[&str]) {
@@ -97,7 +95,7 @@ fn sole_surviving_director_removes_and_restores_a_failed_server() {
 #[test]
 fn holder_with_frozen_disk_removes_and_restores_a_failed_server() {
     let (mut cluster, [_first, second], mail) = start_pair_with_mail();
-    cluster.slow_disk(LVS_1.0, Duration::from_secs(3600));
+    cluster.delay_disk_syncs(LVS_1.0, Duration::from_secs(3600));
     let _second = assert_table_follows_checks(&cluster, &mail, second, || {
         wait_for_local_health_result(&cluster, LVS_1.0);
     });
@@ -114,7 +112,7 @@ fn holder_removes_and_restores_a_failed_server_when_all_disks_are_full() {
 }
 
 #[test]
-fn a_real_server_keeps_its_traffic_while_it_joins() {
+fn agentless_real_server_keeps_its_traffic_while_it_joins_the_fleet() {
     let (mut cluster, _pages, _mail) = start_pair_with_mail();
     let assert_both_serve =
         |cluster: &Cluster| assert_eq!(responding_servers(cluster).map(|all| all.len()), Some(2));

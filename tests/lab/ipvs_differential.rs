@@ -43,8 +43,8 @@ virtual_server 192.168.3.100 53 {
     }
 }",
     priorities: &[101, 100],
-    prepare: "",
-    real_servers: 2,
+    setup_script: "",
+    initial_real_server_count: 2,
     events: &[(Dies(RS_2.0), A, 1), (Returns(RS_2.0), A, 2), (Dies(A), B, 2), (Returns(A), A, 2)],
     expected_difference: None,
 };
@@ -84,7 +84,7 @@ virtual_server 192.168.3.100 80 {
         }
     }
 }"#,
-    prepare: r#"echo 0 >/run/off; printf '#!/bin/bash\n[ $# = 3 ] && exec 3</dev/tcp/${1#-h}/$3\n' >/usr/local/bin/alive; chmod 755 /usr/local/bin/alive"#,
+    setup_script: r#"echo 0 >/run/off; printf '#!/bin/bash\n[ $# = 3 ] && exec 3</dev/tcp/${1#-h}/$3\n' >/usr/local/bin/alive; chmod 755 /usr/local/bin/alive"#,
     events: &[
         (Dies(RS_2.0), A, 1),
         (Returns(RS_2.0), A, 2),
@@ -96,7 +96,7 @@ virtual_server 192.168.3.100 80 {
 
 const HTTPS: Scenario = Scenario {
     config: include_str!("../data/keepalived-awkward.conf"),
-    real_servers: 11,
+    initial_real_server_count: 11,
     events: &[(Dies(RS_1.0), A, 0), (Returns(RS_1.0), A, 11)],
     ..DNS
 };
@@ -125,8 +125,8 @@ virtual_server 192.168.3.100 3306 {
         }
     }
 }"#,
-    prepare: "printf 'listen db\n bind :3306\n' >/run/db.cfg; killall -0 haproxy || haproxy -D -f /run/db.cfg >/dev/null 2>&1",
-    real_servers: 0,
+    setup_script: "printf 'listen db\n bind :3306\n' >/run/db.cfg; killall -0 haproxy || haproxy -D -f /run/db.cfg >/dev/null 2>&1",
+    initial_real_server_count: 0,
     events: &[
         (On(A, "killall -w haproxy"), B, 0),
         (On(A, "haproxy -D -f /run/db.cfg >/dev/null 2>&1; systemctl start DAEMON"), B, 0),
@@ -156,6 +156,6 @@ fn dns_misc_check_https_and_mysql_setups_behave_as_under_keepalived() {
     });
     let _servers = start_nonconforming_servers(&bench.lab, bench.lab.node(RS_1.0));
     for setup in [DNS, MISC_CHECK, HTTPS, MYSQL] {
-        bench.compare(&setup);
+        bench.compare_with_keepalived(&setup);
     }
 }

@@ -7,7 +7,7 @@ use lvsmesh_tests::reference::ReferenceDeployment;
 use lvsmesh_tests::timing::poll_until;
 
 #[test]
-fn explain_shows_kernel_weights_and_overrides_reach_the_kernels() {
+fn explain_shows_each_directors_ipvs_weight_before_and_after_an_override() {
     let deployment = ReferenceDeployment::start();
     deployment.apply_document("0s");
     deployment.fleet.wait_until_held_by(LVS_1.0);

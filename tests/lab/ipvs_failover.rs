@@ -102,7 +102,7 @@ fn partitioned_holder_is_replaced_without_duplicate_responses() {
 /// A dual-role node has its IPVS table only while it holds, so a move must also program the table. The test reports the
 /// loss during the moves, and allows none outside them.
 #[test]
-fn planned_moves_with_dual_role_node_lose_few_requests_and_none_in_between() {
+fn planned_failovers_with_dual_role_node_lose_few_requests_and_only_during_a_move() {
     const ROUNDS: usize = 5;
 
     let deployment = ReferenceDeployment::start();
@@ -200,7 +200,7 @@ fn clean_stop_of_dual_role_holder_loses_few_requests_and_none_afterwards() {
 /// Under `vrrp-fallback` the surviving dual-role node takes the VIP and programs its IPVS table, which it has only
 /// while it holds.
 #[test]
-fn the_dual_role_node_serves_alone_without_a_quorum() {
+fn dual_role_node_serves_the_vip_when_it_survives_alone_without_quorum() {
     let mut deployment = ReferenceDeployment::start();
     deployment.fleet.apply(&Document {
         extra_fleet_keys: ", no_quorum: vrrp-fallback".into(),
@@ -250,7 +250,7 @@ fn all_connections_succeed_with_arp_responder_on_either_holder() {
         assert_eq!(deployment.fleet.nodes_with_vip(), Vec::<String>::new());
     };
     wait_for_sole_holder(&deployment, LVS_1.0);
-    let capture = deployment.fleet.lab.capture();
+    let capture = deployment.fleet.lab.start_capture();
     let _arp_prober =
         ArpProber::start(deployment.fleet.client(), VIP, scaled(Duration::from_millis(20)));
     assert_both_servers_answer(&deployment, "before");

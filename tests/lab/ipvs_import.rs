@@ -19,7 +19,7 @@ use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::process::{Process, binary_path};
 use lvsmesh_tests::{Lab, eventually, scaled};
 
-const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data");
+const TEST_DATA_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data");
 
 /// Converts JSON to the core crate's `Value`.
 fn json_to_value(json: &serde_json::Value) -> Value {
@@ -102,8 +102,9 @@ fn ipvsadm(node: &Node, option: &str) -> String {
 }
 
 /// Writes a keepalived configuration of the reference deployment with a sorry server added. Returns its path.
-fn write_configuration(directory: &Path, file: &str) -> PathBuf {
-    let text = std::fs::read_to_string(Path::new(DATA).join(file)).expect("it is in the tree");
+fn write_keepalived_config(directory: &Path, file: &str) -> PathBuf {
+    let text =
+        std::fs::read_to_string(Path::new(TEST_DATA_DIR).join(file)).expect("it is in the tree");
     let protocol = "    protocol TCP";
     assert_eq!(text.matches(protocol).count(), 1, "{text}");
     let path = directory.join(file);
@@ -120,7 +121,7 @@ fn a_running_keepalived_is_taken_over_without_a_change_to_ipvs() {
     let director = lab.node(LVS_1.0);
     let directory = lab.directory(LVS_1.0);
     let [master, backup] = ["keepalived-master.conf", "keepalived-backup.conf"]
-        .map(|file| write_configuration(&directory, file));
+        .map(|file| write_keepalived_config(&directory, file));
     let mut command = Command::new("keepalived");
     command.args(["--dont-fork", "--log-console", "--log-detail", "--use-file"]).arg(&master);
     for (option, file) in [("--pid", "k"), ("--vrrp_pid", "v"), ("--checkers_pid", "c")] {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::{Fleet, Options};
-use lvsmesh_tests::pages::{WebServer, fetch};
+use lvsmesh_tests::pages::{WebServer, fetch_server_name};
 use lvsmesh_tests::probe::ArpProber;
 use lvsmesh_tests::process::Process;
 use lvsmesh_tests::reference::http_timeout;
@@ -87,7 +87,7 @@ fn start_keepalived(lab: &Lab, name: &str, configuration: &str) -> (Process, Pat
 fn wait_until_all_vips_serve(fleet: &Fleet, phase: &str) {
     for vip in VIPS {
         eventually(&format!("{vip} has the page {phase}"), Duration::from_secs(60), || {
-            let page = || fetch(SocketAddr::from((vip, 80)), http_timeout()).ok();
+            let page = || fetch_server_name(SocketAddr::from((vip, 80)), http_timeout()).ok();
             fleet.client().namespace.run_inside(page).filter(|page| page == RS_1.0)
         });
     }
@@ -98,7 +98,7 @@ fn running_instance_with_three_vips_is_imported_and_taken_over() {
     Lab::require_ipvs();
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2]);
     // On a CPU-starved machine both keepalived processes sometimes answer, which is not the fleet's fault.
-    let lab = lab.tolerating(&[OLD_1.0, OLD_2.0]);
+    let lab = lab.allow_double_answers(&[OLD_1.0, OLD_2.0]);
     let fleet = Fleet::start_on(lab, &Options::default());
     let _pages = WebServer::start(fleet.lab.node(RS_1.0), 80);
     let (mut master, master_file) =
@@ -133,7 +133,7 @@ fn running_instance_with_three_vips_is_imported_and_taken_over() {
     // The pair still forwards, now to a real server that the fleet has set up.
     wait_until_all_vips_serve(&fleet, "from the pair");
 
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     let _arp_probers =
         VIPS.map(|vip| ArpProber::start(fleet.client(), vip, Duration::from_millis(20)));
     let _taken = fleet.ctl.run(&["vip", "take", &group.name]).expect_success();

@@ -185,8 +185,8 @@ forwarding_tests! {
     gre_v4_in_v6: gre V4 over V6;
 }
 
-/// Linux ignores a redirect while the application is in a system call on the socket. On a network without delay, only
-/// an idle connection receives one at another time.
+/// The test leaves a connection idle, because Linux ignores an ICMPv6 redirect that arrives while the application is in
+/// a system call on the socket.
 #[test]
 fn ipv6_redirects_do_not_make_nat_replies_bypass_the_director() {
     Lab::require_ipvs();

@@ -15,7 +15,7 @@ const TUNNEL: &str = "forwarding: tunnel";
 const NAT: &str = "forwarding: nat";
 
 /// Misconfigurations as (case, hop expected to fail, repair script). The scripts use the shell functions of [`scene`].
-/// Parts of a case's name select its machines, as described at [`Case`].
+/// Substrings of a case's name select its setup; see [`Case`].
 #[rustfmt::skip]
 const MISCONFIGURATIONS: [(Case, &str, &str); 18] = [
     (case("no-vip", "", ""), "real-server", "vip"),
@@ -116,7 +116,7 @@ fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
 }
 
 #[test]
-fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
+fn firewalled_service_is_reported_despite_thousands_of_old_ipvs_connections() {
     let case = case("busy", "", "vip");
     let scene = PathTestbed::start(&[case]);
     let _established = scene.connect(case, 6000);
@@ -131,7 +131,7 @@ fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
 }
 
 #[test]
-fn failing_clients_are_reported_without_a_quorum() {
+fn status_reports_failing_client_connections_when_quorum_is_lost() {
     let case = case("web", "", "vip");
     let mut scene = PathTestbed::start(&[case]);
     let _set = scene.lvsctl("fleet set no_quorum=sticky --yes --wait").expect_success();

@@ -35,7 +35,7 @@ fn equal_weights(count: u8) -> impl Iterator<Item = (u8, u32)> {
 
 /// Opens `count` connections and asserts that all work. Also returns the real server of each.
 fn open_connections(fleet: &RoutedFleet, count: usize) -> (Connections, Vec<Option<u8>>) {
-    let mut connections = fleet.network.connect(count);
+    let mut connections = fleet.network.open_connections(count);
     let servers = connections.probe_servers();
     assert!(servers.iter().all(Option::is_some), "{servers:?}");
     (connections, servers)
@@ -173,11 +173,11 @@ fn held_and_routed_groups_coexist_on_dual_role_directors() {
     wait_until_held_vip_serves(&fleet);
     let (mut connections, servers) = open_connections(&fleet, 60);
 
-    let updates = fleet.network.router.update_count();
+    let updates = fleet.network.router.route_update_count();
     lvsctl(&fleet, "failover --to lvs-2");
     wait_until_held_vip_serves(&fleet);
     assert_eq!(
-        fleet.network.router.update_count(),
+        fleet.network.router.route_update_count(),
         updates,
         "a failover leaves routed groups alone"
     );
@@ -194,7 +194,7 @@ fn held_and_routed_groups_coexist_on_dual_role_directors() {
 }
 
 #[test]
-fn vip_left_without_real_servers_by_connection_sync_is_reported() {
+fn ipv6_vip_with_only_ipv4_servers_is_reported_when_connection_sync_is_enabled() {
     let fleet = start_routed_fleet(1, "");
     let tunnel_document = |keys: &str| {
         document(keys, ", routed: { warm_up: 1s }", "", equal_weights(1))

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::pages::{HttpClient, fetch};
+use lvsmesh_tests::pages::{HttpClient, fetch_server_name};
 use lvsmesh_tests::peers::{Consul, Prometheus};
 use lvsmesh_tests::pki::{CertificateAuthority, CertificateFiles};
 use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
@@ -41,7 +41,11 @@ fn start_keepalived(site: &Site) {
 
 fn wait_until_served(site: &Site, server: &str) {
     eventually(&format!("{server} serves the page"), TIMEOUT, || {
-        site.lab.node(CLIENT.0).namespace.run_inside(|| fetch(HTTP_SERVICE, http_timeout())).ok()
+        site.lab
+            .node(CLIENT.0)
+            .namespace
+            .run_inside(|| fetch_server_name(HTTP_SERVICE, http_timeout()))
+            .ok()
     });
 }
 
@@ -83,13 +87,13 @@ fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
         CertificateAuthority::new("consul").issue_node(&site.lab.directory(CLIENT.0), "consul");
     let mut consul = Consul::start(&site.lab, client_node, &certificate);
     consul.allow_anonymous_reads();
-    consul.publish(&[("192.168.3.3:80", 1)]);
+    consul.set_instances(&[("192.168.3.3:80", 1)]);
     let client =
         HttpClient::start(client_node, HTTP_SERVICE, Duration::from_millis(50), http_timeout() * 4);
     write_file(&site, LVS_1.0, "/root/web.yaml", &fenced_blocks(MIGRATION_GUIDE, Some("yaml"))[0]);
     site.run_commands(discover);
     link::add_address(&site.lab.node(RS_1.0).namespace, "eth0", Ipv4Addr::new(192, 168, 3, 4));
-    consul.publish(&[("192.168.3.3:80", 1), ("192.168.3.4:80", 2)]);
+    consul.set_instances(&[("192.168.3.3:80", 1), ("192.168.3.4:80", 2)]);
     wait_for_command_output(&site, "lvsctl ipvs list", |table| table.contains("192.168.3.4:80"));
     let errors: Vec<String> =
         client.requests().into_iter().filter_map(|it| it.result.err()).collect();
@@ -102,7 +106,7 @@ fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
     let prometheus = Prometheus::start(&site.lab, client_node, &CertificateFiles { ca, cert, key });
     // This fleet has no sorry pool and tracks nothing.
     let applies = |query: &String| !query.contains("sorry") && !query.contains("lvsmesh_track_");
-    let queries = Prometheus::queries().into_iter().filter(applies);
+    let queries = Prometheus::alert_and_dashboard_queries().into_iter().filter(applies);
     for query in
         queries.chain(["sum(up) == 3", "lvsmesh_service_connections_total > 0"].map(Into::into))
     {

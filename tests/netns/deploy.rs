@@ -16,7 +16,7 @@ use lvsmesh_tests::{eventually, timing};
 
 use crate::releases::readme::markdown::fenced_blocks;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const REPOSITORY_ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
 const MACHINES: [(&str, Ipv4Addr); 5] = [
@@ -28,7 +28,7 @@ const MACHINES: [(&str, Ipv4Addr); 5] = [
 ];
 
 fn guide_code_block(guide: &str, language: &str, index: usize) -> String {
-    let text = std::fs::read_to_string(format!("{ROOT}/docs/guides/{guide}.md"));
+    let text = std::fs::read_to_string(format!("{REPOSITORY_ROOT}/docs/guides/{guide}.md"));
     fenced_blocks(&text.expect("the guide exists"), Some(language)).remove(index)
 }
 
@@ -56,11 +56,11 @@ struct Traffic {
 impl Traffic {
     fn start(site: &Site) -> Self {
         let pages = site.lab.nodes().iter().map(|node| WebServer::start(node, 81)).collect();
-        Self { _pages: pages, ..Self::to_port(site, 81) }
+        Self { _pages: pages, ..Self::start_client_only(site, 81) }
     }
 
-    /// Starts only the client, for a port on which the machines already run a server.
-    fn to_port(site: &Site, port: u16) -> Self {
+    /// Starts a client that polls `port` on the VIP. The machines must already run a server on that port.
+    fn start_client_only(site: &Site, port: u16) -> Self {
         let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(3));
         let client =
             HttpClient::start(site.lab.node(CLIENT.0), (VIP, port).into(), interval, timeout);

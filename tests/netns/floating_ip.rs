@@ -16,17 +16,17 @@ const B: &str = LVS_2.0;
 
 /// Appends `text` to both directors' `agent.toml` and reloads them. `DIR` in `text` is replaced by the director's
 /// directory. Returns the script runners.
-fn reload_with(cluster: &Cluster, text: &str) -> [Process; 2] {
+fn append_config_and_reload(cluster: &Cluster, text: &str) -> [Process; 2] {
     DIRECTORS.map(|name| {
         let agent = &cluster.agents[name];
         agent.append_config(&text.replace("DIR", &cluster.lab.directory(name).to_string_lossy()));
-        let runner = start_runner(cluster, name);
+        let runner = start_script_runner(cluster, name);
         agent.run_subcommand_ok(&["reload"]);
         runner
     })
 }
 
-fn start_runner(cluster: &Cluster, name: &str) -> Process {
+fn start_script_runner(cluster: &Cluster, name: &str) -> Process {
     let (mut command, log) =
         (Command::new(binary_path("lvs-agent")), cluster.lab.directory(name).join("runner.log"));
     command.args(["scripts", "--config"]).arg(cluster.agents[name].config_path());

@@ -112,7 +112,7 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
         wait_for_output(&fleet, "node can-stop lvs-1", "no other director is known to announce"),
         3
     );
-    let without_bfd = Speaker::bird(
+    let without_bfd = Speaker::start_bird(
         Debian::Host,
         fleet.network.lab.node("lvs-3"),
         &BIRD_CONF.replace("bfd on;", ""),
@@ -122,16 +122,16 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
 }
 
 #[test]
-fn failed_agent_leaves_the_next_hops_but_a_restart_sends_no_bgp_update() {
+fn router_drops_a_next_hop_when_its_agent_fails_but_not_when_it_restarts() {
     let mut fleet = start_fleet([Bird, Bird, Frr], "");
     eventually("IPv6 has three next hops", TIMEOUT, || {
         (fleet.network.next_hops(VIP6).len() == 3).then_some(())
     });
     wait_until_healthy(&fleet);
-    let updates = fleet.network.router.update_count();
+    let updates = fleet.network.router.route_update_count();
     (1..=3).for_each(|number| fleet.agent(number).restart());
     timing::assert_no_fault_for("the router hears nothing", Duration::from_secs(12), || {
-        let now = fleet.network.router.update_count();
+        let now = fleet.network.router.route_update_count();
         (now != updates).then(|| format!("{updates} updates became {now}"))
     });
 
@@ -241,7 +241,7 @@ fn drained_director_withdraws_its_route_and_leave_removes_the_devices() {
 }
 
 #[test]
-fn a_drained_director_stays_spare_while_no_other_export_is_confirmed() {
+fn drained_director_keeps_a_backup_route_when_no_peers_bgp_export_is_confirmed() {
     let mut fleet = start_fleet([Bird; 3], "");
     for name in ["lvs-2", "lvs-3"] {
         let path = fleet.network.lab.directory(name).join("agent.toml");
@@ -259,7 +259,7 @@ fn a_drained_director_stays_spare_while_no_other_export_is_confirmed() {
 }
 
 #[test]
-fn neither_a_typo_nor_a_removal_withdraws_the_last_route() {
+fn director_typo_or_node_removal_is_rejected_when_it_would_withdraw_the_last_route() {
     let mut fleet = start_fleet([Bird; 3], "");
     let document_for_director =
         |name: &str| document("", &format!(", routed: {{ directors: [{name}] }}"), "", []);

@@ -30,7 +30,7 @@ fn main() -> ExitCode {
     timing::extend_timeouts();
     std::panic::set_hook(Box::new(|panic| {
         let message = panic.payload_as_str().unwrap_or_default();
-        print_line(&format!("\nerror: {}", summary(message)));
+        print_line(&format!("\nerror: {}", panic_summary(message)));
         if let Some(directory) = std::env::var_os("LVSMESH_LOGS") {
             // The summary is printed, whether or not the details can be saved.
             drop(std::fs::write(Path::new(&directory).join("failure.log"), panic.to_string()));
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
 }
 
 /// The first line of a panic message, without the values that an assertion compares.
-fn summary(message: &str) -> &str {
+fn panic_summary(message: &str) -> &str {
     let line = message.lines().next().unwrap_or_default();
     line.split_once("` failed: ").map_or(line, |(_, reason)| reason)
 }
@@ -76,7 +76,7 @@ fn start_deployment() -> ReferenceDeployment {
         print_line(&format!("  {name:<7} {address:<15} {role}"));
     }
     deployment.apply_document("0s");
-    move_vip_to_first(&deployment);
+    move_vip_to_first_director(&deployment);
     deployment.fleet.wait_until_held_by(LVS_1.0);
     // A director lists a real server only after its reconciler has added it.
     eventually("both real servers get requests", Duration::from_secs(60), || {
@@ -87,8 +87,8 @@ fn start_deployment() -> ReferenceDeployment {
     deployment
 }
 
-/// Returns the output of `lvsctl failover`, which is refused until the director is ready.
-fn move_vip_to_first(deployment: &ReferenceDeployment) -> String {
+/// Retries `lvsctl failover` until the first director is ready to take the VIP, and returns its output.
+fn move_vip_to_first_director(deployment: &ReferenceDeployment) -> String {
     eventually("the move is accepted", Duration::from_secs(30), || {
         let run = deployment.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
         (run.code == 0).then_some(run.out)
@@ -173,14 +173,14 @@ fn show_failback(deployment: &mut ReferenceDeployment, prober: &Prober) -> Failo
     wait_for_more_requests(&client);
     print_command(&format!("lvsctl failover --to {}", LVS_1.0));
     let moved_at = Instant::now();
-    print_line(move_vip_to_first(deployment).trim_end());
+    print_line(move_vip_to_first_director(deployment).trim_end());
     let window = deployment.measure_failover(prober, moved_at, LVS_1.0);
     wait_for_more_requests(&client);
     print_failover_result(deployment, &window, &client.requests(), LVS_1.0);
     window
 }
 
-/// Uses its own requests, because two clients in lockstep may each reach only one real server.
+/// Sends its own requests, because two clients that alternate under round robin may each reach only one real server.
 fn assert_both_real_servers_serve(deployment: &ReferenceDeployment) {
     for name in [LVS_2.0, RS_1.0] {
         eventually(&format!("{name} serves after the failover"), Duration::from_secs(5), || {

@@ -25,7 +25,7 @@ fn is_emulated() -> bool {
     timing::slowdown_factor() > 2
 }
 
-/// States how the times that follow differ from those of a real fleet.
+/// Prints a note on how the measured times differ from those of a real fleet.
 pub(crate) fn explain_timing() {
     print_line(if is_emulated() {
         "This kernel is emulated: its clock counts instructions, and leases are ten times as long as usual.\n\

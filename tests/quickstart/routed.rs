@@ -4,7 +4,7 @@ use lvsmesh_tests::routed::{Daemon, Network, ROUTER, RoutedFleet, VIP, document}
 
 use super::print::{explain_timing, print_command, print_heading, print_line};
 
-const CONNECTIONS: usize = 100;
+const CONNECTION_COUNT: usize = 100;
 
 pub(crate) fn run_demo() {
     print_heading("A BGP router, three directors with BIRD, four real servers and a client");
@@ -15,7 +15,7 @@ pub(crate) fn run_demo() {
     print_line(document.trim_end());
     fleet.apply(&document);
     fleet.wait_until_ready();
-    let mut connections = fleet.network.connect(CONNECTIONS);
+    let mut connections = fleet.network.open_connections(CONNECTION_COUNT);
     let servers = connections.probe_servers();
     let mut print_state = |fleet: &RoutedFleet| {
         print_command(&format!("ip route show {VIP}    # on the router"));
@@ -26,9 +26,9 @@ pub(crate) fn run_demo() {
         print_command("lvsctl vip status");
         print_line(fleet.ctl.run(&["vip", "status"]).out.trim_end());
         print_line(&format!(
-            "\n{survivors} of {CONNECTIONS} open connections reach their real server."
+            "\n{survivors} of {CONNECTION_COUNT} open connections reach their real server."
         ));
-        assert_eq!(survivors, CONNECTIONS, "connections were lost");
+        assert_eq!(survivors, CONNECTION_COUNT, "connections were lost");
     };
     print_state(&fleet);
 

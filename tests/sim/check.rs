@@ -37,8 +37,8 @@ impl InvariantChecker {
         self.applied_index[node] = 0;
     }
 
-    /// Discards history that only a destroyed disk had. The surviving log ends at `last_index`, in `term`.
-    pub(crate) fn forget_after(&mut self, last_index: u64, term: u64) {
+    /// Discards the history that was lost with a disk. The surviving log ends at `last_index`, in `term`.
+    pub(crate) fn discard_history_after(&mut self, last_index: u64, term: u64) {
         self.log.retain(|index, _| *index <= last_index);
         self.states.retain(|index, _| *index <= last_index);
         self.acknowledged.retain(|_, index| *index <= last_index);

@@ -138,8 +138,7 @@ impl Clients {
         })
     }
 
-    /// Records an applied entry. If a client sent it to this node, the response is delivered with a probability of 50
-    /// %.
+    /// Records an applied entry. If a client sent it to this node, delivers the response half of the time.
     pub(crate) fn on_entry_applied(
         &mut self,
         now: Time,

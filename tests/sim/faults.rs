@@ -8,7 +8,7 @@ use crate::world::{HEALED_AT, MS, NODE_COUNT, Time};
 pub(crate) enum Fault {
     /// Drops all messages from one set of nodes to another, on the selected planes. The sets are bitmasks.
     Cut { from: u8, to: u8, lease: bool, raft: bool },
-    /// The network loses messages.
+    /// The network loses `permille` of every 1000 messages.
     Loss { permille: u64 },
     /// Latency spikes delay messages, which also reorders them.
     Spikes { permille: u64 },

@@ -124,7 +124,7 @@ pub(crate) fn random_command(rng: &mut Rng, request: u64) -> Command {
     })
 }
 
-/// Returns a random document that is unique to `mark`.
+/// Returns a random document that differs for every value of `mark`.
 pub(crate) fn unique_document(rng: &mut Rng, mark: u32) -> Document {
     let mut document = random_document(rng);
     let spare = RealServer::new([10, 0, 0, 99].into(), 80, 1 + mark);

@@ -35,7 +35,7 @@ fn simulated_hours(seeds: u64) -> f64 {
 }
 
 #[test]
-fn ledger_gives_next_seed_and_seed_count() {
+fn parse_ledger_returns_next_seed_and_number_of_seeds_run() {
     assert_eq!(parse_ledger(""), (FIRST_SEED, 0));
     assert_eq!(parse_ledger("1000000..1000500\n1000500..1001000 0123abc\n"), (1_001_000, 1000));
 }
@@ -56,7 +56,7 @@ fn current_commit() -> String {
 }
 
 /// Runs batches of seeds until `target_hours` of simulated time have been added.
-pub(crate) fn run(target_hours: f64) {
+pub(crate) fn run_seed_batches(target_hours: f64) {
     let path = ledger_path();
     let mut file = OpenOptions::new().create(true).append(true).open(&path).unwrap();
     // Concurrent runs would use the same seeds and count them twice.

@@ -47,7 +47,9 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_tests::split_brain::MARKER;
 use node::DiskBug;
 use site::{Accident, DiskFault, Site};
-use world::{DisabledRule, MS, RunConfig, Summary, Violation, liveness, pairs, restores, run};
+use world::{
+    DisabledRule, MS, RunConfig, Summary, Violation, liveness, pairs, restores, run_simulation,
+};
 
 const DEFAULT_SEEDS: Range<u64> = 0..5000;
 
@@ -102,7 +104,7 @@ fn run_seeds_in_parallel(
             if seed >= seeds.end {
                 return;
             }
-            let result = run(RunConfig { trace, ..default_config(seed) });
+            let result = run_simulation(RunConfig { trace, ..default_config(seed) });
             let mut results = results.lock().unwrap();
             match result {
                 Ok(summary) => results.passed.push(summary),
@@ -127,15 +129,15 @@ fn run_seeds_in_parallel(
 }
 
 #[test]
-fn health_checks_always_leave_a_destination_and_directors_converge() {
+fn service_keeps_a_destination_and_directors_converge_under_random_health_faults() {
     let (seeds, _) = selected_seeds();
-    seeds.for_each(probes::run);
+    seeds.for_each(probes::run_health_simulation);
 }
 
 #[test]
 fn a_fleet_under_every_fault_keeps_one_holder_and_one_log_and_recovers() {
     if let Some(hours) = long::requested_hours() {
-        return long::run(hours);
+        return long::run_seed_batches(hours);
     }
     let (seeds, single_seed) = selected_seeds();
     let summaries = run_seeds_in_parallel(&seeds, single_seed).unwrap_or_else(|(seed, violation)| {
@@ -199,7 +201,7 @@ fn under_lasting_accidents_the_best_director_serves_and_vips_stop_moving() {
         .take(1000)
         .chain((!trace).then_some(SLOW_SUCCESSOR_SEED))
         .flat_map(|seed| {
-            liveness::run(RunConfig { trace, ..default_config(seed) }).unwrap_or_else(|violation| {
+            liveness::run_liveness_simulation(RunConfig { trace, ..default_config(seed) }).unwrap_or_else(|violation| {
                 panic!("seed {seed}: {violation}\nto see it again: LVSMESH_SEED={seed} cargo test -p lvsmesh-tests --test sim lasting -- --nocapture")
             })
         })
@@ -246,7 +248,11 @@ fn disabling_any_availability_rule_is_detected() {
 #[test]
 fn same_seed_gives_identical_run() {
     for seed in [1, 2, 3] {
-        assert_eq!(run(default_config(seed)), run(default_config(seed)), "seed {seed}");
+        assert_eq!(
+            run_simulation(default_config(seed)),
+            run_simulation(default_config(seed)),
+            "seed {seed}"
+        );
     }
 }
 
@@ -256,7 +262,7 @@ fn same_seed_gives_identical_run() {
 fn find_violation(name: &str, buggy_config: RunConfig) -> String {
     let found = seeds_starting_at(buggy_config.seed).find_map(|seed| {
         let config = RunConfig { seed, ..buggy_config };
-        match std::panic::catch_unwind(|| run(config)) {
+        match std::panic::catch_unwind(|| run_simulation(config)) {
             Ok(Ok(_)) => None,
             Ok(Err(violation)) => Some((seed, violation.to_string())),
             Err(payload) => {
@@ -277,18 +283,18 @@ fn assert_causes_split_brain(name: &str, faults: Faults) {
 }
 
 #[test]
-fn emission_without_lease_check_is_detected() {
+fn split_brain_is_detected_when_nodes_answer_without_checking_the_lease() {
     let faults = Faults { emission_unchecked: true, ..Faults::default() };
     assert_causes_split_brain("emission unchecked", faults);
 }
 
 #[test]
-fn open_vote_gate_is_detected() {
+fn split_brain_is_detected_when_the_vote_gate_is_disabled() {
     assert_causes_split_brain("gate open", Faults { gate_open: true, ..Faults::default() });
 }
 
 #[test]
-fn lease_that_outlives_its_promise_is_detected() {
+fn split_brain_is_detected_when_a_lease_outlives_its_promise() {
     let faults = Faults { lease_outlives_promise: true, ..Faults::default() };
     assert_causes_split_brain("lease outlives promise", faults);
 }
@@ -348,7 +354,7 @@ fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
 #[test]
 fn sole_voter_campaigning_without_consent_causes_split_brain() {
     let violation = |seed: u64| {
-        restores::run_trusting_disk(default_config(seed))
+        restores::run_without_peer_consent(default_config(seed))
             .err()
             .map(|it| it.to_string())
             .unwrap_or_default()
@@ -358,7 +364,7 @@ fn sole_voter_campaigning_without_consent_causes_split_brain() {
     println!("seed {} has two holders", found.expect("no seed shows two holders"));
 }
 
-/// With fewer than 100 seeds, each pair of kinds is placed on one choice of nodes. `LVSMESH_CASE` traces one case.
+/// Runs every pair of fault kinds, on all placements if there are at least 100 seeds. `LVSMESH_CASE` traces one case.
 fn assert_survives_every_pair_of_faults(directors: usize, voters: usize) {
     let ((seeds, _), traced_case) = (selected_seeds(), std::env::var("LVSMESH_CASE").ok());
     let cases = pairs::cases(directors, voters, seeds.start, seeds.end - seeds.start >= 100);

@@ -44,7 +44,7 @@ pub(crate) struct Machine {
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
-    /// The promise record: the time until which the node is bound. A power cut loses the record.
+    /// Local time until which the node's lease promise binds it. Survives an agent restart, but not a power cut.
     pub(crate) promise_record: Option<Mono>,
     /// Incremented on every start and kill, so that events for an earlier agent process are dropped.
     pub(crate) incarnation: u64,
@@ -102,7 +102,7 @@ pub(crate) struct LastLeaseInputs {
     /// Queued only after Raft's committed entries have been applied to the state.
     pub(crate) raft_view: RaftView,
     pub(crate) standing: Standing,
-    /// The last `standing` that the lease thread has processed. Inputs stay queued until that thread wakes up.
+    /// The eligibility and rank that the lease thread last processed. Lags `standing` until that thread wakes up.
     pub(crate) processed_standing: Standing,
 }
 

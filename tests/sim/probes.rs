@@ -42,6 +42,7 @@ struct HealthSimulation {
     now: Mono,
     directors: Vec<Director>,
     leader: usize,
+    /// Last address octets of the real servers that are down.
     down: BTreeSet<u8>,
 }
 
@@ -161,7 +162,7 @@ impl HealthSimulation {
     }
 }
 
-pub(crate) fn run(seed: u64) {
+pub(crate) fn run_health_simulation(seed: u64) {
     let mut rng = Rng::new(seed);
     let min_healthy = u32::try_from(rng.in_range(0..4)).unwrap();
     let mut simulation = HealthSimulation::new(min_healthy);

@@ -13,6 +13,7 @@ use crate::world::Violation;
 #[derive(Default)]
 pub(crate) struct RollbackChecker {
     last_checked_index: u64,
+    /// The document of each revision.
     documents: BTreeMap<u64, Arc<Document>>,
     /// The revision that is awaiting confirmation, and the revision that a rollback restores.
     unconfirmed: Option<(u64, u64)>,

@@ -92,6 +92,7 @@ pub(crate) struct Service {
 struct ServingRank {
     reaches_any: bool,
     program_passes: bool,
+    /// Number of client networks that the director reaches.
     networks: usize,
     can_write: bool,
 }
@@ -206,12 +207,12 @@ impl Site {
     }
 
     pub(crate) fn can_send(&self, node: usize, network: usize) -> bool {
-        self.is_attached(node, network)
+        self.is_on_client_network(node, network)
             && (network > 0 || !self.has_accident(Accident::Mute { node }))
     }
 
     pub(crate) fn can_receive(&self, node: usize, network: usize) -> bool {
-        self.is_attached(node, network)
+        self.is_on_client_network(node, network)
             && (network > 0 || !self.has_accident(Accident::Deaf { node }))
     }
 
@@ -219,7 +220,7 @@ impl Site {
         self.can_send(node, network) && self.can_receive(node, network)
     }
 
-    fn is_attached(&self, node: usize, network: usize) -> bool {
+    fn is_on_client_network(&self, node: usize, network: usize) -> bool {
         self.has_carrier(node, network)
             && !self.has_accident(Accident::Off { node })
             && !self.has_accident(Accident::CutOff { node, network })
@@ -249,9 +250,13 @@ impl Site {
         (0..self.voters).filter(|node| predicate(*node)).count() > self.voters / 2
     }
 
-    /// Describes how `current` falls short of the required service, if it does. `before` is the service before the
-    /// latest accidents.
-    pub(crate) fn find_shortfall(&self, before: &Service, current: &Service) -> Option<String> {
+    /// Returns an error message if `current` is less available than the accidents allow. `before` is the service before
+    /// the latest accidents.
+    pub(crate) fn find_availability_violation(
+        &self,
+        before: &Service,
+        current: &Service,
+    ) -> Option<String> {
         if let Some(nodes) = current.answering.iter().find(|nodes| nodes.len() > 1) {
             return Some(format!("nodes {nodes:?} answer for one VIP"));
         }

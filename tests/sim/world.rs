@@ -55,7 +55,7 @@ pub(crate) const END_AT: Time = 10_000 * MS;
 const MOVES_START_AT: Time = 6_500 * MS;
 
 const RAFT_TICK: Time = 10 * MS;
-const SNAPSHOT_ENTRIES: u64 = 40;
+const ENTRIES_PER_SNAPSHOT: u64 = 40;
 
 /// The seed and the injected bugs of one run.
 #[derive(Clone, Copy, Debug)]
@@ -96,6 +96,7 @@ impl std::fmt::Display for Violation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) events: u64,
+    /// Number of times that a node claimed the VIPs.
     pub(crate) claims: u64,
     pub(crate) terms: u64,
     pub(crate) entries: u64,
@@ -177,9 +178,9 @@ enum Event {
     Heal,
 }
 
-/// The complete state of a simulation.
 pub(crate) struct World {
     now: Time,
+    /// Scheduled events as (due time, key in `events`), earliest first.
     queue: BinaryHeap<Reverse<(Time, u64)>>,
     events: BTreeMap<u64, Event>,
     sequence: u64,
@@ -223,8 +224,7 @@ fn timing_for_seed(seed: u64) -> Timing {
     Timing { adaptive, release_margin, ..Profile::Default.timing() }
 }
 
-/// Runs the simulation for one seed.
-pub(crate) fn run(config: RunConfig) -> Result<Summary, Violation> {
+pub(crate) fn run_simulation(config: RunConfig) -> Result<Summary, Violation> {
     let mut world = World::new(config);
     world.initialize()?;
     let result = world.run();
@@ -422,7 +422,7 @@ impl World {
             }
             Event::ProposeChange => self.propose_random_change(),
             Event::Read => self.read_from_leaders()?,
-            Event::StepClient => self.step_client(),
+            Event::StepClient => self.send_next_client_request(),
             Event::StepAutoRollback => self.step_auto_rollback(),
             Event::ChangePromiseDuration => self.request_random_promise_duration(),
             Event::StepMembership => self.step_membership(),
@@ -515,7 +515,6 @@ impl World {
     }
 }
 
-/// Returns the machine's replicated state, if its agent is running.
 pub(crate) fn replicated_state(machine: &Machine) -> Option<&State> {
     machine.agent.as_ref().map(|agent| &agent.state)
 }

@@ -49,7 +49,7 @@ fn linux_arp_socket_receives_only_requests_for_its_vips_while_listening() {
     let socket = pair
         .local
         .run_inside(|| NeighbourRequestSocket::arp(interface_index("eth0"), &VIPS).unwrap());
-    let mac = link::mac(&pair.local);
+    let mac = link::eth0_mac(&pair.local);
     let (sender, target) = pair.peer.run_inside(|| {
         (FrameSender::open().unwrap(), LinkTarget::new(interface_index("eth0")).unwrap())
     });
@@ -148,7 +148,7 @@ fn linux_arp_socket_reports_the_current_mac_address() {
     let socket = pair
         .local
         .run_inside(|| NeighbourRequestSocket::arp(interface_index("eth0"), &VIPS).unwrap());
-    assert_eq!(socket.hardware_address().unwrap(), Some(link::mac(&pair.local)));
+    assert_eq!(socket.hardware_address().unwrap(), Some(link::eth0_mac(&pair.local)));
     let new = [2, 0, 0, 0, 0, 0x42];
     link::set_mac(&pair.local, "eth0", new);
     assert_eq!(socket.hardware_address().unwrap(), Some(new));

@@ -99,7 +99,7 @@ impl FilterTestbed {
         })
     }
 
-    /// Asserts that the traffic sent by `passes` is let through before the deadline, and dropped and counted after it.
+    /// Asserts that packets pass before the deadline, and are dropped and counted after it. `passes` sends one packet.
     fn assert_filtered(&self, description: &str, passes: impl Fn() -> bool) {
         let dropped = self.filter.dropped_packets();
         self.filter.close(&self.slot);
@@ -287,7 +287,7 @@ fn linux_kernel_arp_replies_stop_at_the_deadline_without_the_agent() {
     });
     let request = Packet {
         operation: Operation::Request,
-        sender_mac: link::mac(&testbed.pair.peer),
+        sender_mac: link::eth0_mac(&testbed.pair.peer),
         sender: Ipv4Addr::new(192, 0, 2, 2),
         target_mac: [0; 6],
         target: VIP,
@@ -376,7 +376,7 @@ fn linux_filter_has_256_reusable_deadline_slots() {
 }
 
 /// Without `CAP_PERFMON` the verifier is stricter. Runs `test` again with only the packaged unit's capabilities.
-fn load_with_the_units_capabilities(test: &str) {
+fn load_with_systemd_unit_capabilities(test: &str) {
     const RESTRICTED: &str = "LVSMESH_TEST_RESTRICTED";
     if std::env::var_os(RESTRICTED).is_some() {
         return drop(EgressFilter::load().unwrap());
@@ -399,11 +399,11 @@ fn load_with_the_units_capabilities(test: &str) {
 
 #[test]
 fn linux_loads_the_filter_with_the_units_capabilities() {
-    load_with_the_units_capabilities("egress_filter::linux_loads_the_filter");
+    load_with_systemd_unit_capabilities("egress_filter::linux_loads_the_filter");
 }
 
 /// Runs on the virtual machine's kernel.
 #[test]
 fn ipvs_kernel_loads_the_filter_with_the_units_capabilities() {
-    load_with_the_units_capabilities("egress_filter::ipvs_kernel_loads_the_filter");
+    load_with_systemd_unit_capabilities("egress_filter::ipvs_kernel_loads_the_filter");
 }

@@ -12,7 +12,6 @@ use rtnetlink::LinkVeth;
 
 use crate::{namespace, perform_all};
 
-/// Index of `lo` in every namespace.
 const LO_INDEX: u32 = 1;
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
 const VIP_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100);

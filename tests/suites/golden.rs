@@ -12,7 +12,7 @@ use crate::ipvs::{dr_destination, service_spec, tcp_service};
 use crate::ipvsadm::ipvsadm;
 use crate::{assert_succeeded, namespace, socket_addr};
 
-const SERVICES: [&str; 9] = [
+const ADD_SERVICE_COMMANDS: [&str; 9] = [
     "-A -t 10.9.0.100:80 -s wlc -p 300",
     "-A -u 10.9.0.100:53 -s rr -o",
     "-A -t 10.9.0.101:443 -s mh -b mh-fallback,mh-port",
@@ -23,7 +23,7 @@ const SERVICES: [&str; 9] = [
     "-A -t [2001:db8::1]:80 -s rr -p 100 -M 64",
     "-A --sctp-service 10.9.0.104:5000 -s rr",
 ];
-const DESTINATIONS: [&str; 8] = [
+const ADD_DESTINATION_COMMANDS: [&str; 8] = [
     "-a -t 10.9.0.100:80 -r 10.9.0.3:80 -g -w 5 -x 1000 -y 800",
     "-a -t 10.9.0.100:80 -r 10.9.0.2:80 -g -w 1",
     "-a -t 10.9.0.100:80 -r 10.9.0.4:8080 -m -w 0",
@@ -33,13 +33,13 @@ const DESTINATIONS: [&str; 8] = [
     "-a -f 7 -r 10.9.0.8 -g",
     "-a -t [2001:db8::1]:80 -r [2001:db8::7]:80 -g",
 ];
-const CONFIGURATION: [&str; 3] = [
+const TIMEOUT_AND_SYNC_COMMANDS: [&str; 3] = [
     "--set 901 121 301",
     "--start-daemon master --mcast-interface lo --syncid 5",
     "--start-daemon backup --mcast-interface lo --syncid 5 --mcast-group 224.0.0.82 --mcast-port 8849 --mcast-ttl 3 --sync-maxlen 1400",
 ];
 
-const LISTINGS: [&str; 11] = [
+const LIST_COMMANDS: [&str; 11] = [
     "-Ln",
     "-Ln --stats",
     "-Ln --rate",
@@ -53,9 +53,9 @@ const LISTINGS: [&str; 11] = [
     "-Lnc",
 ];
 
-/// Returns the output of every command in [`LISTINGS`].
+/// Returns each command in [`LIST_COMMANDS`] with its output.
 fn all_listings() -> Vec<(&'static str, String)> {
-    LISTINGS.iter().map(|command| (*command, run_ipvsadm(command))).collect()
+    LIST_COMMANDS.iter().map(|command| (*command, run_ipvsadm(command))).collect()
 }
 
 fn run_ipvsadm(command: &str) -> String {
@@ -75,9 +75,13 @@ fn listings_after<F: Future<Output = ()>>(
 }
 
 #[test]
-fn ipvs_kernel_crate_and_ipvsadm_program_identical_state() {
+fn ipvs_state_is_identical_whether_written_by_kernel_crate_or_ipvsadm() {
     let by_ipvsadm = listings_after(|| async {
-        for command in SERVICES.iter().chain(&DESTINATIONS).chain(&CONFIGURATION) {
+        for command in ADD_SERVICE_COMMANDS
+            .iter()
+            .chain(&ADD_DESTINATION_COMMANDS)
+            .chain(&TIMEOUT_AND_SYNC_COMMANDS)
+        {
             run_ipvsadm(command);
         }
     });
@@ -87,16 +91,20 @@ fn ipvs_kernel_crate_and_ipvsadm_program_identical_state() {
             let outcome = ipvs.perform(&action).await;
             assert_succeeded(&action, outcome);
         }
-        configure(&mut ipvs).await;
+        set_timeouts_and_start_sync(&mut ipvs).await;
     });
     for ((command, by_ipvsadm), (_, by_lvsmesh)) in by_ipvsadm.iter().zip(&by_lvsmesh) {
         assert_eq!(by_lvsmesh, by_ipvsadm, "ipvsadm {command}");
     }
     let table = &by_lvsmesh[0].1;
-    assert_eq!(table.lines().count(), 3 + SERVICES.len() + DESTINATIONS.len(), "{table}");
+    assert_eq!(
+        table.lines().count(),
+        3 + ADD_SERVICE_COMMANDS.len() + ADD_DESTINATION_COMMANDS.len(),
+        "{table}"
+    );
 }
 
-/// Returns the actions equivalent to [`SERVICES`].
+/// Returns the actions equivalent to [`ADD_SERVICE_COMMANDS`].
 fn service_actions() -> Vec<Action> {
     let persistent = |timeout, netmask, scheduler| ServiceSpec {
         flags: ServiceSpec::PERSISTENT,
@@ -132,7 +140,7 @@ fn service_actions() -> Vec<Action> {
     .collect()
 }
 
-/// Returns the actions equivalent to [`DESTINATIONS`].
+/// Returns the actions equivalent to [`ADD_DESTINATION_COMMANDS`].
 fn destination_actions() -> Vec<Action> {
     let web = tcp_service("10.9.0.100:80");
     let tunnel = |kind| Destination { method: Method::Tunnel(kind), ..dr_destination(1) };
@@ -155,8 +163,7 @@ fn destination_actions() -> Vec<Action> {
     .collect()
 }
 
-/// Applies the settings equivalent to [`CONFIGURATION`].
-async fn configure(ipvs: &mut Ipvs) {
+async fn set_timeouts_and_start_sync(ipvs: &mut Ipvs) {
     ipvs.set_timeouts(Timeouts { tcp: 901, tcp_fin: 121, udp: 301 }).await.unwrap();
     let master = SyncDaemon {
         role: SyncRole::Master,

@@ -317,13 +317,13 @@ fn linux_table_is_absent_only_without_the_ip_vs_module() {
 }
 
 #[tokio::test]
-async fn fake_table_outside_the_scope_is_not_read() {
+async fn fake_table_is_not_read_when_observation_scope_excludes_ipvs() {
     let observed = FakeKernel::new(&[]).observe(&Scope::default()).await.unwrap();
     assert_eq!(observed.table, None);
 }
 
 #[test]
-fn ipvs_table_outside_the_scope_is_not_read() {
+fn ipvs_table_is_not_read_when_observation_scope_excludes_ipvs() {
     namespace::run(|| async {
         let observed = linux_with_ipvs().await.observe(&Scope::default()).await.unwrap();
         assert_eq!(observed.table, None);

@@ -12,7 +12,7 @@ use lvsmesh_kernel::raw::{
 };
 use lvsmesh_kernel::{Errno, sysctl};
 use lvsmesh_tests::link::{
-    add_address_with_prefix, all_addresses, configure_node, neighbour_mac, request,
+    add_address_with_prefix, all_addresses, configure_node, neighbour_mac, run_rtnetlink,
 };
 use lvsmesh_tests::netns::Namespace;
 use rtnetlink::{LinkUnspec, LinkVeth};
@@ -32,7 +32,7 @@ impl VethPair {
         let local = Namespace::new().unwrap();
         let peer = Namespace::new().unwrap();
         let other_end = peer.clone();
-        request(&local, "make a wire", async |handle| {
+        run_rtnetlink(&local, "make a wire", async |handle| {
             handle.link().add(LinkVeth::new("near", "eth0").build()).execute().await?;
             let fd = other_end.with_descriptor(|file| file.as_raw_fd());
             let far = LinkUnspec::new_with_name("eth0").setns_by_fd(fd).build();
@@ -43,14 +43,13 @@ impl VethPair {
         configure_node(&local, LOCAL_ADDRESS);
         configure_node(&peer, PEER_ADDRESS);
         for node in [&local, &peer] {
-            node.run_inside(|| wait_until_usable("eth0"));
+            node.run_inside(|| wait_until_interface_can_send("eth0"));
         }
         Self { local, peer }
     }
 }
 
-/// Waits until the interface can send packets.
-fn wait_until_usable(name: &str) {
+fn wait_until_interface_can_send(name: &str) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut events = lvsmesh_kernel::address::Events::subscribe().unwrap();
@@ -152,11 +151,11 @@ fn linux_unsolicited_advertisement_updates_the_neighbour_cache() {
     add_address_with_prefix(&pair.peer, Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 2), 64);
     let old_mac = [2, 0, 0, 0, 0, 9];
     let new_mac = [2, 0, 0, 0, 0, 1];
-    request(&pair.peer, "know a neighbour", async |handle| {
+    run_rtnetlink(&pair.peer, "know a neighbour", async |handle| {
         let index = interface_index("eth0");
         handle.neighbours().add(index, VIP_V6.into()).link_layer_address(&old_mac).execute().await
     });
-    request(&pair.peer, "doubt it", async |handle| {
+    run_rtnetlink(&pair.peer, "doubt it", async |handle| {
         let stale = netlink_packet_route::neighbour::NeighbourState::Stale;
         let index = interface_index("eth0");
         let request = handle.neighbours().add(index, VIP_V6.into()).replace();
@@ -192,7 +191,7 @@ fn linux_advert_source_is_unchanged_when_a_vip_is_added() {
 }
 
 #[test]
-fn linux_a_vrrp_socket_needs_its_interface_and_its_address() {
+fn linux_vrrp_socket_fails_to_open_when_interface_or_source_address_is_missing() {
     let node = Namespace::new().unwrap();
     let open = |name: &str, index, source| VrrpSocket::open(name, index, source).unwrap_err();
     node.run_inside(|| {
@@ -235,7 +234,7 @@ fn linux_gratuitous_arp_reaches_peer_and_send_socket_receives_nothing() {
         pair.local.run_inside(|| FrameListener::arp(interface_index("eth0")).unwrap());
     peer_sender.send(&peer_target, &arp::gratuitous([2, 0, 0, 0, 0, 2], VIP)).unwrap();
     wait_until_readable(&local_listener);
-    let queued = pair.local.run_inside(queued_by_protocol);
+    let queued = pair.local.run_inside(packet_socket_queue_sizes);
     assert!(queued.iter().any(|(protocol, bytes)| protocol == "0806" && *bytes > 0), "{queued:?}");
     assert!(queued.iter().all(|(protocol, bytes)| protocol != "0000" || *bytes == 0), "{queued:?}");
     assert!(
@@ -356,7 +355,7 @@ fn linux_filtered_listener_receives_only_frames_for_its_addresses() {
 fn linux_listener_reports_the_current_mac_address() {
     let pair = VethPair::new();
     let listener = pair.local.run_inside(|| FrameListener::arp(interface_index("eth0")).unwrap());
-    assert_eq!(listener.hardware_address(), Ok(Some(lvsmesh_tests::link::mac(&pair.local))));
+    assert_eq!(listener.hardware_address(), Ok(Some(lvsmesh_tests::link::eth0_mac(&pair.local))));
     let new_mac = [2, 0, 0, 0, 0, 0x77];
     let output = pair.local.run_inside(|| {
         let arguments = ["link", "set", "eth0", "address", "02:00:00:00:00:77"];
@@ -391,7 +390,7 @@ fn linux_each_namespace_has_sysctls_of_its_own() {
 
 /// Returns the protocol, in hexadecimal, and the queued bytes of each packet socket in this thread's namespace
 /// (`packet_seq_show`, net/packet/af_packet.c).
-fn queued_by_protocol() -> Vec<(String, u64)> {
+fn packet_socket_queue_sizes() -> Vec<(String, u64)> {
     let text = std::fs::read_to_string("/proc/thread-self/net/packet").unwrap();
     let rows = text.lines().skip(1).map(|line| line.split_whitespace().collect::<Vec<_>>());
     rows.map(|row| (row[3].to_owned(), row[6].parse().unwrap())).collect()

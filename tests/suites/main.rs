@@ -24,7 +24,6 @@ use std::net::SocketAddr;
 use lvsmesh_core::plan::Action;
 use lvsmesh_kernel::{Errno, Kernel, KernelError};
 
-/// Panics if `action` failed.
 #[track_caller]
 fn assert_succeeded(action: &Action, outcome: Result<(), KernelError>) {
     if let Err(error) = outcome {

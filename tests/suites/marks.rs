@@ -23,7 +23,7 @@ async fn observed_marks<K: Kernel>(kernel: &mut K) -> ObservedMarks {
     kernel.observe(&Scope { marks: true, ..Scope::default() }).await.unwrap().marks
 }
 
-async fn marks_are_replaced_as_a_whole<K: Kernel>(mut kernel: K) {
+async fn assert_set_replaces_all_mark_rules<K: Kernel>(mut kernel: K) {
     assert_eq!(observed_marks(&mut kernel).await, ObservedMarks::Absent);
     // Cover both single values and sets, because nft prints them differently.
     for marks in [
@@ -52,13 +52,13 @@ async fn marks_are_replaced_as_a_whole<K: Kernel>(mut kernel: K) {
 }
 
 #[tokio::test]
-async fn fake_marks_are_replaced_as_a_whole() {
-    marks_are_replaced_as_a_whole(FakeKernel::new(&[])).await;
+async fn fake_setting_fwmark_rules_replaces_all_previous_rules() {
+    assert_set_replaces_all_mark_rules(FakeKernel::new(&[])).await;
 }
 
 #[test]
-fn linux_marks_are_replaced_as_a_whole() {
-    namespace::run(|| async { marks_are_replaced_as_a_whole(Linux::open().unwrap()).await });
+fn linux_setting_fwmark_rules_replaces_all_previous_rules() {
+    namespace::run(|| async { assert_set_replaces_all_mark_rules(Linux::open().unwrap()).await });
 }
 
 #[test]

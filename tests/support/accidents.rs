@@ -15,7 +15,7 @@ const STANDBY: &str = LVS_2.0;
 /// A failure scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct Accident {
-    /// Also the name of the scenario's test.
+    /// The scenario's name, which is also the name of its test.
     pub name: &'static str,
     /// Starts the cluster and brings it into the state before the failure.
     pub prepare: fn(&mut Cluster),
@@ -23,8 +23,8 @@ pub struct Accident {
     /// The VIP that clients use.
     pub vip: Ipv4Addr,
     /// The node that must serve the VIP after the failure.
-    pub expected_server: &'static str,
-    /// Whether a majority can still vote, in which case `strict` serves too.
+    pub expected_holder: &'static str,
+    /// Whether a majority can still vote, so that the VIP is served even under `no_quorum: strict`.
     pub keeps_quorum: bool,
 }
 
@@ -33,10 +33,11 @@ impl Accident {
     #[must_use]
     pub fn status_mismatch(&self, cluster: &Cluster, clients: &NewClients) -> Option<String> {
         let queried_node =
-            if self.expected_server == RS_1.0 { HOLDER } else { self.expected_server };
+            if self.expected_holder == RS_1.0 { HOLDER } else { self.expected_holder };
         let ctl = cluster.agents.contains_key(queried_node).then(|| cluster.ctl(queried_node))?;
         let find_mismatch = || {
-            let (status, served) = (ctl.run(&["status", "-o", "json"]), clients.are_served());
+            let (status, served) =
+                (ctl.run(&["status", "-o", "json"]), clients.recent_clients_served());
             let json: serde_json::Value = serde_json::from_str(&status.out).unwrap_or_default();
             let entries = |list: &str| json[list].as_array().into_iter().flatten();
             let is_tested_vip =
@@ -78,12 +79,12 @@ const HOLDER_POWER_OFF: Accident = Accident {
     prepare: |it| it.boot(Topology::WithWitness),
     inject_fault: |it| it.power_off(HOLDER),
     vip: VIP,
-    expected_server: STANDBY,
+    expected_holder: STANDBY,
     keeps_quorum: true,
 };
 
 /// Template for scenarios that must not move the VIP.
-const NO_FAILOVER: Accident = Accident { expected_server: HOLDER, ..HOLDER_POWER_OFF };
+const NO_FAILOVER: Accident = Accident { expected_holder: HOLDER, ..HOLDER_POWER_OFF };
 
 const PAIR_HOLDER_POWER_OFF: Accident =
     Accident { prepare: |it| it.boot(Topology::Pair), ..HOLDER_POWER_OFF };
@@ -123,15 +124,15 @@ fn boot_with_full_disks_and_grown_logs(cluster: &mut Cluster) {
 
 fn boot_with_slow_disks(cluster: &mut Cluster) {
     cluster.boot(Topology::WithWitness);
-    cluster.slow_disk(STANDBY, Duration::from_millis(400));
-    cluster.slow_disk(RS_1.0, Duration::from_millis(1500));
+    cluster.delay_disk_syncs(STANDBY, Duration::from_millis(400));
+    cluster.delay_disk_syncs(RS_1.0, Duration::from_millis(1500));
 }
 
 /// Waits until `name` serves the second VIP. A timeout is not an error, because no director takes over under `strict`.
 fn wait_for_second_vip_on(cluster: &Cluster, name: &str) {
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), SECOND_VIP);
     crate::timing::poll_until(Duration::from_secs(10), || {
-        clients.served_by().filter(|by| by == name)
+        clients.last_responder().filter(|by| by == name)
     });
 }
 
@@ -142,7 +143,7 @@ const REAL_SERVER_FAILURE: Accident = Accident {
         boot_with_full_disks(it);
     },
     inject_fault: |it| it.lab.unplug(RS_2.0),
-    expected_server: RS_1.0,
+    expected_holder: RS_1.0,
     ..HOLDER_POWER_OFF
 };
 
@@ -223,7 +224,7 @@ pub const ACCIDENTS: &[Accident] = &[
     Accident {
         name: "the_holder_is_cut_off_and_its_disk_is_frozen",
         inject_fault: |it| {
-            it.slow_disk(HOLDER, Duration::from_secs(600));
+            it.delay_disk_syncs(HOLDER, Duration::from_secs(600));
             it.lab.cut_off(HOLDER);
         },
         ..HOLDER_POWER_OFF
@@ -331,14 +332,14 @@ pub const ACCIDENTS: &[Accident] = &[
             sleep(Duration::from_secs(2));
             it.start(HOLDER);
         },
-        expected_server: HOLDER,
+        expected_holder: HOLDER,
         keeps_quorum: false,
         ..PAIR_HOLDER_POWER_OFF
     },
     Accident {
         name: "the_holder_of_a_pair_loses_one_network_and_its_disk_is_frozen",
         inject_fault: |it| {
-            it.slow_disk(HOLDER, Duration::from_secs(600));
+            it.delay_disk_syncs(HOLDER, Duration::from_secs(600));
             it.lab.unplug(HOLDER);
         },
         keeps_quorum: false,
@@ -352,7 +353,7 @@ pub const ACCIDENTS: &[Accident] = &[
     Accident {
         name: "the_standby_of_a_pair_is_stopped",
         inject_fault: |it| it.stop(STANDBY),
-        expected_server: HOLDER,
+        expected_holder: HOLDER,
         ..PAIR_HOLDER_POWER_OFF
     },
 ];

@@ -22,7 +22,7 @@ pub struct Settings {
     /// Certificate files. With `None`, the agent runs with `--insecure`.
     pub tls: Option<CertificateFiles>,
     /// Lease timing: a profile name, the promise in ms, or promise/lease/heartbeat in ms, as in `60/47/5`.
-    pub profile: String,
+    pub timing_profile: String,
     /// Whether the lease thread and the guard run at real-time priority.
     pub realtime: bool,
     /// Whether the egress filter enforces lease expiry, if the kernel supports it.
@@ -93,7 +93,7 @@ impl Agent {
             let _infallible =
                 write!(text, "\n[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n");
         }
-        let (profile, realtime) = (&settings.profile, settings.realtime);
+        let (profile, realtime) = (&settings.timing_profile, settings.realtime);
         let durations_ms: Vec<_> =
             profile.split('/').map_while(|part| part.parse::<u64>().ok()).collect();
         let timing = match durations_ms[..] {

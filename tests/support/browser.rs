@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::lab::{Lab, Node};
 use crate::netns::Namespace;
-use crate::peers::venv;
+use crate::peers::venv_with_package;
 use crate::process::Process;
 use crate::timing::eventually;
 
@@ -121,7 +121,8 @@ impl Browser {
     #[must_use]
     pub fn accessibility_violations(&self) -> Vec<String> {
         const PACKAGE: &str = "axe_playwright_python";
-        let pythons = std::fs::read_dir(venv(PACKAGE).join("lib")).into_iter().flatten();
+        let pythons =
+            std::fs::read_dir(venv_with_package(PACKAGE).join("lib")).into_iter().flatten();
         let file = |python: std::fs::DirEntry| {
             python.path().join("site-packages").join(PACKAGE).join("axe.min.js")
         };

@@ -20,7 +20,7 @@ use crate::netns::Namespace;
 use crate::split_brain::Detector;
 use crate::timing;
 
-/// Drops IPv4 other than VRRP. Also drops outgoing frames, because only the ingress port identifies the sender.
+/// Socket filter that drops IPv4 other than VRRP, and outgoing frames: only the ingress port identifies the sender.
 const FILTER: [SockFilter; 8] = {
     let (load_word, load_half, load_byte, jump_if_equal, keep) = (0x20, 0x28, 0x30, 0x15, 0x06);
     let (packet_type, outgoing) = (0xffff_f004, libc::PACKET_OUTGOING as u32);
@@ -37,7 +37,7 @@ const FILTER: [SockFilter; 8] = {
 };
 
 /// Upper bound on the number of frames in the socket's buffer.
-const MAX_BACKLOG: u32 = 150_000;
+const MAX_BUFFERED_FRAMES: u32 = 150_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CapturedFrame {
@@ -144,14 +144,14 @@ impl Frame {
 /// The requested address and, for ARP, the requester's MAC address, which the reply repeats.
 type RequestKey = (IpAddr, Option<[u8; 6]>);
 
-/// The nodes that answered the latest request with each key. A requester retries only after the replies to its previous
-/// request are due.
+/// For each address and requester: the nodes that answered the latest ARP request or neighbour solicitation. A
+/// requester retries only after the replies to its previous request are due.
 #[derive(Debug, Default)]
 struct Responders(BTreeMap<RequestKey, Vec<String>>);
 
 impl Responders {
-    /// Records a frame. If it makes a double answer, returns the address and all nodes that answered the request.
-    fn record(&mut self, from: &str, frame: Frame) -> Option<(IpAddr, &[String])> {
+    /// Records a frame. If several nodes have now answered the same request, returns the address and those nodes.
+    fn record_frame(&mut self, from: &str, frame: Frame) -> Option<(IpAddr, &[String])> {
         let request: RequestKey = match frame {
             Frame::Arp { reply: false, target, asker, .. } => (target.into(), Some(asker)),
             Frame::Arp { reply: true, sender, asker, .. } => (sender.into(), Some(asker)),
@@ -179,7 +179,7 @@ impl Responders {
 pub struct Capture {
     frames: Arc<Mutex<Vec<CapturedFrame>>>,
     dropped_frames: Arc<AtomicU32>,
-    detector: Arc<Detector>,
+    split_brain_detector: Arc<Detector>,
     stop: Arc<AtomicBool>,
     reader: Option<JoinHandle<()>>,
 }
@@ -191,7 +191,7 @@ impl Capture {
         tolerated: &[String],
     ) -> Self {
         let frames = Arc::new(Mutex::new(Vec::new()));
-        let detector = Arc::new(Detector::new(tolerated));
+        let split_brain_detector = Arc::new(Detector::new(tolerated));
         let stop = Arc::new(AtomicBool::new(false));
         // Open the socket before returning, so that no later frame is missed.
         let socket = switch.run_inside(|| {
@@ -212,13 +212,13 @@ impl Capture {
         let dropped_frames = Arc::new(AtomicU32::new(0));
         let drop_counter = Arc::clone(&dropped_frames);
         let (thread_frames, stop_flag, thread_detector) =
-            (Arc::clone(&frames), Arc::clone(&stop), Arc::clone(&detector));
+            (Arc::clone(&frames), Arc::clone(&stop), Arc::clone(&split_brain_detector));
         let reader = std::thread::spawn(move || {
             timing::raise_thread_priority();
             let mut buffer = [0_u8; 256];
             let mut control = nix::cmsg_space!(u32);
             let mut responders = Responders::default();
-            let mut backlog = MAX_BACKLOG;
+            let mut backlog = MAX_BUFFERED_FRAMES;
             while backlog > 0 {
                 // Frames that are queued when the capture ends are still checked.
                 let is_stopping = stop_flag.load(Ordering::Relaxed);
@@ -247,7 +247,7 @@ impl Capture {
                     continue;
                 };
                 if let Some(frame) = buffer.get(..length).and_then(Frame::parse) {
-                    if let Some((address, machines)) = responders.record(node, frame) {
+                    if let Some((address, machines)) = responders.record_frame(node, frame) {
                         let request =
                             format!("one request for {address}, the second with {frame:?}");
                         thread_detector.record_double_answer(&request, machines);
@@ -257,7 +257,7 @@ impl Capture {
                 }
             }
         });
-        Self { frames, dropped_frames, detector, stop, reader: Some(reader) }
+        Self { frames, dropped_frames, split_brain_detector, stop, reader: Some(reader) }
     }
 
     /// Returns all captured frames, oldest first.
@@ -295,19 +295,20 @@ impl Capture {
         frames
     }
 
-    /// Returns the time and the responders of each double answer for `address`, including tolerated ones.
+    /// Returns the time and responders of each request for `address` that several nodes answered, even if tolerated.
     #[must_use]
     pub fn double_answers(&self, address: impl Into<IpAddr>) -> Vec<(Instant, Vec<String>)> {
         let address = address.into();
         let mut responders = Responders::default();
         let to_double_answer = |captured: CapturedFrame| {
-            let (requested, machines) = responders.record(&captured.sender, captured.frame)?;
+            let (requested, machines) =
+                responders.record_frame(&captured.sender, captured.frame)?;
             (requested == address).then(|| (captured.captured_at, machines.to_vec()))
         };
         self.frames().into_iter().filter_map(to_double_answer).collect()
     }
 
-    /// Returns the nodes that answered for `address`, in order, as a name and a count per run of consecutive replies.
+    /// Returns each node that answered for `address` with its number of consecutive replies, in order.
     #[must_use]
     pub fn responder_runs(&self, address: impl Into<IpAddr>) -> Vec<(String, usize)> {
         let address = address.into();
@@ -331,7 +332,7 @@ impl Drop for Capture {
         if let Some(reader) = self.reader.take() {
             let _ended = reader.join();
         }
-        self.detector.assert_no_split_brain();
+        self.split_brain_detector.assert_no_split_brain();
     }
 }
 
@@ -369,13 +370,13 @@ mod tests {
             target_mac: request(1).sender_mac,
             target: CLIENT.1,
         };
-        let capture = lab.capture();
+        let capture = lab.start_capture();
 
         // The reader blocks on this lock, so the last request is dropped.
         let frames_lock = capture.frames.lock().unwrap();
         client(request(1));
         first(reply);
-        (0..MAX_BACKLOG).for_each(|_| client(request(2)));
+        (0..MAX_BUFFERED_FRAMES).for_each(|_| client(request(2)));
         client(request(1));
         drop(frames_lock);
         timing::eventually("the capture has both replies", Duration::from_secs(20), || {
@@ -409,7 +410,7 @@ mod tests {
         for (case, frames, expected) in cases {
             let mut responders = Responders::default();
             let found =
-                frames.iter().any(|(from, frame)| responders.record(from, *frame).is_some());
+                frames.iter().any(|(from, frame)| responders.record_frame(from, *frame).is_some());
             assert_eq!(found, expected, "{case}");
         }
     }

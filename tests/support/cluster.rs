@@ -40,7 +40,7 @@ pub const DIRECTORS: [&str; 2] = [LVS_1.0, LVS_2.0];
 /// The software that the directors run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Software {
-    /// One instance for each service network, `advert_int 1`, no sync group.
+    /// keepalived with one `vrrp_instance` for each service network, `advert_int 1`, and no sync group.
     Keepalived,
     /// lvsmesh with this `no_quorum` policy.
     Lvsmesh(&'static str),
@@ -49,7 +49,7 @@ pub enum Software {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topology {
     Pair,
-    /// The first real server joins the two directors.
+    /// Two directors, and the first real server as a third voter.
     WithWitness,
 }
 
@@ -59,19 +59,19 @@ pub struct Cluster {
     /// strace processes that delay disk syncs. Dropped first, because an agent cannot exit during a delayed write.
     disk_delays: Vec<Process>,
     software: Software,
-    profile: String,
+    timing_profile: String,
     /// Agents by machine name. Empty under keepalived.
     pub agents: BTreeMap<String, Agent>,
-    keepalived: BTreeMap<String, Process>,
+    keepalived_processes: BTreeMap<String, Process>,
     /// Shell commands that run before each machine's daemon.
-    preludes: BTreeMap<String, String>,
+    shell_preludes: BTreeMap<String, String>,
     /// The new name of `eth0` on each machine that renamed it.
     renamed_interfaces: BTreeMap<String, String>,
     /// The disks created by [`Self::fill_disk`], by machine name.
     pub disks: BTreeMap<String, SmallDisk>,
     /// The real servers' health check listeners, created by [`Self::enable_load_balancing`].
     health_check_listeners: Vec<TcpListener>,
-    echoes: Vec<Echo>,
+    echo_servers: Vec<Echo>,
     pub lab: Lab,
 }
 
@@ -89,7 +89,7 @@ impl Cluster {
 
     fn build(software: Software, profile: &str, tolerated: &[&str]) -> Self {
         let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, GATEWAY, CLIENT]);
-        let lab = lab.tolerating(tolerated);
+        let lab = lab.allow_double_answers(tolerated);
         lab.add_network("eth1", [10, 0, 0]);
         lab.add_network("eth2", [192, 168, 4]);
         for name in DIRECTORS {
@@ -97,15 +97,15 @@ impl Cluster {
         }
         Self {
             software,
-            profile: profile.to_owned(),
+            timing_profile: profile.to_owned(),
             agents: BTreeMap::new(),
-            keepalived: BTreeMap::new(),
-            preludes: BTreeMap::new(),
+            keepalived_processes: BTreeMap::new(),
+            shell_preludes: BTreeMap::new(),
             renamed_interfaces: BTreeMap::new(),
             disk_delays: Vec::new(),
             disks: BTreeMap::new(),
             health_check_listeners: Vec::new(),
-            echoes: DIRECTORS.iter().map(|name| Echo::start(lab.node(name))).collect(),
+            echo_servers: DIRECTORS.iter().map(|name| Echo::start(lab.node(name))).collect(),
             lab,
         }
     }
@@ -121,13 +121,13 @@ impl Cluster {
     /// this before [`Self::boot`]. Needs IPVS.
     pub fn enable_load_balancing(&mut self) {
         Lab::require_ipvs();
-        self.echoes.clear();
+        self.echo_servers.clear();
         for (name, address) in [RS_1, RS_2] {
             let suppress_arp =
                 "cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce";
             self.lab.run_on(name, &format!("{suppress_arp}; ip address add {VIP}/32 dev lo"));
             let node = self.lab.node(name);
-            self.echoes.push(Echo::start(node));
+            self.echo_servers.push(Echo::start(node));
             let listener = node
                 .namespace
                 .run_inside(|| TcpListener::bind((address, 9)))
@@ -251,7 +251,7 @@ pools:
         let settings = Settings {
             roles: vec![role],
             tls: None,
-            profile: self.profile.clone(),
+            timing_profile: self.timing_profile.clone(),
             realtime: false,
             egress_filter: true,
             otlp_endpoint: None,
@@ -307,7 +307,7 @@ pools:
     /// Starts a machine's daemon.
     pub fn start(&mut self, name: &str) {
         let directory = self.lab.directory(name);
-        let prelude = self.preludes.get(name).map_or("", String::as_str);
+        let prelude = self.shell_preludes.get(name).map_or("", String::as_str);
         if let Some(agent) = self.agents.get_mut(name) {
             let wrapper = directory.join("lvs-agent");
             let script = format!(
@@ -348,13 +348,14 @@ pools:
             &mut command,
             &directory.join("keepalived.log"),
         );
-        self.keepalived.insert(name.to_owned(), process.expect("keepalived is installed"));
+        self.keepalived_processes
+            .insert(name.to_owned(), process.expect("keepalived is installed"));
     }
 
     fn stop_with(&mut self, name: &str, signal: Signal) {
         if let Some(agent) = self.agents.get_mut(name) {
             agent.stop_with(signal);
-        } else if let Some(mut keepalived) = self.keepalived.remove(name) {
+        } else if let Some(mut keepalived) = self.keepalived_processes.remove(name) {
             keepalived.stop_with(signal);
         }
     }
@@ -372,7 +373,7 @@ pools:
     /// Restarts a machine's daemon. The shell commands in `prelude` run before this and every later start.
     pub fn restart_with_prelude(&mut self, name: &str, prelude: &str) {
         self.stop(name);
-        self.preludes.insert(name.to_owned(), prelude.to_owned());
+        self.shell_preludes.insert(name.to_owned(), prelude.to_owned());
         self.start(name);
     }
 
@@ -393,7 +394,7 @@ pools:
 
     /// Delays each sync of a machine's Raft log until [`Self::clear_disk_delays`]. No effect on keepalived, which never
     /// syncs.
-    pub fn slow_disk(&mut self, name: &str, delay: Duration) {
+    pub fn delay_disk_syncs(&mut self, name: &str, delay: Duration) {
         self.disk_delays.extend(self.agents.get(name).map(|agent| disk::delay_syncs(agent, delay)));
     }
 

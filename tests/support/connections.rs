@@ -15,12 +15,12 @@ pub fn start_tcp_echo(node: &Node, port: u16) {
     let [.., last_octet] = node.address.octets();
     std::thread::spawn(move || {
         for connection in listener.incoming().filter_map(Result::ok) {
-            std::thread::spawn(move || serve(connection, last_octet));
+            std::thread::spawn(move || echo_last_octet(connection, last_octet));
         }
     });
 }
 
-fn serve(mut connection: TcpStream, last_octet: u8) -> io::Result<()> {
+fn echo_last_octet(mut connection: TcpStream, last_octet: u8) -> io::Result<()> {
     let mut byte = [0];
     while connection.read(&mut byte)? == 1 {
         connection.write_all(&[last_octet])?;

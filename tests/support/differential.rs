@@ -42,9 +42,8 @@ pub struct Scenario {
     /// VRRP priority of each director.
     pub priorities: &'static [u8],
     /// Shell commands that run on each director before its daemon starts.
-    pub prepare: &'static str,
-    /// Initial number of real servers in the holder's table.
-    pub real_servers: usize,
+    pub setup_script: &'static str,
+    pub initial_real_server_count: usize,
     /// Each event, with the expected holder and the expected number of real servers afterwards.
     pub events: &'static [(Event, &'static str, usize)],
     /// A behaviour difference that the import report must list. If set, the IPVS tables are not compared.
@@ -81,7 +80,7 @@ struct ObservedState {
 pub struct Testbed {
     /// The directors by name.
     pub machines: BTreeMap<&'static str, Machine>,
-    _echoes: Vec<Echo>,
+    _echo_servers: Vec<Echo>,
     pub lab: Lab,
 }
 
@@ -91,7 +90,8 @@ impl Testbed {
     pub fn boot(directors: usize) -> Self {
         let directors = &DIRECTORS[..directors];
         let names: Vec<&'static str> = directors.iter().map(|(name, _)| *name).collect();
-        let lab = Lab::new(&[directors, &[RS_1, RS_2, CLIENT]].concat()).tolerating(&names);
+        let lab =
+            Lab::new(&[directors, &[RS_1, RS_2, CLIENT]].concat()).allow_double_answers(&names);
         lab.add_network("eth1", [10, 0, 0]);
         lab.add_network("eth2", [203, 0, 113]);
         let boot = |name: &'static str| {
@@ -108,18 +108,18 @@ impl Testbed {
         });
         Self {
             machines,
-            _echoes: names.iter().map(|name| Echo::start(lab.node(name))).collect(),
+            _echo_servers: names.iter().map(|name| Echo::start(lab.node(name))).collect(),
             lab,
         }
     }
 
     /// Runs the scenario under keepalived and under lvsmesh. Panics if the results differ.
-    pub fn compare(&self, scenario: &Scenario) {
+    pub fn compare_with_keepalived(&self, scenario: &Scenario) {
         self.start_keepalived(scenario);
-        let expected = self.replay(scenario, "keepalived", None);
+        let expected = self.replay_events(scenario, "keepalived", None);
         self.run_on_all("systemctl stop keepalived");
         self.start_lvsmesh(scenario);
-        self.replay(scenario, "lvs-agent", Some(&expected));
+        self.replay_events(scenario, "lvs-agent", Some(&expected));
         self.run_on_all("systemctl stop lvs-agent lvs-scripts; lvs-agent withdraw; rm -r /var/lib/lvsmesh/* /run/lvsmesh/*");
     }
 
@@ -146,7 +146,7 @@ impl Testbed {
             .expect("there is room");
             machine.run_ok(&format!(
                 "install -m 666 /dev/null /run/calls\n{}\nsystemctl start keepalived",
-                scenario.prepare
+                scenario.setup_script
             ));
             self.wait_until_held_by(LVS_1.0);
         }
@@ -199,7 +199,7 @@ impl Testbed {
             let address = self.lab.node(name).address;
             let output = machine.run_ok(&format!(
                 ": >/run/calls\n{}\n{init_or_join} --address {address}; systemctl start lvs-agent",
-                scenario.prepare
+                scenario.setup_script
             ));
             join.extend(output.lines().find(|line| line.starts_with("lvs-agent join")));
         }
@@ -213,13 +213,13 @@ impl Testbed {
 
     /// Replays the events, and returns the state after the start and after each event. Each state must be stable and,
     /// if `expected` is given, equal to the expected one.
-    fn replay(
+    fn replay_events(
         &self,
         scenario: &Scenario,
         daemon: &str,
         expected: Option<&[ObservedState]>,
     ) -> Vec<ObservedState> {
-        let start = (Event::Returns(CLIENT.0), LVS_1.0, scenario.real_servers);
+        let start = (Event::Returns(CLIENT.0), LVS_1.0, scenario.initial_real_server_count);
         let (mut states, mut dead) = (Vec::new(), None);
         for (index, &(event, holder, real_servers)) in
             [start].iter().chain(scenario.events).enumerate()
@@ -232,7 +232,7 @@ impl Testbed {
             }
             let (mut last, mut stable_since) = (None, Instant::now());
             let stable_state = poll_until(Duration::from_secs(40), || {
-                let mut state = self.observe(scenario, dead);
+                let mut state = self.observe_state(scenario, dead);
                 for (name, calls) in state.iter_mut().flat_map(|state| &mut state.calls) {
                     if index == 0 && name == holder {
                         // A fleet's leader can claim a new group without waiting as a backup first.
@@ -290,10 +290,10 @@ impl Testbed {
         }
     }
 
-    fn observe(&self, scenario: &Scenario, dead: Option<&str>) -> Option<ObservedState> {
+    fn observe_state(&self, scenario: &Scenario, dead: Option<&str>) -> Option<ObservedState> {
         let holder = probe_once(self.lab.node(CLIENT.0), VIP)?;
         let mut table = Vec::new();
-        if scenario.real_servers > 0 && scenario.expected_difference.is_none() {
+        if scenario.initial_real_server_count > 0 && scenario.expected_difference.is_none() {
             table.extend(
                 self.machines[holder.as_str()]
                     .run_ok("ipvsadm -Sn | sort")

@@ -7,11 +7,11 @@ pub const FLEET: &str = "lab";
 pub const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 100);
 /// The VIP in a lab with IPv6.
 pub const VIP_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 3, 0, 0, 0, 0, 0, 0x100);
-/// Director.
+/// Name and address of the first director.
 pub const LVS_1: (&str, Ipv4Addr) = ("lvs-1", Ipv4Addr::new(192, 168, 3, 101));
-/// Director and real server.
+/// Name and address of the second director, which is also a real server.
 pub const LVS_2: (&str, Ipv4Addr) = ("lvs-2", Ipv4Addr::new(192, 168, 3, 102));
-/// Real server.
+/// Name and address of a real server.
 pub const RS_1: (&str, Ipv4Addr) = ("rs-1", Ipv4Addr::new(192, 168, 3, 3));
 /// The client, which is not part of the fleet. It sends requests and runs lvsctl.
 pub const CLIENT: (&str, Ipv4Addr) = ("client", Ipv4Addr::new(192, 168, 3, 10));

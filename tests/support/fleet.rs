@@ -31,7 +31,7 @@ pub struct Fleet {
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Lease timing: a profile name, or the promise in ms. Defaults to [`timing::profile`].
-    pub profile: String,
+    pub timing_profile: String,
     pub otlp_endpoint: Option<String>,
     /// Whether lease threads and guards run at real-time priority.
     pub realtime: bool,
@@ -54,7 +54,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            profile: timing::profile().to_owned(),
+            timing_profile: timing::profile().to_owned(),
             otlp_endpoint: None,
             realtime: false,
             egress_filter: true,
@@ -82,7 +82,7 @@ impl Fleet {
     /// all vote. The agents use a management network, and the VIP is on the service network.
     #[must_use]
     pub fn start() -> Self {
-        Self::start_on(reference_lab().with_management(), &Options::default())
+        Self::start_on(reference_lab().with_management_network(), &Options::default())
     }
 
     /// Like [`Self::start`], but on an existing lab.
@@ -101,7 +101,7 @@ impl Fleet {
             let settings = Settings {
                 roles: roles.to_vec(),
                 tls: Some(files),
-                profile: options.profile.clone(),
+                timing_profile: options.timing_profile.clone(),
                 realtime: options.realtime,
                 egress_filter: options.egress_filter,
                 otlp_endpoint: options.otlp_endpoint.clone(),
@@ -170,7 +170,6 @@ impl Fleet {
         self.agents.keys().cloned().collect()
     }
 
-    /// The client's machine.
     #[must_use]
     pub fn client(&self) -> &Node {
         self.lab.node(CLIENT.0)

@@ -27,7 +27,7 @@ pub enum Direction {
 #[derive(Clone, Copy, Debug)]
 pub struct PortState {
     pub has_carrier: bool,
-    pub forwards: bool,
+    pub forwards_frames: bool,
 }
 
 /// One machine: a namespace with `lo`, and an `eth0` that is plugged into the lab's switch.
@@ -41,7 +41,7 @@ pub struct Node {
     pub mac: [u8; 6],
     pub namespace: Namespace,
     /// Interface index of the node's port in the switch's namespace.
-    pub port: u32,
+    pub switch_port_index: u32,
 }
 
 /// Machines on one switch, and a directory for their files.
@@ -81,7 +81,7 @@ impl Lab {
         let node = |(number, (name, address)): (usize, &(&str, Ipv4Addr))| {
             let namespace = Namespace::new().expect("root may make a network namespace");
             set_default_sysctls(&namespace, ipv6);
-            let port = namespace.with_descriptor(|node| {
+            let switch_port_index = namespace.with_descriptor(|node| {
                 link::connect_to_bridge(&switch, bridge, &format!("port{number}"), node.as_fd())
             });
             link::configure_node(&namespace, *address);
@@ -91,9 +91,9 @@ impl Lab {
             Node {
                 name: (*name).to_owned(),
                 address: *address,
-                mac: link::mac(&namespace),
+                mac: link::eth0_mac(&namespace),
                 namespace,
-                port,
+                switch_port_index,
             }
         };
         let nodes = machines.iter().enumerate().map(node).collect();
@@ -114,7 +114,7 @@ impl Lab {
     /// Lets these machines answer the same request without failing the test, as a keepalived pair may. A double answer
     /// that involves any other machine is still a split brain.
     #[must_use]
-    pub fn tolerating(mut self, machines: &[&str]) -> Self {
+    pub fn allow_double_answers(mut self, machines: &[&str]) -> Self {
         self.double_answers_allowed = machines.iter().map(|&name| name.to_owned()).collect();
         self
     }
@@ -122,7 +122,7 @@ impl Lab {
     /// Adds a management network for traffic between agents. Cutting off or unplugging a machine affects this network
     /// too.
     #[must_use]
-    pub fn with_management(mut self) -> Self {
+    pub fn with_management_network(mut self) -> Self {
         self.add_network("mgmt0", MANAGEMENT_SUBNET);
         for Node { name, .. } in &self.nodes {
             let port = self.switch.run_inside(|| if_nametoindex(format!("mgmt0-{name}").as_str()));
@@ -143,13 +143,17 @@ impl Lab {
     }
 
     /// Returns a machine's switch ports, starting with the management port.
-    fn ports(&self, node: &str) -> impl Iterator<Item = u32> {
-        self.management_ports.get(node).copied().into_iter().chain([self.node(node).port])
+    fn switch_ports(&self, node: &str) -> impl Iterator<Item = u32> {
+        self.management_ports
+            .get(node)
+            .copied()
+            .into_iter()
+            .chain([self.node(node).switch_port_index])
     }
 
     /// Formats a machine's switch ports as an nft(8) set.
-    fn port_set(&self, node: &str) -> String {
-        let ports: Vec<String> = self.ports(node).map(|port| port.to_string()).collect();
+    fn nft_port_set(&self, node: &str) -> String {
+        let ports: Vec<String> = self.switch_ports(node).map(|port| port.to_string()).collect();
         format!("{{ {} }}", ports.join(", "))
     }
 
@@ -170,7 +174,7 @@ impl Lab {
     /// Returns the name of the machine on a switch port.
     #[must_use]
     pub fn node_on_port(&self, port: u32) -> Option<&str> {
-        self.nodes.iter().find(|node| node.port == port).map(|node| node.name.as_str())
+        self.nodes.iter().find(|node| node.switch_port_index == port).map(|node| node.name.as_str())
     }
 
     /// Returns the directory for a machine's files, and creates it if necessary.
@@ -193,36 +197,38 @@ impl Lab {
 
     /// Returns the directory that contains all machines' directories.
     #[must_use]
-    pub fn root(&self) -> &Path {
+    pub fn root_directory(&self) -> &Path {
         self.directory.as_ref().expect("the directory goes when the lab does").path()
     }
 
     /// Drops all of a machine's frames at the switch while its links keep their carrier, like a failed switch.
     pub fn cut_off(&self, node: &str) {
-        self.ports(node).for_each(|port| link::set_port_forwarding(&self.switch, port, false));
+        self.switch_ports(node)
+            .for_each(|port| link::set_port_forwarding(&self.switch, port, false));
     }
 
     /// Undoes [`Self::cut_off`].
     pub fn reconnect(&self, node: &str) {
-        self.ports(node).for_each(|port| link::set_port_forwarding(&self.switch, port, true));
+        self.switch_ports(node)
+            .for_each(|port| link::set_port_forwarding(&self.switch, port, true));
     }
 
     /// Takes a machine's switch ports down, so that it loses its carrier.
     pub fn unplug(&self, node: &str) {
-        self.ports(node).for_each(|port| link::set_link_up(&self.switch, port, false));
+        self.switch_ports(node).for_each(|port| link::set_link_up(&self.switch, port, false));
     }
 
     /// Undoes [`Self::unplug`].
     pub fn plug(&self, node: &str) {
-        self.ports(node).for_each(|port| link::set_link_up(&self.switch, port, true));
+        self.switch_ports(node).for_each(|port| link::set_link_up(&self.switch, port, true));
     }
 
     /// Sets the carrier of a machine's `eth0` and whether the switch forwards its frames. Unlike [`Self::cut_off`], the
     /// forwarding state survives a carrier change.
-    pub fn set_port(&self, node: &str, port: PortState) {
+    pub fn set_port_state(&self, node: &str, port: PortState) {
         let number = self.nodes.iter().take_while(|it| it.name != node).count();
         let state = if port.has_carrier { "up" } else { "down" };
-        let bridge = if port.forwards { "master br0" } else { "nomaster" };
+        let bridge = if port.forwards_frames { "master br0" } else { "nomaster" };
         self.run_on_switch(&format!("ip link set port{number} {state} {bridge}"));
     }
 
@@ -238,7 +244,7 @@ impl Lab {
             Direction::Inbound => "oif",
             Direction::Outbound => "iif",
         };
-        let port = self.port_set(node);
+        let port = self.nft_port_set(node);
         self.apply_nft_rules(&format!(
             "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
              add chain bridge half forward {{ type filter hook forward priority 0; }}\n\
@@ -249,7 +255,7 @@ impl Lab {
     /// Drops TCP and UDP between a machine and all hosts other than `except`, in the switch. This partitions the
     /// agents, while ARP and VRRP still pass. Works for one machine at a time, and needs the nftables bridge family.
     pub fn cut_control_plane(&self, node: &str, except: Ipv4Addr) {
-        let port = self.port_set(node);
+        let port = self.nft_port_set(node);
         self.apply_nft_rules(&format!(
             "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
              add chain bridge half forward {{ type filter hook forward priority 0; }}\n\
@@ -264,7 +270,7 @@ impl Lab {
     }
 
     fn apply_nft_rules(&self, rules: &str) {
-        let file = self.root().join("half.nft");
+        let file = self.root_directory().join("half.nft");
         std::fs::write(&file, rules).expect("the temporary directory is writable");
         let output = self.switch.run_inside(|| Command::new("nft").arg("-f").arg(&file).output());
         let output = output.expect("nft is there: tests/install lab");
@@ -306,10 +312,10 @@ impl Lab {
 
     /// Starts recording ARP and VRRP frames as they enter the switch.
     #[must_use]
-    pub fn capture(&self) -> Capture {
+    pub fn start_capture(&self) -> Capture {
         Capture::start(
             &self.switch,
-            self.nodes.iter().map(|node| (node.port, node.name.clone())).collect(),
+            self.nodes.iter().map(|node| (node.switch_port_index, node.name.clone())).collect(),
             &self.double_answers_allowed,
         )
     }
@@ -337,8 +343,8 @@ impl Drop for Lab {
     fn drop(&mut self) {
         if std::thread::panicking() {
             match std::env::var_os("LVSMESH_LOGS") {
-                Some(directory) => save_logs(self.root(), Path::new(&directory)),
-                None => print_logs(self.root()),
+                Some(directory) => save_logs(self.root_directory(), Path::new(&directory)),
+                None => print_logs(self.root_directory()),
             }
         }
         for node in &self.nodes {

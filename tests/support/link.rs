@@ -13,11 +13,11 @@ use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth};
 
 use crate::netns::Namespace;
 
-/// From <linux/if_link.h>.
+/// Netlink attribute for a bridge port's forwarding state, from <linux/if_link.h>.
 const IFLA_BRPORT_STATE: u16 = 1;
 
 /// Runs rtnetlink requests inside a namespace. Panics if the kernel rejects one.
-pub fn request<T, F>(
+pub fn run_rtnetlink<T, F>(
     namespace: &Namespace,
     description: &str,
     work: impl FnOnce(Handle) -> F + Send,
@@ -50,7 +50,7 @@ async fn interface_index(handle: &Handle, name: &str) -> Result<u32, rtnetlink::
 
 /// Creates the bridge `br0` and returns its index.
 pub fn create_bridge(switch: &Namespace) -> u32 {
-    request(switch, "make a bridge", async |handle| {
+    run_rtnetlink(switch, "make a bridge", async |handle| {
         handle.link().add(LinkBridge::new("br0").build()).execute().await?;
         interface_index(&handle, "br0").await
     })
@@ -58,7 +58,7 @@ pub fn create_bridge(switch: &Namespace) -> u32 {
 
 /// Connects `node`'s new `eth0` to a new port of the bridge; returns the port's index.
 pub fn connect_to_bridge(switch: &Namespace, bridge: u32, port: &str, node: BorrowedFd<'_>) -> u32 {
-    request(switch, "make a veth pair", async |handle| {
+    run_rtnetlink(switch, "make a veth pair", async |handle| {
         handle.link().add(LinkVeth::new(port, "eth0").build()).execute().await?;
         let inner = interface_index(&handle, "eth0").await?;
         handle
@@ -79,7 +79,7 @@ pub fn connect_to_bridge(switch: &Namespace, bridge: u32, port: &str, node: Borr
 /// Adds an address with the given prefix length to `eth0`.
 pub fn add_address_with_prefix(node: &Namespace, address: impl Into<IpAddr>, prefix: u8) {
     let address = address.into();
-    request(node, "add an address", async |handle| {
+    run_rtnetlink(node, "add an address", async |handle| {
         let index = interface_index(&handle, "eth0").await?;
         handle.address().add(index, address, prefix).execute().await
     });
@@ -87,7 +87,7 @@ pub fn add_address_with_prefix(node: &Namespace, address: impl Into<IpAddr>, pre
 
 /// Brings `lo` and `eth0` up and gives `eth0` an address of a /24.
 pub fn configure_node(node: &Namespace, address: Ipv4Addr) {
-    request(node, "configure a node's links", async |handle| {
+    run_rtnetlink(node, "configure a node's links", async |handle| {
         for name in ["lo", "eth0"] {
             let index = interface_index(&handle, name).await?;
             handle.link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
@@ -108,7 +108,7 @@ pub fn set_port_forwarding(switch: &Namespace, port: u32, forwards: bool) {
         .interface_family(AddressFamily::Bridge)
         .append_extra_attribute(LinkAttribute::ProtoInfoBridge(vec![state]))
         .build();
-    request(switch, "set a port's state", async |handle| {
+    run_rtnetlink(switch, "set a port's state", async |handle| {
         handle.link().set(message).execute().await
     });
 }
@@ -117,14 +117,14 @@ pub fn set_port_forwarding(switch: &Namespace, port: u32, forwards: bool) {
 pub fn set_link_up(namespace: &Namespace, link: u32, up: bool) {
     let message = LinkUnspec::new_with_index(link);
     let message = if up { message.up() } else { message.down() };
-    request(namespace, "set a link up or down", async |handle| {
+    run_rtnetlink(namespace, "set a link up or down", async |handle| {
         handle.link().set(message.build()).execute().await
     });
 }
 
 /// Sets `eth0` administratively up or down.
 pub fn set_eth0_up(namespace: &Namespace, up: bool) {
-    request(namespace, "set eth0 up or down", async |handle| {
+    run_rtnetlink(namespace, "set eth0 up or down", async |handle| {
         let message = LinkUnspec::new_with_index(interface_index(&handle, "eth0").await?);
         let message = if up { message.up() } else { message.down() };
         handle.link().set(message.build()).execute().await
@@ -146,7 +146,7 @@ pub fn ipv4_addresses(namespace: &Namespace, interface: &str) -> Vec<Ipv4Addr> {
 /// IPv4 and IPv6 addresses of an interface, in the kernel's order.
 #[must_use]
 pub fn all_addresses(namespace: &Namespace, interface: &str) -> Vec<IpAddr> {
-    request(namespace, "list addresses", async |handle| {
+    run_rtnetlink(namespace, "list addresses", async |handle| {
         let index = interface_index(&handle, interface).await?;
         let messages: Vec<_> =
             handle.address().get().set_link_index_filter(index).execute().try_collect().await?;
@@ -168,7 +168,7 @@ pub fn all_addresses(namespace: &Namespace, interface: &str) -> Vec<IpAddr> {
 
 /// Equivalent to `ip addr del ADDRESS/32 dev INTERFACE`.
 pub fn delete_address(namespace: &Namespace, interface: &str, address: Ipv4Addr) {
-    request(namespace, "delete an address", async |handle| {
+    run_rtnetlink(namespace, "delete an address", async |handle| {
         let index = interface_index(&handle, interface).await?;
         let mut found = handle
             .address()
@@ -185,7 +185,7 @@ pub fn delete_address(namespace: &Namespace, interface: &str, address: Ipv4Addr)
 pub fn add_address(namespace: &Namespace, interface: &str, address: impl Into<IpAddr>) {
     let address = address.into();
     let prefix = if address.is_ipv4() { 32 } else { 128 };
-    request(namespace, "add an address", async |handle| {
+    run_rtnetlink(namespace, "add an address", async |handle| {
         let index = interface_index(&handle, interface).await?;
         handle.address().add(index, address, prefix).execute().await
     });
@@ -220,7 +220,7 @@ async fn neighbour_entries(
 #[must_use]
 pub fn neighbour_mac(namespace: &Namespace, address: impl Into<IpAddr>) -> Option<[u8; 6]> {
     let address = address.into();
-    request(namespace, "read a neighbour", async |handle| {
+    run_rtnetlink(namespace, "read a neighbour", async |handle| {
         let entries = neighbour_entries(&handle, address).await?;
         Ok(entries.iter().flat_map(|message| &message.attributes).find_map(|attribute| {
             if let NeighbourAttribute::LinkLayerAddress(address) = attribute {
@@ -233,23 +233,22 @@ pub fn neighbour_mac(namespace: &Namespace, address: impl Into<IpAddr>) -> Optio
 }
 
 pub fn enable_promiscuous_mode(namespace: &Namespace, interface: &str) {
-    request(namespace, "listen to everything", async |handle| {
+    run_rtnetlink(namespace, "listen to everything", async |handle| {
         let link = LinkUnspec::new_with_index(interface_index(&handle, interface).await?);
         handle.link().set(link.promiscuous(true).build()).execute().await
     });
 }
 
 pub fn set_mac(namespace: &Namespace, interface: &str, mac: [u8; 6]) {
-    request(namespace, "set a hardware address", async |handle| {
+    run_rtnetlink(namespace, "set a hardware address", async |handle| {
         let link = LinkUnspec::new_with_index(interface_index(&handle, interface).await?);
         handle.link().set(link.address(mac.to_vec()).build()).execute().await
     });
 }
 
-/// Returns the MAC address of `eth0`.
 #[must_use]
-pub fn mac(namespace: &Namespace) -> [u8; 6] {
-    request(namespace, "read a hardware address", async |handle| {
+pub fn eth0_mac(namespace: &Namespace) -> [u8; 6] {
+    run_rtnetlink(namespace, "read a hardware address", async |handle| {
         let link = handle.link().get().match_name("eth0".to_owned()).execute().try_next().await?;
         let address = link.iter().flat_map(|link| &link.attributes).find_map(|attribute| {
             if let LinkAttribute::Address(address) = attribute {

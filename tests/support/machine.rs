@@ -16,8 +16,8 @@ use crate::lab::Lab;
 use crate::process::{Process, binary_path};
 use crate::timing::poll_until;
 
-/// Arguments: the machine's name, the directory for its files, the Debian root (the overlay's lower layer), and its
-/// cgroups.
+/// Shell script that boots a container. Its arguments are the machine's name, the directory for its files, the Debian
+/// root (the overlay's lower layer), and its cgroups.
 const BOOT_SCRIPT: &str = r#"
 name=$0 own=$1 lower=$2; shift 2
 for group; do echo $$ >"$group/cgroup.procs"; done

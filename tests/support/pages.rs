@@ -82,7 +82,7 @@ fn respond(mut connection: TcpStream, body: &str) -> io::Result<()> {
 
 /// Sends a GET request over a new connection from the calling thread's namespace. Returns the name of the node that
 /// served it, or an error if there is no complete response within `timeout`.
-pub fn fetch(server: SocketAddr, timeout: Duration) -> io::Result<String> {
+pub fn fetch_server_name(server: SocketAddr, timeout: Duration) -> io::Result<String> {
     let mut connection = TcpStream::connect_timeout(&server, timeout)?;
     connection.set_read_timeout(Some(timeout))?;
     connection.set_write_timeout(Some(timeout))?;
@@ -135,7 +135,7 @@ impl HttpClient {
                     return;
                 }
                 let started_at = Instant::now();
-                let result = fetch(server, timeout).map_err(|error| error.to_string());
+                let result = fetch_server_name(server, timeout).map_err(|error| error.to_string());
                 let request = Request { started_at, finished_at: Instant::now(), result };
                 let elapsed = request.finished_at - started_at;
                 thread_requests.lock().unwrap_or_else(PoisonError::into_inner).push(request);

@@ -48,7 +48,7 @@ use crate::lab::Node;
 use crate::process::Process;
 use crate::timing;
 
-fn start(node: &Node, name: &str, command: &mut Command, log: PathBuf) -> Process {
+fn start_process(node: &Node, name: &str, command: &mut Command, log: PathBuf) -> Process {
     Process::start(&node.namespace, name, command, &log).unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -67,7 +67,7 @@ fn wait_for_listener(node: &Node, port: u16) {
 }
 
 /// Returns the Python virtual environment that `tests/run` creates. Panics if `package` is not installed in it.
-pub(crate) fn venv(package: &str) -> PathBuf {
+pub(crate) fn venv_with_package(package: &str) -> PathBuf {
     let default_path = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/venv"));
     let root = std::env::var_os("LVSMESH_VENV").map_or_else(default_path, PathBuf::from);
     let pythons = std::fs::read_dir(root.join("lib")).into_iter().flatten().filter_map(Result::ok);

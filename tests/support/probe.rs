@@ -14,7 +14,7 @@ use crate::lab::Node;
 use crate::split_brain::Detector;
 use crate::{link, timing};
 
-/// The discard port. It has no virtual service, so the holder itself receives the datagram.
+/// UDP port for probes (discard). No virtual service uses it, so the holder itself receives the datagram.
 const PORT: u16 = 9;
 
 /// A UDP server that replies with its node's name and the request without its first byte. It stops on drop.
@@ -111,7 +111,7 @@ pub struct Prober {
     sender: Option<JoinHandle<()>>,
     reader: Option<JoinHandle<()>>,
     stop_reader: Arc<AtomicBool>,
-    detector: Arc<Detector>,
+    split_brain_detector: Arc<Detector>,
 }
 
 /// A gap between two consecutive replies.
@@ -164,8 +164,9 @@ impl Prober {
         });
         let (thread_replies, stop_reader) =
             (Arc::clone(&replies), Arc::new(AtomicBool::new(false)));
-        let detector = Arc::new(Detector::new(&[]));
-        let (stop_flag, thread_detector) = (Arc::clone(&stop_reader), Arc::clone(&detector));
+        let split_brain_detector = Arc::new(Detector::new(&[]));
+        let (stop_flag, thread_detector) =
+            (Arc::clone(&stop_reader), Arc::clone(&split_brain_detector));
         let reader = std::thread::spawn(move || {
             timing::raise_thread_priority();
             let mut first_responders = BTreeMap::new();
@@ -193,7 +194,7 @@ impl Prober {
             sender: Some(sender),
             reader: Some(reader),
             stop_reader,
-            detector,
+            split_brain_detector,
         }
     }
 
@@ -239,8 +240,8 @@ impl Prober {
         replies.last().filter(|reply| reply.at.elapsed() <= max_age).map(|reply| reply.by.clone())
     }
 
-    /// Returns the longest gap between replies that ends after `since` minus 10 ms. The margin is there because the
-    /// last reply before a fault precedes the fault.
+    /// Returns the longest gap between replies that ends after `since`, with a margin of 10 ms because the last reply
+    /// arrives just before the fault.
     #[must_use]
     pub fn longest_outage(&self, since: Instant) -> Option<Outage> {
         let replies = self.replies();
@@ -267,7 +268,7 @@ impl Drop for Prober {
         for thread in [self.sender.take(), self.reader.take()].into_iter().flatten() {
             let _ended = thread.join();
         }
-        self.detector.assert_no_split_brain();
+        self.split_brain_detector.assert_no_split_brain();
     }
 }
 

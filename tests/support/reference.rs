@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::ctl::{NodeStatus, Status};
 use crate::document::{Document, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
-use crate::pages::{HttpClient, Request, WebServer, fetch};
+use crate::pages::{HttpClient, Request, WebServer, fetch_server_name};
 use crate::probe::{Echo, Outage, Prober};
 use crate::{Fleet, eventually, scaled, timing};
 
@@ -24,7 +24,7 @@ pub fn http_timeout() -> Duration {
 pub struct ReferenceDeployment {
     /// Web servers by node name. Removing one makes its port refuse connections.
     pub web_servers: BTreeMap<String, WebServer>,
-    _echoes: Vec<Echo>,
+    _echo_servers: Vec<Echo>,
     pub fleet: Fleet,
 }
 
@@ -32,9 +32,9 @@ pub struct ReferenceDeployment {
 #[derive(Clone, Debug)]
 pub struct FailoverWindow {
     pub fault_at: Instant,
-    /// When the new holder first answered a probe or, if later, when the dual-role node removed its IPVS table after
-    /// losing the VIP. Until then, that node schedules the packets that it receives as a real server a second time. The
-    /// connections that it redirected are reset when the table is removed.
+    /// When the new holder first answered a probe or, if later, when the director that is also a real server removed
+    /// its IPVS table after losing the VIP. Until then, it reschedules the packets that it receives as a real server.
+    /// The connections that it redirected are reset when the table is removed.
     pub recovered_at: Instant,
     /// The longest gap between replies to UDP probes.
     pub outage: Outage,
@@ -50,7 +50,7 @@ impl ReferenceDeployment {
         let web_servers = [LVS_2.0, RS_1.0].into_iter().map(serve).collect();
         let echoes =
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
-        Self { web_servers, _echoes: echoes, fleet }
+        Self { web_servers, _echo_servers: echoes, fleet }
     }
 
     /// Applies the reference document, waits until both real servers get traffic, and returns the status.
@@ -91,14 +91,15 @@ impl ReferenceDeployment {
 
     /// Sends one request from the client, and returns the name of the real server. Fails after [`http_timeout`].
     pub fn fetch_once(&self) -> std::io::Result<String> {
-        self.fleet.client().namespace.run_inside(|| fetch(HTTP_SERVICE, http_timeout()))
+        self.fleet.client().namespace.run_inside(|| fetch_server_name(HTTP_SERVICE, http_timeout()))
     }
 
     /// Sends `count` requests in sequence, and returns the name of the real server for each. Panics if any fails.
     #[must_use]
     pub fn fetch_many(&self, count: usize) -> Vec<String> {
-        let fetch_all =
-            || (0..count).map(|_| fetch(HTTP_SERVICE, http_timeout())).collect::<Vec<_>>();
+        let fetch_all = || {
+            (0..count).map(|_| fetch_server_name(HTTP_SERVICE, http_timeout())).collect::<Vec<_>>()
+        };
         let responses = self.fleet.client().namespace.run_inside(fetch_all).into_iter().enumerate();
         responses
             .map(|(number, response)| {

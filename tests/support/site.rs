@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
 use crate::machine::{Machine, package_path};
-use crate::pages::{WebServer, fetch};
+use crate::pages::{WebServer, fetch_server_name};
 use crate::timing;
 
 /// Each machine's name and the value of `roles` in its `agent.toml`.
@@ -18,13 +18,13 @@ pub const ROLES: [(&str, &str); 3] = [
     (RS_1.0, "[\"realserver\"]"),
 ];
 
-/// Booted machines, and a client outside the fleet.
+/// Containers booted with systemd on a lab network, and a client outside the fleet.
 #[derive(Debug)]
 pub struct Site {
     // Declared before the lab, whose drop kills all remaining processes.
     machines: Vec<(&'static str, Machine)>,
     _web_servers: Vec<WebServer>,
-    root: PathBuf,
+    debian_root: PathBuf,
     pub lab: Lab,
 }
 
@@ -51,14 +51,14 @@ impl Site {
         let lab = Lab::new(&[nodes, &[CLIENT]].concat());
         let machines =
             map_in_parallel(nodes, |(name, _)| (*name, boot_with_package(&lab, name, root)));
-        Self { machines, _web_servers: Vec::new(), root: root.to_owned(), lab }
+        Self { machines, _web_servers: Vec::new(), debian_root: root.to_owned(), lab }
     }
 
     /// Powers a machine off, and boots it from a new disk.
     pub fn reimage(&mut self, name: &'static str) {
         self.machines.retain(|(other, _)| *other != name);
         std::fs::remove_dir_all(self.lab.run_directory(name).join("upper")).expect("it had a disk");
-        self.machines.push((name, boot_with_package(&self.lab, name, &self.root)));
+        self.machines.push((name, boot_with_package(&self.lab, name, &self.debian_root)));
     }
 
     /// Shuts a machine down, calls `while_down`, and boots the machine again.
@@ -68,7 +68,7 @@ impl Site {
         let (name, machine) = self.machines.remove(index);
         machine.shut_down();
         while_down(self);
-        self.machines.push((name, Machine::boot(&self.lab, name, &self.root)));
+        self.machines.push((name, Machine::boot(&self.lab, name, &self.debian_root)));
     }
 
     /// Returns the machine called `name`. Panics if there is none.
@@ -78,7 +78,7 @@ impl Site {
         &found.unwrap_or_else(|| panic!("no machine {name}")).1
     }
 
-    /// Like [`Self::run_commands`], but repeats the last line, `lvsctl status`, until it shows a running fleet.
+    /// Runs commands from the documentation, and repeats the last one, `lvsctl status`, until it shows a running fleet.
     pub fn follow_instructions(&self, lines: &str) {
         let (lines, status) = lines.trim_end().rsplit_once('\n').expect("several lines");
         self.run_commands(lines);
@@ -134,7 +134,7 @@ impl Site {
         if has_ipvs {
             let timeout = timing::scaled(Duration::from_secs(2));
             let client = &self.lab.node(CLIENT.0).namespace;
-            let response = client.run_inside(|| fetch((VIP, 80).into(), timeout));
+            let response = client.run_inside(|| fetch_server_name((VIP, 80).into(), timeout));
             let response =
                 response.unwrap_or_else(|error| panic!("no page from the VIP: {error}\n{last}"));
             assert!([LVS_2.0, RS_1.0].contains(&response.as_str()), "{response}");

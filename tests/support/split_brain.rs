@@ -13,32 +13,36 @@ pub const MARKER: &str = "SPLIT-BRAIN";
 /// Fails the test with a split brain that the test itself has detected.
 #[track_caller]
 pub fn fail(description: &str) -> ! {
-    print_report(&test_name(), description);
+    print_report(&current_test_name(), description);
     panic!("{MARKER}: {description}");
 }
 
-/// Receives the double answers that a background thread observes, and fails the test that created it.
+/// Collects reports from background threads that two machines answered one request, and fails its test on any.
 #[derive(Debug)]
 pub(crate) struct Detector {
-    test: String,
-    tolerated: Vec<String>,
+    test_name: String,
+    tolerated_machines: Vec<String>,
     first_report: OnceLock<String>,
 }
 
 impl Detector {
-    /// A double answer is ignored if both machines are among `tolerated`.
+    /// Creates a detector that ignores a request answered by several machines if they are all in `tolerated`.
     pub(crate) fn new(tolerated: &[String]) -> Self {
-        Self { test: test_name(), tolerated: tolerated.to_vec(), first_report: OnceLock::new() }
+        Self {
+            test_name: current_test_name(),
+            tolerated_machines: tolerated.to_vec(),
+            first_report: OnceLock::new(),
+        }
     }
 
     /// Records that these machines all answered one request. The first report is printed immediately.
     pub(crate) fn record_double_answer(&self, request: &str, machines: &[String]) {
-        if machines.iter().all(|machine| self.tolerated.contains(machine)) {
+        if machines.iter().all(|machine| self.tolerated_machines.contains(machine)) {
             return;
         }
         self.first_report.get_or_init(|| {
             let description = format!("{} answered {request}", machines.join(" and "));
-            print_report(&self.test, &description);
+            print_report(&self.test_name, &description);
             description
         });
     }
@@ -53,8 +57,8 @@ impl Detector {
     }
 }
 
-/// The test harness names each test's thread after the test.
-fn test_name() -> String {
+/// Returns the current test's name, which the test harness gives to the test's thread.
+fn current_test_name() -> String {
     std::thread::current().name().unwrap_or("unnamed thread").to_owned()
 }
 

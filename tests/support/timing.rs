@@ -43,7 +43,7 @@ pub fn slowdown_factor() -> u32 {
     std::env::var("LVSMESH_SLOW").ok().and_then(|text| text.parse().ok()).unwrap_or(1).max(1)
 }
 
-/// Scales a duration that suits real hardware by [`slowdown_factor`].
+/// Multiplies a duration chosen for real hardware by [`slowdown_factor`].
 #[must_use]
 pub fn scaled(duration: Duration) -> Duration {
     duration.saturating_mul(slowdown_factor())

@@ -20,8 +20,8 @@ use crate::lab::{Lab, Node};
 use crate::probe::{ProbeReply, Prober};
 use crate::timing;
 
-/// Source address of the ARP probes. No lab machine uses it, so the changing MAC addresses overwrite no needed ARP
-/// entry.
+/// Source address of the ARP probes. No lab machine uses it, so the probes' varying MAC addresses do not corrupt any
+/// ARP cache.
 const PROBE_SOURCE: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 9);
 
 /// Locally administered unicast prefix of the probes' MAC addresses. The other four bytes are the sequence number.
@@ -51,13 +51,13 @@ pub struct Mark {
 impl Mark {
     /// Whether the ARP request with this sequence number was sent before the mark.
     #[must_use]
-    pub fn is_after_request(&self, sequence: u32) -> bool {
+    pub fn is_after_arp_request(&self, sequence: u32) -> bool {
         sequence <= self.arp_sequence
     }
 
     /// Returns the number of UDP probes sent after the mark, up to and including `sequence`.
     #[must_use]
-    pub fn datagrams_until(&self, sequence: u64) -> u64 {
+    pub fn udp_probes_up_to(&self, sequence: u64) -> u64 {
         sequence.saturating_sub(self.udp_sequence)
     }
 }
@@ -97,7 +97,7 @@ impl Watcher {
     /// Starts probing `vip` from the node `from`, and capturing at the switch. Needs root.
     #[must_use]
     pub fn start(lab: &Lab, from: &Node, vip: Ipv4Addr) -> Self {
-        let capture = lab.capture();
+        let capture = lab.start_capture();
         let stop = Arc::new(AtomicBool::new(false));
         let arp_sent_count = Arc::new(AtomicU32::new(0));
         let (stop_flag, counter, mac) = (Arc::clone(&stop), Arc::clone(&arp_sent_count), from.mac);
@@ -151,7 +151,7 @@ impl Watcher {
         let end = self.mark();
         let is_later = |captured: &CapturedFrame| {
             matches!(captured.frame, Frame::Arp { sender: PROBE_SOURCE, asker: [_, _, number @ ..], .. }
-                if !end.is_after_request(u32::from_be_bytes(number)))
+                if !end.is_after_arp_request(u32::from_be_bytes(number)))
         };
         timing::eventually("the capture catches up", Duration::from_secs(20), || {
             self.capture.frames_after(end.frame_count).iter().any(is_later).then_some(())
@@ -212,7 +212,7 @@ impl Observations {
         find_double_answers(self.claims.iter().filter_map(probe_reply))
     }
 
-    /// Returns the claims that contradict the order of `holders`. See `out_of_order_indices`.
+    /// Returns the claims by a machine that is not in `holders`, or that a later holder had already replaced.
     #[must_use]
     pub fn out_of_order_claims(&self, holders: &[String]) -> Vec<Claim> {
         let senders = self.claims.iter().map(|claim| claim.by.as_str());
@@ -222,7 +222,7 @@ impl Observations {
             .collect()
     }
 
-    /// Returns the UDP replies that contradict the order of `holders`.
+    /// Returns the UDP replies from a machine that is not in `holders`, or that a later holder had already replaced.
     #[must_use]
     pub fn out_of_order_replies(&self, holders: &[String]) -> Vec<ProbeReply> {
         let responders = self.udp_replies.iter().map(|reply| reply.by.as_str());
@@ -276,7 +276,7 @@ fn find_double_answers<N: Ord>(
     by_sequence.into_iter().filter(|(_, by)| by.len() > 1).collect()
 }
 
-/// Builds an ARP probe. The Ethernet source is the real MAC address, so the switch does not learn the numbered one.
+/// Builds an ARP probe whose sender MAC encodes `sequence`. The Ethernet source is `mac`, which the switch learns.
 fn arp_probe(mac: [u8; 6], sequence: u32, vip: Ipv4Addr) -> [u8; 42] {
     let ([a, b], [c, d, e, f]) = (PROBE_MAC_PREFIX, sequence.to_be_bytes());
     let packet = Packet {
@@ -315,7 +315,7 @@ mod tests {
     const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 100);
 
     #[test]
-    fn claim_after_successors_claim_is_out_of_order() {
+    fn claim_is_out_of_order_when_a_later_holder_has_already_claimed() {
         type Case<'a> = (&'a str, &'a [&'a str], &'a [&'a str], &'a [usize]);
         #[rustfmt::skip]
         let cases: [Case<'_>; 7] = [
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn arp_replies_match_probes_and_double_answers_are_detected() {
+    fn double_answer_is_detected_when_two_machines_reply_to_one_arp_probe() {
         let mac = [2, 0, 0, 0, 0, 1];
         let request = Packet::decode(&arp_probe(mac, 70_000, VIP)).expect("it is ARP");
         let reply = Frame::Arp {

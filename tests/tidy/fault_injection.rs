@@ -4,7 +4,7 @@ use std::process::Command;
 
 use super::{read_files, workspace_root};
 
-fn core_features(edges: &str) -> String {
+fn enabled_core_crate_features(edges: &str) -> String {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--offline", "--locked", "--workspace", "--invert", "lvsmesh-core"])
         .args(["--depth", "0", "--format", "{f}", "--edges", edges])
@@ -17,8 +17,8 @@ fn core_features(edges: &str) -> String {
 
 #[test]
 fn only_test_builds_enable_fault_injection() {
-    assert_eq!(core_features("normal,build"), "");
-    assert_eq!(core_features("normal,build,dev"), "fault-injection");
+    assert_eq!(enabled_core_crate_features("normal,build"), "");
+    assert_eq!(enabled_core_crate_features("normal,build,dev"), "fault-injection");
 }
 
 #[test]

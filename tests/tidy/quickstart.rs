@@ -3,7 +3,7 @@
 use super::runner::run_script;
 
 #[test]
-fn progress_lines_are_printed_while_idle_until_the_shell_starts() {
+fn quickstart_prints_progress_during_silence_until_its_shell_starts() {
     let script = r#". "$0/tests/steps"
         say() { echo "$*"; touch ticked; }
         { printf 'one '; until [ -e ticked ]; do sleep 0.05; done; printf 'line\nshell\n'; sleep 0.5; printf '? '; } |
@@ -15,7 +15,7 @@ fn progress_lines_are_printed_while_idle_until_the_shell_starts() {
 }
 
 #[test]
-fn a_failure_prints_a_few_lines_and_the_path_of_the_logs() {
+fn quickstart_prints_log_tail_and_log_path_when_install_fails() {
     let script = r#"mkdir deploy tests bin; cp "$0/deploy/quickstart" deploy; cp "$0/tests/steps" tests
         install failing tests/install; install root bin/id; install root bin/cargo
         PATH=$PWD/bin:$PATH deploy/quickstart || echo "exit $?"; wc -l <target/quickstart/install.log"#;

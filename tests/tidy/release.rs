@@ -11,7 +11,7 @@ fn the_ansible_collection_has_the_version_of_the_programs() {
 }
 
 #[test]
-fn a_tag_of_another_version_is_refused() {
+fn release_script_rejects_a_tag_that_differs_from_the_crate_version() {
     for command in ["build v0.0.1", "publish v0.0.1 example.org/lvsmesh"] {
         let (code, output) = run_script(&[], &format!(r#""$0/deploy/release" {command}"#));
         assert_eq!(code, Some(1), "{output}");

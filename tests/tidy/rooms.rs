@@ -1,4 +1,4 @@
-//! Checks module layering: a top-level module may import only modules below it in [`ROOMS`].
+//! Checks module layering: a top-level module may import only modules below it in [`MODULE_LAYERS`].
 //!
 //! A top-level module, called a room in the failure message, is a file directly in a crate's `src` together with the
 //! directory of the same name.
@@ -10,7 +10,7 @@ use source::{Files, Imports, find_imports};
 /// Each crate's top-level modules, highest layer first. List a new module below all that import it and above all that
 /// it imports.
 #[rustfmt::skip]
-const ROOMS: [(&str, &[&str]); 6] = [
+const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ("core", &[
         "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration",
         "service_health", "data_path",
@@ -39,7 +39,7 @@ const ALLOWED_VIOLATIONS: &[(&str, &str)] = &[];
 #[test]
 fn modules_import_only_from_lower_layers() {
     let mut violations = String::new();
-    for (name, layers) in ROOMS {
+    for (name, layers) in MODULE_LAYERS {
         let imports = crate_imports(name);
         for (from, to, message) in upward_imports(&imports, name, layers) {
             if !ALLOWED_VIOLATIONS.contains(&(from.as_str(), to.as_str())) {

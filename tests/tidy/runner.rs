@@ -68,7 +68,7 @@ fn run_ci(commit: u32, runner: &str) -> (Option<i32>, String) {
 }
 
 #[test]
-fn ci_reaches_every_tier() {
+fn ci_runs_every_test_tier_over_consecutive_commits() {
     let mut ran = BTreeSet::new();
     for commit in 8..17 {
         let (code, output) = run_ci(commit, "echo \"[$1]\"; echo 2 passed, 0 failed, 1 skipped");

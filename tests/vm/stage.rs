@@ -19,11 +19,9 @@ fn main() -> io::Result<()> {
 
     let (web_ui_listener, command_listener) =
         (TcpListener::bind("0.0.0.0:7403")?, TcpListener::bind("0.0.0.0:7400")?);
-    deployment
-        .fleet
-        .client()
-        .namespace
-        .spawn_thread(move || web_ui_listener.incoming().try_for_each(|browser| relay(browser?)));
+    deployment.fleet.client().namespace.spawn_thread(move || {
+        web_ui_listener.incoming().try_for_each(|browser| relay_to_web_ui(browser?))
+    });
     timing::log_line("the fleet serves");
     for connection in command_listener.incoming() {
         let (mut connection, mut line) = (connection?, String::new());
@@ -34,7 +32,7 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-fn relay(browser: TcpStream) -> io::Result<()> {
+fn relay_to_web_ui(browser: TcpStream) -> io::Result<()> {
     let agent = TcpStream::connect((RS_1.1, 7403))?;
     for (mut from, mut to) in [(browser.try_clone()?, agent.try_clone()?), (agent, browser)] {
         std::thread::spawn(move || {

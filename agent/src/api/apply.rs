@@ -28,12 +28,12 @@ pub(super) async fn apply(
     request: Request<v1::ApplyRequest>,
 ) -> Result<v1::ApplyResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let repeatable = is_repeatable(&changes.fleet, request.get_ref());
+    let repeatable = is_safe_to_retry(&changes.fleet, request.get_ref());
     let context = CallContext::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
     let document = validate_request(&message)?;
     // Check here as well as on the leader, because an older leader would silently drop unknown keys.
-    changes.fleet.check_member_levels(&required_feature(&document)).await?;
+    changes.fleet.check_member_feature_levels(&feature_needed_by_apply(&document)).await?;
     changes
         .fleet
         .leader
@@ -51,9 +51,9 @@ pub(super) async fn apply(
         .await
 }
 
-/// Whether the request is safe to retry. With an expected revision, a retry is a no-op or rejected as stale. With a
-/// request ID, it is deduplicated. Without either, it could undo an intervening change.
-pub(super) fn is_repeatable(fleet: &FleetHandle, request: &v1::ApplyRequest) -> bool {
+/// A retry with an expected revision is a no-op or rejected as stale, and one with a request ID is deduplicated.
+/// Without either, a retry could undo an intervening change.
+pub(super) fn is_safe_to_retry(fleet: &FleetHandle, request: &v1::ApplyRequest) -> bool {
     request.expected_revision.is_some() || !request.request_id.is_empty() && fleet.has_audit_log()
 }
 
@@ -68,14 +68,13 @@ pub(super) fn validate_request_id(request_id: &str) -> Result<(), CallError> {
 
 /// Validates the request and returns its document.
 pub(super) fn validate_request(request: &v1::ApplyRequest) -> Result<Document, CallError> {
-    validate_message(&request.message)?;
+    validate_message_len(&request.message)?;
     validate_request_id(&request.request_id)?;
     Document::try_from(request.document.clone().unwrap_or_default())
         .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))
 }
 
-/// Rejects a message that is too long for the history.
-pub(super) fn validate_message(message: &str) -> Result<(), CallError> {
+pub(super) fn validate_message_len(message: &str) -> Result<(), CallError> {
     match message.len() {
         0..=MAX_MESSAGE_LEN => Ok(()),
         length => Err(CallError::Field {
@@ -85,7 +84,7 @@ pub(super) fn validate_message(message: &str) -> Result<(), CallError> {
     }
 }
 
-/// Returns a warning for each routed address that the document removes and an unreachable director may still announce.
+/// Warns about each routed VIP that the document removes while an unreachable director may still announce it.
 fn stale_announcement_warnings(state: &State, document: &Document) -> Vec<String> {
     let mut warnings = Vec::new();
     for vip in state.document().routed() {
@@ -107,19 +106,20 @@ fn stale_announcement_warnings(state: &State, document: &Document) -> Vec<String
     warnings
 }
 
-/// Returns the key or command of a change that requires the highest feature level.
-pub(super) fn required_feature(document: &Document) -> Need {
+/// Returns the highest feature level that applying the document needs, with the key or command that needs it.
+pub(super) fn feature_needed_by_apply(document: &Document) -> Need {
     let command = Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST };
     newest_unsupported_key(document, command.level).unwrap_or(command)
 }
 
-pub(super) fn required_feature_with_confirmation(document: &Document) -> Need {
-    let command = cluster_version::command_requirement("apply --confirm-within", Feature::Rollback);
+pub(super) fn feature_needed_by_confirm_within(document: &Document) -> Need {
+    let command =
+        cluster_version::subcommand_level_requirement("apply --confirm-within", Feature::Rollback);
     newest_unsupported_key(document, command.level).unwrap_or(command)
 }
 
-/// Copies the keys that the client is too old to see from the current document, then validates the result against the
-/// fleet. Returns a warning for each copied key.
+/// Restores the current values of the document keys that the client is too old to support, then validates the result
+/// against the fleet. Returns a warning for each restored key.
 pub(super) fn restore_hidden_keys_and_validate(
     document: &mut Document,
     state: &State,
@@ -164,7 +164,7 @@ pub(super) async fn apply_on_leader(
             message: request.message.clone(),
             unix_ms: unix_ms(),
         };
-        match commit(changes, apply, request, context, within_ms, warnings).await {
+        match commit_or_preview_apply(changes, apply, request, context, within_ms, warnings).await {
             // Another change was committed first, so retry. The request's deadline bounds this loop.
             Err(CallError::Rejected(Rejection::Stale { .. })) if pinned => {}
             result => return result,
@@ -172,9 +172,9 @@ pub(super) async fn apply_on_leader(
     }
 }
 
-/// Rejects a rollback by an older `lvsctl` that cannot read the whole target revision. Such a client applies the part
-/// that it can read, and shows no warnings if that changes nothing. Only its default message, which level 3 words
-/// differently, distinguishes a rollback from an edit.
+/// Rejects a rollback by an older `lvsctl` that would drop the target revision's newer keys. Such a client applies only
+/// the keys that it supports, and shows no warnings if that changes nothing. A rollback is recognized by its default
+/// message: `rollback to revision N`, or `back to revision N`.
 fn refuse_partial_rollback(
     document: &Document,
     state: &State,
@@ -195,7 +195,7 @@ fn refuse_partial_rollback(
     Ok(())
 }
 
-async fn commit(
+async fn commit_or_preview_apply(
     changes: &ChangeHandles,
     apply: Apply,
     request: &v1::ApplyRequest,
@@ -205,8 +205,8 @@ async fn commit(
 ) -> Result<v1::ApplyResponse, CallError> {
     let author = context.author.as_str();
     let need = match within_ms {
-        Some(_) => required_feature_with_confirmation(&apply.document),
-        None => required_feature(&apply.document),
+        Some(_) => feature_needed_by_confirm_within(&apply.document),
+        None => feature_needed_by_apply(&apply.document),
     };
     warnings.extend(document_warnings(&changes.fleet, &apply.document).await);
     let state = changes.fleet.applied_state();
@@ -223,7 +223,7 @@ async fn commit(
         let preview = preview_apply(&state, apply.clone())?;
         if request.dry_run || preview.unchanged {
             warnings.extend(
-                cluster_version::dry_run_raise_warning(&need, &state)
+                cluster_version::dry_run_version_bump_warning(&need, &state)
                     .filter(|_| !preview.unchanged),
             );
             return Ok(v1::ApplyResponse { warnings, confirms, ..preview });
@@ -233,7 +233,14 @@ async fn commit(
     let outcome = match within_ms {
         None => propose_document(&changes.fleet, context, &request.request_id, apply).await?,
         Some(within_ms) => {
-            pending_change::propose(changes, context, &request.request_id, apply, within_ms).await?
+            pending_change::propose_tentative_change(
+                changes,
+                context,
+                &request.request_id,
+                apply,
+                within_ms,
+            )
+            .await?
         }
     };
     match outcome {

@@ -37,7 +37,9 @@ use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::{
     Caller, Grant, Peer, PeerKind, has_expired, node_certificate, role_uri,
 };
-use crate::transport::authenticator::{Authenticator, read_callee, read_claim, write_identity};
+use crate::transport::authenticator::{
+    Authenticator, read_callee, read_claimed_identity, write_identity_headers,
+};
 
 /// The callers that may use an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,13 +47,13 @@ pub enum Access {
     /// Operators with at least this role, and members that forward such an operator's request. A node acting for itself
     /// is a viewer.
     Role(OperatorRole),
-    /// Like `Role`, and also any member for requests that concern only its own machine.
+    /// Operators with at least this role, and any member whose request concerns only its own machine.
     RoleOrOwn(OperatorRole),
     Member,
     Director,
     /// Directors, and a witness while it is the leader.
     DirectorOrLeader,
-    /// Nodes that the handler identifies from each message, because earlier releases send their ID only there.
+    /// Any node; the handler identifies the sender from each message, where earlier releases put their ID.
     IdentifiedByMessage,
     /// Any caller with a node certificate, so that it can join.
     Node,
@@ -60,17 +62,17 @@ pub enum Access {
     Anybody,
 }
 
-/// An entry of the access table.
+/// A gRPC method with its access rule and tracing span name.
 #[derive(Clone, Copy, Debug)]
 pub struct Rpc {
     /// The HTTP/2 path: `/PACKAGE.SERVICE/METHOD`.
     pub path: &'static str,
     pub access: Access,
-    /// Name of the handler's span; `None` for calls that would only add noise to a trace.
+    /// Name of the handler's tracing span; `None` if the RPC is not traced, to reduce noise.
     pub span: Option<&'static str>,
 }
 
-/// The access table. Requests for unlisted RPCs are denied.
+/// The access rule of every RPC. Requests for unlisted RPCs are denied.
 #[rustfmt::skip]
 pub const RPCS: [Rpc; 74] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
@@ -175,22 +177,21 @@ pub enum Authorization {
     Anybody,
 }
 
-/// The path and credentials of a request.
-struct Call<'a> {
+struct RequestCredentials<'a> {
     path: &'a str,
     certificate: Option<&'a [u8]>,
     /// The original caller on whose behalf the request claims to be forwarded.
     forwarded_for: Option<ForwardedCaller>,
-    claim: Claim,
-    callee: Option<NodeId>,
-    /// Set once the caller is identified as a member.
+    claimed_identity: Claim,
+    addressed_node: Option<NodeId>,
+    /// The calling agent, once it is identified as a member.
     sender: Option<Identified>,
 }
 
-impl Call<'_> {
+impl RequestCredentials<'_> {
     /// Identifies the caller if it acts as an agent, and checks its role.
     fn identify_agent(&mut self, rpc: Rpc, view: &FleetView) -> Result<(), CallError> {
-        if let Some(expected) = self.callee.filter(|callee| *callee != view.own) {
+        if let Some(expected) = self.addressed_node.filter(|callee| *callee != view.own) {
             return Err(Mismatch::OtherNode { expected, found: view.own }.into());
         }
         match rpc.access {
@@ -200,7 +201,7 @@ impl Call<'_> {
             }
             Role(_) | RoleOrOwn(_) | Node | Anybody | Member | Director | DirectorOrLeader => {}
         }
-        let sender = view.identify(&self.claim)?;
+        let sender = view.identify(&self.claimed_identity)?;
         if !sender.is_member() {
             return Err(Mismatch::Unassigned.into());
         }
@@ -216,18 +217,18 @@ impl Call<'_> {
 
 impl Authorization {
     /// Wraps a service in the authorization check.
-    pub(super) fn guard<S>(&self, authenticator: Authenticator, inner: S) -> Guarded<S> {
+    pub(super) fn wrap_service<S>(&self, authenticator: Authenticator, inner: S) -> Guarded<S> {
         Guarded {
             authorization: self.clone(),
             authenticator,
-            last_logged_minute: Arc::default(),
+            last_rejection_log_minute: Arc::default(),
             inner,
         }
     }
 
     fn authorize(
         &self,
-        call: &mut Call<'_>,
+        call: &mut RequestCredentials<'_>,
         view: &FleetView,
     ) -> Result<(Caller, Grant, Rpc), CallError> {
         let (path, certificate) = (call.path, call.certificate);
@@ -262,7 +263,7 @@ impl Authorization {
                 authorize_operator(rpc, role, &peer, certificate, &view.state)
             }
             PeerKind::Node => {
-                call.claim.certificate = Some(node_certificate(&peer, certificate));
+                call.claimed_identity.certificate = Some(node_certificate(&peer, certificate));
                 authorize_node(rpc, call, &peer, view)
             }
         };
@@ -274,7 +275,7 @@ impl Authorization {
 fn authorize_local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Grant, CallError> {
     let member = state.member(id);
     let role = if member.is_some_and(model::Member::is_director) { Admin } else { Viewer };
-    let grant = match rpc.grant(role, member.map(|_| name)) {
+    let grant = match rpc.grant_for_role(role, member.map(|_| name)) {
         Err(_) if member.is_none() => {
             return Err(CallError::NoMember(NonMember::removed(id, state.fleet())));
         }
@@ -306,7 +307,7 @@ fn authorize_operator(
     if !state.join_tokens().are_unused() && find_record().is_none() {
         return Err(CallError::Withdrawn { peer: peer.clone() });
     }
-    match rpc.grant(role, None) {
+    match rpc.grant_for_role(role, None) {
         Ok(Some(grant)) => Ok(grant),
         Ok(None) if rpc.access == Anybody => Ok(Grant { role, only: None }),
         Ok(None) => Err(CallError::Denied { path: rpc.path.to_owned(), peer: peer.clone() }),
@@ -317,7 +318,7 @@ fn authorize_operator(
 /// Authorizes a node's agent, which may be forwarding another caller's request.
 fn authorize_node(
     rpc: Rpc,
-    call: &mut Call<'_>,
+    call: &mut RequestCredentials<'_>,
     peer: &Peer,
     view: &FleetView,
 ) -> Result<Grant, CallError> {
@@ -325,7 +326,9 @@ fn authorize_node(
     let (state, forwarded_for) = (&view.state, call.forwarded_for.take());
     // Clients such as Prometheus may use a node's certificate, and send no fleet ID.
     let identify_by_certificate = || {
-        view.identify_node(None, call.claim.certificate.as_ref()).ok().filter(|it| it.is_member())
+        view.identify_node(None, call.claimed_identity.certificate.as_ref())
+            .ok()
+            .filter(|it| it.is_member())
     };
     let member = call.sender.or_else(identify_by_certificate);
     if member.is_none() && matches!(rpc.access, Role(_) | RoleOrOwn(_)) {
@@ -340,7 +343,7 @@ fn authorize_node(
         role if is_trusted_forwarder => (role, None),
         Operator | Editor | Admin => (Viewer, None),
     };
-    match (rpc.grant(role, own_node), forwarded_for) {
+    match (rpc.grant_for_role(role, own_node), forwarded_for) {
         (Ok(grant), _) => Ok(grant.unwrap_or(Grant { role, only: None })),
         (Err(needed), Some(ForwardedCaller { author, role })) if is_trusted_forwarder => {
             Err(insufficient_role_error(author, role, needed, state))
@@ -366,13 +369,13 @@ fn insufficient_role_error(
 }
 
 impl Rpc {
-    /// Returns the grant for a caller with `role`, falling back to a grant limited to `own_node` where the RPC allows
-    /// it. Returns `None` if the RPC is for agents, regardless of role.
+    /// Returns what a caller with `role` may do with this RPC. If the role is too low, the grant is limited to
+    /// `own_node` where the RPC allows that. Returns `None` for agent-to-agent RPCs.
     ///
     /// # Errors
     ///
-    /// The required role.
-    fn grant(
+    /// If access is denied, returns the role that the RPC requires.
+    fn grant_for_role(
         self,
         role: OperatorRole,
         own_node: Option<&str>,
@@ -395,7 +398,7 @@ pub(super) fn permissions(role: OperatorRole, own_node: Option<&str>) -> Vec<v1:
     let permission = |rpc: Rpc| {
         let call = rpc.path.strip_prefix("/lvsmesh.v1.Control/")?;
         let (Role(needed) | RoleOrOwn(needed)) = rpc.access else { return None };
-        let grant = rpc.grant(role, own_node).ok().flatten();
+        let grant = rpc.grant_for_role(role, own_node).ok().flatten();
         Some(v1::Permission {
             call: call.to_owned(),
             role: needed.to_string(),
@@ -418,7 +421,7 @@ impl<S> Layer<S> for Authorization {
             state: Arc::clone(&applied.borrow().state),
             ..FleetView::default()
         };
-        self.guard(Authenticator::new(view), inner)
+        self.wrap_service(Authenticator::new(view), inner)
     }
 }
 
@@ -429,7 +432,7 @@ pub struct Guarded<S> {
     authenticator: Authenticator,
     /// The minute in which a rejected agent was last logged. Limits logging, because agents retry several times a
     /// second.
-    last_logged_minute: Arc<AtomicU64>,
+    last_rejection_log_minute: Arc<AtomicU64>,
     inner: S,
 }
 
@@ -449,7 +452,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let view = self.authenticator.view();
+        let view = self.authenticator.fleet_view();
         let (decision, claim, sender) = {
             let certificates = request
                 .extensions()
@@ -457,22 +460,22 @@ where
                 .and_then(TlsConnectInfo::peer_certs);
             let leaf = certificates.as_ref().and_then(|chain| chain.first());
             let headers = request.headers();
-            let mut call = Call {
+            let mut call = RequestCredentials {
                 path: request.uri().path(),
                 certificate: leaf.map(CertificateDer::as_ref),
                 forwarded_for: ForwardedCaller::from_headers(headers),
-                claim: read_claim(headers),
-                callee: read_callee(headers),
+                claimed_identity: read_claimed_identity(headers),
+                addressed_node: read_callee(headers),
                 sender: None,
             };
-            (self.authorization.authorize(&mut call, &view), call.claim, call.sender)
+            (self.authorization.authorize(&mut call, &view), call.claimed_identity, call.sender)
         };
         let (caller, grant, rpc) = match decision {
             Ok(decision) => decision,
             Err(refusal) => {
                 let minute = unix_ms() / 60_000;
                 if !matches!(refusal, CallError::Unidentified(_))
-                    || self.last_logged_minute.swap(minute, Ordering::Relaxed) != minute
+                    || self.last_rejection_log_minute.swap(minute, Ordering::Relaxed) != minute
                 {
                     let node = claim.certificate.map(|certificate| certificate.name);
                     tracing::warn!(path = request.uri().path(), node, %refusal, "request denied");
@@ -493,7 +496,7 @@ where
             request.extensions_mut().insert(sender);
         }
         let mut identity = HeaderMap::new();
-        write_identity(&view, &mut identity);
+        write_identity_headers(&view, &mut identity);
         let span = rpc.span.map_or_else(Span::none, |name| server_span(name, &request));
         let call = self.inner.call(request);
         Box::pin(

@@ -21,20 +21,20 @@ pub(super) type ChunkStream =
 
 /// Streams the leader's state after a majority has confirmed its leadership. With `stale`, streams this node's applied
 /// state instead.
-pub(super) async fn save(
+pub(super) async fn stream_snapshot(
     fleet: &FleetHandle,
     context: &CallContext,
     stale: bool,
 ) -> Result<ChunkStream, CallError> {
     if stale {
-        return Ok(into_chunks(&encode_local_state(fleet, context, stale)));
+        return Ok(into_chunks(&encode_snapshot_file(fleet, context, stale)));
     }
     let started = Instant::now();
     let response = fleet.leader.call(
         context,
         || async {
             fleet.leader.confirm().await?;
-            Ok(into_chunks(&encode_local_state(fleet, context, stale)))
+            Ok(into_chunks(&encode_snapshot_file(fleet, context, stale)))
         },
         async |channels, address| {
             let request = context.request(SaveSnapshotRequest { stale: false });
@@ -52,7 +52,7 @@ pub(super) async fn save(
     })
 }
 
-fn encode_local_state(fleet: &FleetHandle, context: &CallContext, stale: bool) -> Vec<u8> {
+fn encode_snapshot_file(fleet: &FleetHandle, context: &CallContext, stale: bool) -> Vec<u8> {
     let state = fleet.raft.state.borrow().state.clone();
     let status = fleet.raft.status.borrow().clone();
     let ids = |ids: &std::collections::BTreeSet<_>| {

@@ -17,7 +17,7 @@ use crate::pki::ca_replacement::rotation_status;
 use crate::pki::handle::Pki;
 use crate::tls::fingerprint::Pin;
 
-pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
+pub(super) async fn list_certificates(pki: &Pki) -> v1::ListCertificatesResponse {
     let reports = pki.fleet.query_members().await;
     let state = pki.fleet.applied_state();
     let made_by = match (&pki.keys, &pki.credentials) {
@@ -47,7 +47,7 @@ pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
     }
 }
 
-pub(super) async fn rotate(
+pub(super) async fn rotate_ca(
     pki: &Pki,
     request: Request<v1::RotateAuthorityRequest>,
 ) -> Result<v1::RotateAuthorityResponse, CallError> {
@@ -55,13 +55,13 @@ pub(super) async fn rotate(
         return Err(CallError::NotItsOwn);
     }
     // Safe to retry, because a repeated request finds the rotation in progress.
-    let context = CallContext::repeatable(&request);
+    let context = CallContext::for_idempotent_call(&request);
     let message = request.into_inner();
     pki.fleet
         .leader
         .call(
             &context,
-            || rotate_on_leader(pki, &context, &message),
+            || rotate_ca_on_leader(pki, &context, &message),
             async |channels, address| {
                 channels
                     .control_client(address)
@@ -73,7 +73,7 @@ pub(super) async fn rotate(
         .await
 }
 
-async fn rotate_on_leader(
+async fn rotate_ca_on_leader(
     pki: &Pki,
     context: &CallContext,
     message: &v1::RotateAuthorityRequest,
@@ -101,7 +101,13 @@ async fn rotate_on_leader(
     let next_ca_signs =
         state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
     let expiring = expiring.filter(|it| it.outgoing || !next_ca_signs).map(Into::into).collect();
-    let renewed = super::operator_certificates::renew(pki, context, &message.renewal, to).await?;
+    let renewed = super::operator_certificates::renew_operator_certificate(
+        pki,
+        context,
+        &message.renewal,
+        to,
+    )
+    .await?;
     let to = Pin::from(to).to_string();
     if !in_progress {
         pki.fleet.record_audit_entry(context, "ca rotate".to_owned()).await?;

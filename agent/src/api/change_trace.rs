@@ -44,7 +44,7 @@ pub(super) fn local_spans(traces: &Traces, request: &RecallRequest) -> RecallRes
     RecallResponse { trace_id, steps: steps.collect(), unix_us: now_us() }
 }
 
-pub(super) async fn trace(
+pub(super) async fn trace_change(
     traces: &Traces,
     context: &CallContext,
     request: v1::TraceRequest,
@@ -112,7 +112,7 @@ pub(super) async fn trace(
     })
 }
 
-/// Converts a remote step's timestamp to this node's clock.
+/// Converts a span from another node to a trace step, with its start time corrected to this node's clock.
 fn to_local_step(node: &str, step: RememberedStep, offset: Offset) -> Step {
     Step {
         id: step.id,

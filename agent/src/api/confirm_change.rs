@@ -9,34 +9,34 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::{
-    apply_on_leader, is_repeatable, required_feature_with_confirmation, validate_request,
+    apply_on_leader, feature_needed_by_confirm_within, is_safe_to_retry, validate_request,
     validate_request_id,
 };
 use super::pending_change::ChangeHandles;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::status::watch::pending_confirmation;
+use crate::status::watch::change_awaiting_confirmation;
 
 /// Minimum and maximum confirmation timeout.
 const CONFIRM_TIMEOUT_RANGE: [Duration; 2] =
     [Duration::from_secs(1), Duration::from_secs(7 * 24 * 3600)];
 
-pub(super) async fn apply(
+pub(super) async fn apply_with_confirm_timeout(
     changes: &ChangeHandles,
     request: Request<v1::ApplyOnTrialRequest>,
 ) -> Result<v1::ApplyOnTrialResponse, CallError> {
     let change = request.get_ref().change.clone().unwrap_or_default();
-    let repeatable = is_repeatable(&changes.fleet, &change);
+    let repeatable = is_safe_to_retry(&changes.fleet, &change);
     let context = CallContext::from_call(&request, &change.unverified_author, repeatable);
     let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
     let document = validate_request(&change)?;
     let message = request.into_inner();
-    changes.fleet.check_member_levels(&required_feature_with_confirmation(&document)).await?;
+    changes.fleet.check_member_feature_levels(&feature_needed_by_confirm_within(&document)).await?;
     let on_leader = async || {
         let response =
             apply_on_leader(changes, document.clone(), &change, &context, Some(within_ms)).await?;
-        let pending = pending_confirmation(&changes.fleet.applied_state(), unix_ms())
+        let pending = change_awaiting_confirmation(&changes.fleet.applied_state(), unix_ms())
             .filter(|_| !change.dry_run);
         Ok(v1::ApplyOnTrialResponse { change: Some(response), trial: pending })
     };
@@ -61,7 +61,7 @@ fn validate_confirm_timeout(timeout_ms: u64) -> Result<u64, CallError> {
     Err(CallError::Field { field: "confirm_within_ms", reason })
 }
 
-pub(super) async fn confirm(
+pub(super) async fn confirm_pending_change(
     fleet: &FleetHandle,
     request: Request<v1::ConfirmRequest>,
 ) -> Result<v1::ConfirmResponse, CallError> {

@@ -48,34 +48,41 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ApplyOnTrialRequest>,
     ) -> Result<Response<v1::ApplyOnTrialResponse>, Status> {
-        Ok(Response::new(confirm_change::apply(&self.handles.changes, request).await?))
+        Ok(Response::new(
+            confirm_change::apply_with_confirm_timeout(&self.handles.changes, request).await?,
+        ))
     }
 
     async fn plan(
         &self,
         request: Request<v1::PlanRequest>,
     ) -> Result<Response<v1::PlanResponse>, Status> {
-        let context = CallContext::repeatable(&request);
-        Ok(Response::new(plan::plan(&self.handles.kernel, &context, request.into_inner()).await?))
+        let context = CallContext::for_idempotent_call(&request);
+        Ok(Response::new(
+            plan::plan_change(&self.handles.kernel_reader, &context, request.into_inner()).await?,
+        ))
     }
 
     async fn confirm(
         &self,
         request: Request<v1::ConfirmRequest>,
     ) -> Result<Response<v1::ConfirmResponse>, Status> {
-        Ok(Response::new(confirm_change::confirm(&self.handles.fleet, request).await?))
+        Ok(Response::new(
+            confirm_change::confirm_pending_change(&self.handles.fleet, request).await?,
+        ))
     }
 
     async fn get(
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let (requested, context) = (request.get_ref().revision, CallContext::repeatable(&request));
+        let (requested, context) =
+            (request.get_ref().revision, CallContext::for_idempotent_call(&request));
         let client_level = context.level;
-        let (response, stale) = read_desired_state::read(
+        let (response, stale) = read_desired_state::read_from_leader_or_local(
             &self.handles.fleet,
             context,
-            |state| read_desired_state::get(state, requested, client_level),
+            |state| read_desired_state::get_document(state, requested, client_level),
             async |channels, address, context| {
                 let request = context.request(v1::GetRequest { revision: requested });
                 channels.control_client(address).get(request).await.map(Response::into_inner)
@@ -94,10 +101,10 @@ impl Control for ControlService {
         request: Request<v1::HistoryRequest>,
     ) -> Result<Response<v1::HistoryResponse>, Status> {
         let limit = request.get_ref().limit;
-        let (response, stale) = read_desired_state::read(
+        let (response, stale) = read_desired_state::read_from_leader_or_local(
             &self.handles.fleet,
-            CallContext::repeatable(&request),
-            |state| Ok(read_desired_state::history(state, limit)),
+            CallContext::for_idempotent_call(&request),
+            |state| Ok(read_desired_state::list_revisions(state, limit)),
             async |channels, address, context| {
                 let request = context.request(v1::HistoryRequest { limit });
                 channels.control_client(address).history(request).await.map(Response::into_inner)
@@ -112,10 +119,10 @@ impl Control for ControlService {
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
         let limit = request.get_ref().limit;
-        let (response, stale) = read_desired_state::read(
+        let (response, stale) = read_desired_state::read_from_leader_or_local(
             &self.handles.fleet,
-            CallContext::repeatable(&request),
-            |state| Ok(events::list(state, limit)),
+            CallContext::for_idempotent_call(&request),
+            |state| Ok(events::list_events(state, limit)),
             async |channels, address, context| {
                 let request = context.request(v1::ListEventsRequest { limit });
                 channels
@@ -136,7 +143,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::WatchEventsRequest>,
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
-        let stream = events::watch(&self.handles.fleet, request.get_ref().after)
+        let stream = events::watch_events(&self.handles.fleet, request.get_ref().after)
             .take_until(self.handles.shutdown.clone().cancelled_owned())
             .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
@@ -164,7 +171,7 @@ impl Control for ControlService {
         request: Request<v1::WatchTrafficRequest>,
     ) -> Result<Response<Self::WatchTrafficStream>, Status> {
         let stream =
-            traffic::watch_traffic(self.handles.kernel.clone(), self.traffic_cache.clone())
+            traffic::watch_traffic(self.handles.kernel_reader.clone(), self.traffic_cache.clone())
                 .take_until(self.handles.shutdown.clone().cancelled_owned())
                 .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
@@ -181,30 +188,35 @@ impl Control for ControlService {
         &self,
         request: Request<v1::SetOverrideRequest>,
     ) -> Result<Response<v1::SetOverrideResponse>, Status> {
-        Ok(Response::new(overrides::set(&self.handles.fleet, request).await?))
+        Ok(Response::new(overrides::set_override(&self.handles.fleet, request).await?))
     }
 
     async fn explain(
         &self,
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
-        Ok(Response::new(explain_weights::explain(&self.handles.kernel, request).await?))
+        Ok(Response::new(
+            explain_weights::explain_service_weights(&self.handles.kernel_reader, request).await?,
+        ))
     }
 
     async fn probe_service(
         &self,
         request: Request<v1::ProbeServiceRequest>,
     ) -> Result<Response<v1::ProbeServiceResponse>, Status> {
-        Ok(Response::new(super::probe_service::probe(&self.handles.data_path, request).await?))
+        Ok(Response::new(
+            super::probe_service::probe_service(&self.handles.data_path, request).await?,
+        ))
     }
 
     async fn trace(
         &self,
         request: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
-        let context = CallContext::repeatable(&request);
+        let context = CallContext::for_idempotent_call(&request);
         Ok(Response::new(
-            change_trace::trace(&self.handles.traces, &context, request.into_inner()).await?,
+            change_trace::trace_change(&self.handles.traces, &context, request.into_inner())
+                .await?,
         ))
     }
 
@@ -212,14 +224,16 @@ impl Control for ControlService {
         &self,
         request: Request<v1::DrainRequest>,
     ) -> Result<Response<v1::DrainResponse>, Status> {
-        Ok(Response::new(drain::drain(&self.handles.fleet, request).await?))
+        Ok(Response::new(drain::drain_real_servers(&self.handles.fleet, request).await?))
     }
 
     async fn drain_director(
         &self,
         request: Request<v1::DrainDirectorRequest>,
     ) -> Result<Response<v1::DrainDirectorResponse>, Status> {
-        Ok(Response::new(super::drain_director::drain(&self.handles.fleet, request).await?))
+        Ok(Response::new(
+            super::drain_director::drain_director(&self.handles.fleet, request).await?,
+        ))
     }
 
     async fn remove_node(
@@ -227,7 +241,7 @@ impl Control for ControlService {
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
         Ok(Response::new(
-            remove_node::remove(&self.handles.handover, request, Removal::Normal).await?,
+            remove_node::remove_node(&self.handles.handover, request, Removal::Normal).await?,
         ))
     }
 
@@ -235,19 +249,19 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove_node::force_remove(&self.handles.handover, request).await?))
+        Ok(Response::new(remove_node::force_remove_node(&self.handles.handover, request).await?))
     }
 
     async fn list_ipvs(
         &self,
         request: Request<v1::ListIpvsRequest>,
     ) -> Result<Response<v1::ListIpvsResponse>, Status> {
-        let context = CallContext::repeatable(&request);
+        let context = CallContext::for_idempotent_call(&request);
         let name = request.into_inner().node;
         let response = self.handles.fleet.call_node(
             &context,
             &name,
-            async || ipvs_table::read(&self.handles.kernel).await,
+            async || ipvs_table::read(&self.handles.kernel_reader).await,
             async |mut control, node| {
                 control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
             },
@@ -261,7 +275,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListIpvsConnectionsRequest>,
     ) -> Result<Response<Self::ListIpvsConnectionsStream>, Status> {
-        let context = CallContext::repeatable(&request);
+        let context = CallContext::for_idempotent_call(&request);
         let name = request.into_inner().node;
         let chunks = self.handles.fleet.call_node(
             &context,
@@ -281,12 +295,12 @@ impl Control for ControlService {
         &self,
         request: Request<v1::GetIpvsConfigRequest>,
     ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
-        let context = CallContext::repeatable(&request);
+        let context = CallContext::for_idempotent_call(&request);
         let name = request.into_inner().node;
         let response = self.handles.fleet.call_node(
             &context,
             &name,
-            async || ipvs::read_config(&self.handles.fleet).await,
+            async || ipvs::read_ipvs_config(&self.handles.fleet).await,
             async |mut control, node| {
                 control.get_ipvs_config(context.request(v1::GetIpvsConfigRequest { node })).await
             },
@@ -298,7 +312,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
-        let context = CallContext::repeatable(&request);
+        let context = CallContext::for_idempotent_call(&request);
         let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
         let response = self.handles.fleet.call_node(
@@ -322,17 +336,20 @@ impl Control for ControlService {
         &self,
         request: Request<v1::DescribeRequest>,
     ) -> Result<Response<v1::DescribeResponse>, Status> {
-        let context = CallContext::repeatable(&request);
+        let context = CallContext::for_idempotent_call(&request);
         let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
-        let response = self.handles.fleet.call_node(
-            &context,
-            name.as_ref().unwrap_or(own_name),
-            async || Ok(diagnostics::describe(own_name, &self.handles.diagnostics).await),
-            async |mut control, node| {
-                control.describe(context.request(v1::DescribeRequest { node })).await
-            },
-        );
+        let response =
+            self.handles.fleet.call_node(
+                &context,
+                name.as_ref().unwrap_or(own_name),
+                async || {
+                    Ok(diagnostics::collect_diagnostics(own_name, &self.handles.diagnostics).await)
+                },
+                async |mut control, node| {
+                    control.describe(context.request(v1::DescribeRequest { node })).await
+                },
+            );
         Ok(Response::new(response.await?))
     }
 
@@ -340,7 +357,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ZeroIpvsRequest>,
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
-        let context = CallContext::unrepeatable(&request);
+        let context = CallContext::for_non_idempotent_call(&request);
         let message = request.into_inner();
         let response = self.handles.fleet.call_node(
             &context,
@@ -358,12 +375,12 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RestoreIpvsRequest>,
     ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
-        let context = CallContext::unrepeatable(&request);
+        let context = CallContext::for_non_idempotent_call(&request);
         let message = request.into_inner();
         let response = self.handles.fleet.call_node(
             &context,
             &message.node,
-            async || ipvs::restore_table(&self.handles.kernel, &context, &message).await,
+            async || ipvs::restore_table(&self.handles.kernel_reader, &context, &message).await,
             async |mut control, node| {
                 let message = v1::RestoreIpvsRequest { node, ..message.clone() };
                 control.restore_ipvs(context.request(message)).await
@@ -379,7 +396,7 @@ impl Control for ControlService {
         request: Request<Streaming<v1::SyncPoolRequest>>,
     ) -> Result<Response<Self::SyncPoolStream>, Status> {
         let revoked = watch::wait_for_access_loss(&self.handles.fleet, &request);
-        let responses = push_pool_members::sync(&self.handles.pools, request).await?;
+        let responses = push_pool_members::sync_pool(&self.handles.pool_sync, request).await?;
         let responses = responses
             .take_until(self.handles.shutdown.clone().cancelled_owned())
             .take_until(revoked);
@@ -392,8 +409,9 @@ impl Control for ControlService {
         &self,
         request: Request<v1::SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
-        let context = CallContext::repeatable(&request);
-        let chunks = backup::save(&self.handles.fleet, &context, request.get_ref().stale).await?;
+        let context = CallContext::for_idempotent_call(&request);
+        let chunks =
+            backup::stream_snapshot(&self.handles.fleet, &context, request.get_ref().stale).await?;
         Ok(Response::new(Box::pin(
             chunks.take_until(self.handles.shutdown.clone().cancelled_owned()),
         )))
@@ -403,35 +421,35 @@ impl Control for ControlService {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::CreateTokenResponse>, Status> {
-        Ok(Response::new(tokens::create(&self.handles.pki, request).await?))
+        Ok(Response::new(tokens::create_token(&self.handles.pki, request).await?))
     }
 
     async fn list_tokens(
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensResponse>, Status> {
-        Ok(Response::new(tokens::list(&self.handles.pki, request).await?))
+        Ok(Response::new(tokens::list_tokens(&self.handles.pki, request).await?))
     }
 
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
-        Ok(Response::new(tokens::revoke(&self.handles.pki, request).await?))
+        Ok(Response::new(tokens::revoke_token(&self.handles.pki, request).await?))
     }
 
     async fn list_certificates(
         &self,
         _: Request<v1::ListCertificatesRequest>,
     ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
-        Ok(Response::new(ca::list(&self.handles.pki).await))
+        Ok(Response::new(ca::list_certificates(&self.handles.pki).await))
     }
 
     async fn rotate_authority(
         &self,
         request: Request<v1::RotateAuthorityRequest>,
     ) -> Result<Response<v1::RotateAuthorityResponse>, Status> {
-        Ok(Response::new(ca::rotate(&self.handles.pki, request).await?))
+        Ok(Response::new(ca::rotate_ca(&self.handles.pki, request).await?))
     }
 
     async fn who_am_i(
@@ -452,35 +470,37 @@ impl Control for ControlService {
         &self,
         request: Request<v1::CreateOperatorRequest>,
     ) -> Result<Response<v1::CreateOperatorResponse>, Status> {
-        Ok(Response::new(operator_certificates::create(&self.handles.pki, request).await?))
+        Ok(Response::new(
+            operator_certificates::create_operator_certificate(&self.handles.pki, request).await?,
+        ))
     }
 
     async fn list_operators(
         &self,
         request: Request<v1::ListOperatorsRequest>,
     ) -> Result<Response<v1::ListOperatorsResponse>, Status> {
-        Ok(Response::new(operator_certificates::list(&self.handles.pki, request).await?))
+        Ok(Response::new(operator_certificates::list_operators(&self.handles.pki, request).await?))
     }
 
     async fn revoke_operator(
         &self,
         request: Request<v1::RevokeOperatorRequest>,
     ) -> Result<Response<v1::RevokeOperatorResponse>, Status> {
-        Ok(Response::new(operator_certificates::revoke(&self.handles.pki, request).await?))
+        Ok(Response::new(operator_certificates::revoke_operator(&self.handles.pki, request).await?))
     }
 
     async fn get_upgrade(
         &self,
         _: Request<v1::GetUpgradeRequest>,
     ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
-        Ok(Response::new(upgrade::status(&self.handles.fleet).await))
+        Ok(Response::new(upgrade::upgrade_status(&self.handles.fleet).await))
     }
 
     async fn finalize_upgrade(
         &self,
         request: Request<v1::FinalizeUpgradeRequest>,
     ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-        Ok(Response::new(upgrade::finalize(&self.handles.fleet, request).await?))
+        Ok(Response::new(upgrade::finalize_upgrade(&self.handles.fleet, request).await?))
     }
 
     async fn version(

@@ -3,10 +3,10 @@
 use crate::status::diagnostics::Diagnostics;
 use lvsmesh_proto::v1::DescribeResponse;
 
-/// Maximum size of the included metrics, in bytes. Fleets with thousands of real servers exceed it.
+/// Maximum size of the metrics text in a `Describe` response, in bytes. Thousands of real servers exceed it.
 const MAX_METRICS_LEN: usize = 1 << 20;
 
-pub(super) async fn describe(node: &str, diagnostics: &Diagnostics) -> DescribeResponse {
+pub(super) async fn collect_diagnostics(node: &str, diagnostics: &Diagnostics) -> DescribeResponse {
     let uptime_ms = diagnostics.started.elapsed().as_millis();
     DescribeResponse {
         node: node.to_owned(),
@@ -17,7 +17,6 @@ pub(super) async fn describe(node: &str, diagnostics: &Diagnostics) -> DescribeR
     }
 }
 
-/// Truncates `text` to at most `max_len` bytes, at a line boundary.
 fn truncate_to_whole_lines(mut text: String, max_len: usize) -> String {
     if text.len() > max_len {
         let end = text.as_bytes()[..max_len].iter().rposition(|byte| *byte == b'\n');

@@ -14,21 +14,21 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::validate_message;
+use super::apply::validate_message_len;
 use super::explain_weights;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
-pub(super) async fn drain(
+pub(super) async fn drain_real_servers(
     fleet: &FleetHandle,
     request: Request<v1::DrainRequest>,
 ) -> Result<v1::DrainResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let context = CallContext::repeatable_with_author(&request, &unverified);
+    let context = CallContext::for_idempotent_call_by(&request, &unverified);
     let message = request.into_inner();
-    validate_message(&message.message)?;
+    validate_message_len(&message.message)?;
     fleet
         .call_leader_or_holder(
             &context,
@@ -65,7 +65,7 @@ async fn execute_drain(
     let nothing_drained = request.undo && !state.allows(Feature::Drains);
     if nothing_drained || for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
         if let Some(node) = &context.only {
-            places = restrict_to_own_places(&state, node, places, DrainsByOthers::Skip, author)
+            places = restrict_to_own_addresses(&state, node, places, DrainsByOthers::Skip, author)
                 .unwrap_or_default();
         }
         if request.undo && !places.is_empty() {
@@ -85,9 +85,9 @@ async fn execute_drain(
         // Ending reboot drains needs no ownership check, because the state machine leaves other drains in place.
         let drains_by_others =
             if request.undo && !for_reboot { DrainsByOthers::Reject } else { DrainsByOthers::Skip };
-        places = restrict_to_own_places(&state, node, places, drains_by_others, author)?;
+        places = restrict_to_own_addresses(&state, node, places, drains_by_others, author)?;
     }
-    let need = cluster_version::command_requirement("drain", Feature::Drains);
+    let need = cluster_version::subcommand_level_requirement("drain", Feature::Drains);
     response.warnings.extend(fleet.require_feature_level(context, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),
@@ -164,7 +164,7 @@ fn audit_description(request: &v1::DrainRequest) -> String {
     description
 }
 
-/// Whether a reboot request has no effect: the machine is in no pool or, with `undo`, has no reboot drain.
+/// Whether a drain for reboot has no effect: the machine is in no pool or, with `undo`, has no such drain.
 fn is_reboot_noop(
     state: &State,
     places: &[Place],
@@ -177,10 +177,10 @@ fn is_reboot_noop(
     }
 }
 
-/// Resolves the request's target and service to places.
+/// Returns the addresses that the request drains, each limited to the request's service if it names one.
 fn parse_targets(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>, CallError> {
     let v1::DrainRequest { what, for_reboot, service, .. } = request;
-    let places = resolve_places(state, what)?;
+    let places = resolve_target(state, what)?;
     if service.is_empty() {
         return Ok(places);
     }
@@ -195,8 +195,8 @@ fn parse_targets(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>
     Ok(places.into_iter().map(for_service).collect())
 }
 
-/// Resolves `NODE`, `ADDRESS` or `ADDRESS:PORT` to places.
-pub(super) fn resolve_places(state: &State, target: &str) -> Result<Vec<Place>, CallError> {
+/// Resolves `NODE`, `ADDRESS` or `ADDRESS:PORT` to real server addresses.
+pub(super) fn resolve_target(state: &State, target: &str) -> Result<Vec<Place>, CallError> {
     if let Ok(socket_addr) = target.parse::<SocketAddr>() {
         return Ok(vec![Place::at(socket_addr)]);
     }
@@ -211,13 +211,13 @@ pub(super) fn resolve_places(state: &State, target: &str) -> Result<Vec<Place>, 
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DrainsByOthers {
-    /// Leave out a place that another author has drained, because draining it again would hide that author.
+    /// Skip a real server that another author has drained, because draining it again would replace that author.
     Skip,
     Reject,
 }
 
-/// Restricts a machine's request to its own addresses. It may not undrain a place that another author has drained.
-fn restrict_to_own_places(
+/// Restricts a node's request to its own addresses. A node may not undo another author's drain.
+fn restrict_to_own_addresses(
     state: &State,
     node: &str,
     places: Vec<Place>,
@@ -369,14 +369,14 @@ mod tests {
         let member = fleet.state.member_by_name("web-1").unwrap().clone();
         let place = Place::all_ports(member.addresses[0]);
         let expected = std::slice::from_ref(&place);
-        assert_eq!(resolve_places(&fleet.state, "web-1").unwrap(), expected);
+        assert_eq!(resolve_target(&fleet.state, "web-1").unwrap(), expected);
         assert_eq!(
-            resolve_places(&fleet.state, &member.addresses[0].to_string()).unwrap(),
+            resolve_target(&fleet.state, &member.addresses[0].to_string()).unwrap(),
             expected
         );
-        let with_port = resolve_places(&fleet.state, "192.0.2.9:80").unwrap();
+        let with_port = resolve_target(&fleet.state, "192.0.2.9:80").unwrap();
         assert_eq!(with_port[0].port, Some(80));
-        let unknown = resolve_places(&fleet.state, "web-9").unwrap_err();
+        let unknown = resolve_target(&fleet.state, "web-9").unwrap_err();
         assert_eq!(unknown.to_string(), "node `web-9` not found");
 
         assert_eq!(count_selected(&fleet.state, &drain_request("web-1")), Ok(1));
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn service_drain_is_ended_by_service_or_full_undrain() {
+    fn per_service_undrain_fails_when_server_is_drained_for_all_services() {
         let mut fleet = TestFleet::new();
         let service_request = |service: &str| {
             let service = service.to_owned();
@@ -419,7 +419,7 @@ mod tests {
         assert!(count_selected(&fleet.state, &reboot).unwrap_err().starts_with("service: "));
 
         let web_only = parse_targets(&fleet.state, &service_request("web")).unwrap();
-        let all = resolve_places(&fleet.state, "web-1").unwrap();
+        let all = resolve_target(&fleet.state, "web-1").unwrap();
         let drained_for_all_error =
             "web-1 is drained for all services, not only for service web".to_owned();
         #[rustfmt::skip]
@@ -450,11 +450,11 @@ mod tests {
     }
 
     #[test]
-    fn reboot_is_noop_without_real_servers_and_keeps_other_drains() {
+    fn undrain_after_reboot_is_noop_unless_node_was_drained_for_reboot() {
         let mut fleet = TestFleet::new();
         assert_eq!(count_selected(&fleet.state, &reboot_request("lvs-1")), Ok(0));
         let is_noop = |state: &State, request: v1::DrainRequest| {
-            let places = resolve_places(state, "web-1").unwrap();
+            let places = resolve_target(state, "web-1").unwrap();
             is_reboot_noop(
                 state,
                 &places,
@@ -464,7 +464,7 @@ mod tests {
         };
         assert!(!is_noop(&fleet.state, reboot_request("web-1")));
         assert!(is_noop(&fleet.state, undo(reboot_request("web-1"))), "nothing was drained");
-        let places = resolve_places(&fleet.state, "web-1").unwrap();
+        let places = resolve_target(&fleet.state, "web-1").unwrap();
         for (author, for_reboot) in [("operator/ann", false), ("local/web-1", true)] {
             let places = places.clone();
             fleet.apply_command(Command::Drain { places: places.clone(), drain: None });
@@ -490,10 +490,10 @@ mod tests {
     fn node_can_drain_only_itself_and_undrain_only_its_own_drains() {
         let mut fleet = TestFleet::new();
         let restrict = |state: &State, what: &str, drains_by_others| {
-            restrict_to_own_places(
+            restrict_to_own_addresses(
                 state,
                 "web-1",
-                resolve_places(state, what).unwrap(),
+                resolve_target(state, what).unwrap(),
                 drains_by_others,
                 "local/web-1",
             )
@@ -507,7 +507,7 @@ mod tests {
             "node `web-1` may change only its own real servers, and 192.168.3.102 is not one of them"
         );
         for (author, can_undrain) in [("local/web-1", true), ("operator/ann", false)] {
-            let places = resolve_places(&fleet.state, "web-1").unwrap();
+            let places = resolve_target(&fleet.state, "web-1").unwrap();
             fleet.apply_command(Command::Drain { places, drain: Some(sample_drain(author)) });
             assert_eq!(
                 restrict(&fleet.state, "web-1", DrainsByOthers::Reject).is_ok(),

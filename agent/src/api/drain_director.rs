@@ -8,20 +8,20 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::validate_message;
+use super::apply::validate_message_len;
 use crate::fleet::call_error::CallError;
 use crate::fleet::fleet_view::from_responses;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
-pub(super) async fn drain(
+pub(super) async fn drain_director(
     fleet: &FleetHandle,
     request: Request<v1::DrainDirectorRequest>,
 ) -> Result<v1::DrainDirectorResponse, CallError> {
     let context =
-        CallContext::repeatable_with_author(&request, &request.get_ref().unverified_author);
+        CallContext::for_idempotent_call_by(&request, &request.get_ref().unverified_author);
     let message = request.into_inner();
-    validate_message(&message.message)?;
+    validate_message_len(&message.message)?;
     let call = fleet.leader.call(
         &context,
         || drain_on_leader(fleet, &message, &context),

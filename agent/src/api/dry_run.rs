@@ -21,15 +21,16 @@ use crate::lease::Tenure;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::map_kernel_error;
 
-/// Maximum number of operations listed per node. Programming an empty kernel can take more.
+/// Maximum number of kernel operations that a dry run lists per node. Programming an empty kernel can take more.
 const MAX_LISTED_OPERATIONS: usize = 1000;
 
 /// Maximum time to wait for this node to apply the requested revision.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-const ERROR_CONTEXT: &str = "compute the planned changes";
+const ACTION_IN_ERROR_MESSAGE: &str = "compute the planned changes";
 
-/// Previews an encoded log entry for another node. An empty `entry` previews the current state.
+/// Computes the kernel changes that an encoded log entry would cause on this node, at another node's request. An empty
+/// `entry` previews the current state.
 pub(super) async fn preview_entry(
     kernel: &KernelReader,
     entry: &[u8],
@@ -46,13 +47,14 @@ pub(super) async fn preview_entry(
     preview_command(kernel, command, revision).await
 }
 
-/// Previews `command` on this node, based on `revision`.
+/// Computes the kernel changes that `command` would cause on this node, starting from `revision`.
 pub(super) async fn preview_command(
     kernel: &KernelReader,
     command: Option<Command>,
     revision: u64,
 ) -> Result<v1::PlannedNode, CallError> {
-    let internal_error = |reason: String| CallError::Internal { doing: ERROR_CONTEXT, reason };
+    let internal_error =
+        |reason: String| CallError::Internal { doing: ACTION_IN_ERROR_MESSAGE, reason };
     let mut applied = kernel.fleet.raft.state.clone();
     // If this node is still behind after the timeout, the change is rejected as stale.
     let reached = applied.wait_for(|applied| applied.state.revision() >= revision);
@@ -77,7 +79,7 @@ pub(super) async fn preview_command(
 
     let owned = kernel.owner_record.load().map_err(|error| internal_error(chain(&error)))?;
     let scope = Scope::for_plan(is_director || !owned.services.is_empty(), &plans[0], &owned);
-    let kernel_error = |error| map_kernel_error(&kernel.fleet, ERROR_CONTEXT, error);
+    let kernel_error = |error| map_kernel_error(&kernel.fleet, ACTION_IN_ERROR_MESSAGE, error);
     let observed =
         Linux::open().map_err(kernel_error)?.observe(&scope).await.map_err(kernel_error)?;
     let preview = preview_ops(&observed, &owned, &plans);

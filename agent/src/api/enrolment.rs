@@ -25,14 +25,14 @@ use crate::pki::key_store::KeyStore;
 use crate::tls::peer_identity::Caller;
 
 /// Admits a machine that presents a join token.
-pub(super) async fn enrol(
+pub(super) async fn enrol_node(
     pki: &Pki,
     request: Request<EnrolRequest>,
 ) -> Result<EnrolResponse, CallError> {
     let keys = key_store(pki)?;
     let caller = request.extensions().get::<Caller>().cloned();
     // Not safe to retry, because a second admission would consume another use of the token.
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let is_forwarded = context.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
     let source = source_address(&request);
     let mut message = request.into_inner();
@@ -93,13 +93,13 @@ async fn admit_on_leader(
     let state = pki.fleet.applied_state();
     let token = verify_token(state.join_tokens().token(&message.token), message)?;
     let candidate = parse_candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
-    let _admission = pki.fleet.check_join_level(&candidate.name, message.level).await?;
+    let _admission = pki.fleet.check_joiner_feature_level(&candidate.name, message.level).await?;
     if let Some(member) = state.member_by_name(&candidate.name) {
         ensure_not_running(&pki.fleet, member).await?;
     }
     let request = parse_signing_request(&message.request)?;
     // Sign once as a test, so that a name that is invalid in a certificate fails before the token is consumed.
-    sign(pki, &issuer, &request, &candidate.name, None)?;
+    sign_node_certificate(pki, &issuer, &request, &candidate.name, None)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let enrol = Enrol {
         token: message.token.clone(),
@@ -114,7 +114,7 @@ async fn admit_on_leader(
         return Err(CallError::unexpected_outcome(&outcome));
     };
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
-    let bundle = sign(pki, &issuer, &request, &name, Some(id))?;
+    let bundle = sign_node_certificate(pki, &issuer, &request, &name, Some(id))?;
     let joined = pki.build_join_response(id).await?;
     Ok(EnrolResponse { joined: Some(joined), papers: Some(bundle) })
 }
@@ -134,7 +134,7 @@ fn verify_token<'a>(
     }
 }
 
-/// Parses the machine's description of itself. If that has no roles, the token's roles are used.
+/// Parses the joining node's name, roles and addresses. If it lists no roles, the token's roles are used.
 fn parse_candidate(
     mut wire: wire::Candidate,
     roles: &BTreeSet<Role>,
@@ -147,7 +147,7 @@ fn parse_candidate(
         .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })
 }
 
-/// Rejects a name whose node is still running. A duplicate host name is more common than a node with a wiped disk.
+/// Rejects a join under the name of a running member, which is more likely a duplicate host name than a wiped disk.
 pub(super) async fn ensure_not_running(
     fleet: &FleetHandle,
     member: &Member,
@@ -165,7 +165,7 @@ fn parse_signing_request(der: &[u8]) -> Result<issuer::Request, CallError> {
         .map_err(|error| CallError::Field { field: "request", reason: chain(&error) })
 }
 
-fn sign(
+fn sign_node_certificate(
     pki: &Pki,
     issuer: &Issuer,
     request: &issuer::Request,
@@ -184,8 +184,8 @@ fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Issues a new certificate for a member's recorded key.
-pub(super) fn renew(
+/// Issues a new certificate for the key that the fleet has on record for a member.
+pub(super) fn renew_node_certificate(
     pki: &Pki,
     request: &Request<RenewRequest>,
 ) -> Result<RenewResponse, CallError> {
@@ -203,7 +203,7 @@ pub(super) fn renew(
     if let Some(source) = source {
         pki.rate_limit.forgive(source);
     }
-    let bundle = sign(pki, &issuer, &request, &member.name, Some(member.id))?;
+    let bundle = sign_node_certificate(pki, &issuer, &request, &member.name, Some(member.id))?;
     tracing::info!(node = member.name, "certificate renewed");
     Ok(RenewResponse { papers: Some(bundle) })
 }

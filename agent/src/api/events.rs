@@ -13,21 +13,23 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::{Applied, RaftStatus};
 
-pub(super) fn list(state: &State, limit: u32) -> v1::ListEventsResponse {
+pub(super) fn list_events(state: &State, limit: u32) -> v1::ListEventsResponse {
     let all = state.events().all();
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     let skipped = all.len().saturating_sub(limit);
     v1::ListEventsResponse { events: all.skip(skipped).map(Into::into).collect(), stale: false }
 }
 
-/// Streams the events after event number `after`. Fails if this node has no leader, because it could then miss events.
-pub(super) fn watch(
+/// Streams the events after event number `last_event_number`. Fails if this node has no leader, because it could then
+/// miss events.
+pub(super) fn watch_events(
     fleet: &FleetHandle,
-    after: u64,
+    last_event_number: u64,
 ) -> impl Stream<Item = Result<v1::WatchEventsResponse, Status>> + use<> {
     let (state, status) = (fleet.raft.state.clone(), fleet.raft.status.clone());
-    let watcher = Watcher { state, status, leader_timeout: fleet.timeouts.leader, after };
-    stream::unfold(Some(watcher), async |watcher| watcher?.next().await)
+    let watcher =
+        Watcher { state, status, leader_timeout: fleet.timeouts.leader, last_event_number };
+    stream::unfold(Some(watcher), async |watcher| watcher?.next_batch().await)
 }
 
 struct Watcher {
@@ -35,17 +37,20 @@ struct Watcher {
     status: watch::Receiver<RaftStatus>,
     /// Maximum time without a leader before the stream fails.
     leader_timeout: Duration,
-    after: u64,
+    last_event_number: u64,
 }
 
 impl Watcher {
     /// Returns the next batch of events and the watcher for the following one, or `None` when the agent stops.
-    async fn next(mut self) -> Option<(Result<v1::WatchEventsResponse, Status>, Option<Self>)> {
+    async fn next_batch(
+        mut self,
+    ) -> Option<(Result<v1::WatchEventsResponse, Status>, Option<Self>)> {
         loop {
             let state = self.state.borrow_and_update().state.clone();
-            let events: Vec<v1::Event> = state.events().after(self.after).map(Into::into).collect();
+            let events: Vec<v1::Event> =
+                state.events().after(self.last_event_number).map(Into::into).collect();
             if let Some(last) = events.last() {
-                self.after = last.number;
+                self.last_event_number = last.number;
                 return Some((Ok(v1::WatchEventsResponse { events }), Some(self)));
             }
             let started = Instant::now();

@@ -36,17 +36,17 @@ struct DirectorTables {
     observed: Result<BTreeMap<(ServiceKey, SocketAddr), v1::IpvsDestination>, String>,
 }
 
-pub(super) async fn explain(
+pub(super) async fn explain_service_weights(
     kernel: &KernelReader,
     request: Request<v1::ExplainRequest>,
 ) -> Result<v1::ExplainResponse, CallError> {
-    let context = CallContext::repeatable(&request);
+    let context = CallContext::for_idempotent_call(&request);
     let v1::ExplainRequest { service, real_server } = request.into_inner();
     // Reject an unknown name before querying any node.
-    select_chains(&kernel.fleet.applied_state(), &service, &real_server)?;
+    select_weight_explanations(&kernel.fleet.applied_state(), &service, &real_server)?;
     let reports = kernel.fleet.collect_statuses().await;
     let state = with_uncommitted_changes(kernel.fleet.applied_state(), &reports);
-    let pools = select_chains(&state, &service, &real_server)?;
+    let pools = select_weight_explanations(&state, &service, &real_server)?;
     let is_holder =
         |member: &Member| matches!(reports.get(&member.id), Some(Ok(report)) if report.holding);
     let holder = state.members().find(|member| is_holder(member));
@@ -112,8 +112,8 @@ async fn read_table(
     Ok(destinations)
 }
 
-/// Returns the chains of `service`, narrowed to `real_server` unless that is empty.
-pub(super) fn select_chains(
+/// Explains how each real server of `service` gets its weight, or only `real_server` if that is not empty.
+pub(super) fn select_weight_explanations(
     state: &State,
     service: &str,
     real_server: &str,
@@ -305,7 +305,8 @@ mod tests {
     use crate::fixtures::{LVS_1, LVS_2, TestFleet};
 
     fn error_with_hint(service: &str, real_server: &str) -> String {
-        let error = select_chains(&TestFleet::new().state, service, real_server).unwrap_err();
+        let error =
+            select_weight_explanations(&TestFleet::new().state, service, real_server).unwrap_err();
         format!("{error}; {}", error.hint().unwrap())
     }
 
@@ -323,7 +324,8 @@ mod tests {
             assert_eq!(error_with_hint(service, real_server), expected);
         }
         for selector in ["web-1", "192.168.3.3", "192.168.3.3:80"] {
-            let pools = select_chains(&TestFleet::new().state, "web", selector).unwrap();
+            let pools =
+                select_weight_explanations(&TestFleet::new().state, "web", selector).unwrap();
             assert_eq!(pools[0].real_servers.len(), 1, "{selector}");
         }
     }
@@ -358,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn kernel_weights_show_each_directors_differences_from_desired() {
+    fn explanation_shows_where_kernel_weight_differs_from_desired_weight() {
         let fleet = TestFleet::new();
         let key = kernel_planner::service_keys_by_name(&fleet.state, "web")[0];
         let server_addr = |last| SocketAddr::new(crate::fixtures::ip(last), 80);
@@ -392,7 +394,7 @@ mod tests {
         assert_eq!(describe(102), ["lvs-1 None 0 should be 3", standby]);
         assert_eq!(describe(9), ["lvs-1 Some(1) 7 should be absent", standby]);
 
-        let pools = select_chains(&fleet.state, "web", "").unwrap();
+        let pools = select_weight_explanations(&fleet.state, "web", "").unwrap();
         let response = build_response(&fleet.state, "web", "lvs-1".into(), &pools, &directors);
         assert_eq!(response.listens, ["tcp 192.168.3.100:80"]);
         assert_eq!((response.unread[0].director.as_str(), response.unread.len()), ("lvs-3", 1));

@@ -12,7 +12,7 @@ pub(super) async fn failover(
     handover: &Handover,
     request: Request<v1::FailoverRequest>,
 ) -> Result<v1::FailoverResponse, CallError> {
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     handover
         .fleet

@@ -80,7 +80,7 @@ impl Health for HealthService {
             non_member: self.fleet.membership.subscribe(),
             last_sent: None,
         };
-        let responses = stream::unfold(watcher, Watcher::next)
+        let responses = stream::unfold(watcher, Watcher::next_status_change)
             .take_until(self.shutdown.clone().cancelled_owned())
             .take_until(revoked);
         Ok(Response::new(Box::pin(responses)))
@@ -96,7 +96,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn next(mut self) -> Option<(Result<HealthCheckResponse, Status>, Self)> {
+    async fn next_status_change(mut self) -> Option<(Result<HealthCheckResponse, Status>, Self)> {
         loop {
             let serving = is_serving(
                 &self.service,
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn agent_serves_without_quorum_but_not_when_removed_or_faulty() {
+    fn grpc_health_is_serving_without_quorum_but_not_when_removed_or_faulty() {
         let leaderless = RaftStatus::default();
         let cut_off = RaftStatus { leading: true, ..follower() };
         let broken = RaftStatus { fault: Some("no space".into()), ..follower() };
@@ -169,10 +169,10 @@ mod tests {
         let (_non_member_sender, non_member) = watch::channel(None);
         let watcher =
             Watcher { service: CONTROL_SERVICE_NAME.into(), status, non_member, last_sent: None };
-        let (first, watcher) = watcher.next().await.unwrap();
+        let (first, watcher) = watcher.next_status_change().await.unwrap();
         assert_eq!(first.unwrap(), health_response(Some(true)));
         raft.send_modify(|status| status.commit += 1);
-        let mut next = Box::pin(watcher.next());
+        let mut next = Box::pin(watcher.next_status_change());
         assert!(next.as_mut().now_or_never().is_none());
         raft.send_modify(|status| status.leader = None);
         assert_eq!(next.await.unwrap().0.unwrap(), health_response(Some(false)));

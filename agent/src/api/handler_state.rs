@@ -24,21 +24,20 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone, Debug)]
 pub struct Handles {
     pub(crate) fleet: FleetHandle,
-    /// The reconciler's latest report.
     pub(crate) reconcile_report: watch::Receiver<NodeReport>,
     pub(crate) pki: Pki,
     pub(crate) changes: ChangeHandles,
-    pub(crate) kernel: KernelReader,
+    pub(crate) kernel_reader: KernelReader,
     pub(crate) handover: Handover,
-    pub(crate) hash_order: HashOrder,
-    pub(crate) pools: PoolSync,
+    pub(crate) hash_scheduler_sync: HashOrder,
+    pub(crate) pool_sync: PoolSync,
     pub(crate) traces: Traces,
     pub(crate) doctor: Doctor,
     pub(crate) data_path: DataPath,
     pub(crate) diagnostics: Diagnostics,
     pub(crate) ui: WebUi,
-    pub(crate) clones: CloneDetector,
-    pub(crate) resignations: Resignations,
-    pub(crate) programs: Arc<AllowedPrograms>,
+    pub(crate) clone_detector: CloneDetector,
+    pub(crate) voter_shutdown_notices: Resignations,
+    pub(crate) allowed_programs: Arc<AllowedPrograms>,
     pub(crate) shutdown: CancellationToken,
 }

@@ -30,7 +30,7 @@ const CONNECTIONS_PER_CHUNK: usize = 1000;
 const MAX_QUEUED_CHUNKS: usize = 4;
 
 /// Reads this node's IPVS timeouts and sync daemons.
-pub(super) async fn read_config(
+pub(super) async fn read_ipvs_config(
     fleet: &FleetHandle,
 ) -> Result<v1::GetIpvsConfigResponse, CallError> {
     let kernel_error = |error| map_kernel_error(fleet, "read the IPVS configuration", error);
@@ -59,7 +59,6 @@ pub(super) async fn read_config(
     })
 }
 
-/// Resets this node's IPVS counters.
 pub(super) async fn zero_counters(
     fleet: &FleetHandle,
     context: &CallContext,
@@ -84,7 +83,7 @@ pub(super) async fn zero_counters(
     Ok(v1::ZeroIpvsResponse { node })
 }
 
-/// Adds the services and real servers of a saved table that this node's table lacks.
+/// Adds to this node's IPVS table the services and real servers of a saved table that are missing from it.
 pub(super) async fn restore_table(
     kernel: &KernelReader,
     context: &CallContext,

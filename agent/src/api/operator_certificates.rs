@@ -59,12 +59,12 @@ impl CertificateRequest {
     }
 }
 
-pub(super) async fn create(
+pub(super) async fn create_operator_certificate(
     pki: &Pki,
     request: Request<v1::CreateOperatorRequest>,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoOperators)?;
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let certificate_request = CertificateRequest::parse(&message)?;
     pki.fleet
@@ -72,8 +72,14 @@ pub(super) async fn create(
         .call(
             &context,
             || async {
-                issue(&pki.fleet, &*pki.issuer(keys).await?, None, &certificate_request, &context)
-                    .await
+                issue_operator_certificate(
+                    &pki.fleet,
+                    &*pki.issuer(keys).await?,
+                    None,
+                    &certificate_request,
+                    &context,
+                )
+                .await
             },
             async |channels, address| {
                 channels
@@ -88,7 +94,7 @@ pub(super) async fn create(
 
 /// Reissues the calling operator's certificate from the CA `to`, with the same name, role and expiry. Returns `None`
 /// for root on a node, who has no certificate.
-pub(super) async fn renew(
+pub(super) async fn renew_operator_certificate(
     pki: &Pki,
     context: &CallContext,
     request: &[u8],
@@ -114,11 +120,13 @@ pub(super) async fn renew(
         lifetime_ms: current.end_ms.saturating_sub(unix_ms()),
         request: request.to_vec(),
     })?;
-    issue(&pki.fleet, &issuer, Some(to), &certificate_request, context).await.map(Some)
+    issue_operator_certificate(&pki.fleet, &issuer, Some(to), &certificate_request, context)
+        .await
+        .map(Some)
 }
 
 /// Signs an operator certificate and records it in the log. Runs on the leader.
-async fn issue(
+async fn issue_operator_certificate(
     fleet: &FleetHandle,
     issuer: &Issuer,
     ahead_by: Option<ca_rotation::Pin>,
@@ -167,16 +175,16 @@ fn director_endpoints(state: &State) -> Vec<String> {
     directors.map(|member| member.grpc.to_string()).collect()
 }
 
-pub(super) async fn list(
+pub(super) async fn list_operators(
     pki: &Pki,
     request: Request<v1::ListOperatorsRequest>,
 ) -> Result<v1::ListOperatorsResponse, CallError> {
     if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
-    let (response, stale) = read_desired_state::read(
+    let (response, stale) = read_desired_state::read_from_leader_or_local(
         &pki.fleet,
-        CallContext::repeatable(&request),
+        CallContext::for_idempotent_call(&request),
         |state| {
             let now = unix_ms();
             let valid = state.operators().all().filter(|operator| now < operator.end_ms);
@@ -192,14 +200,14 @@ pub(super) async fn list(
     Ok(v1::ListOperatorsResponse { stale, ..response })
 }
 
-pub(super) async fn revoke(
+pub(super) async fn revoke_operator(
     pki: &Pki,
     request: Request<v1::RevokeOperatorRequest>,
 ) -> Result<v1::RevokeOperatorResponse, CallError> {
     if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     pki.fleet
         .leader
@@ -234,7 +242,7 @@ pub(super) fn who_am_i(
     request: &Request<v1::WhoAmIRequest>,
 ) -> v1::WhoAmIResponse {
     let context =
-        CallContext::repeatable_with_author(request, &request.get_ref().unverified_author);
+        CallContext::for_idempotent_call_by(request, &request.get_ref().unverified_author);
     // A machine may perform some operations on itself that its role does not allow.
     let own_node = match request.extensions().get::<Caller>() {
         Some(Caller::Local(node)) => Some(node.as_str()),

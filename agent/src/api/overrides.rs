@@ -11,22 +11,22 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::validate_message;
-use super::drain::{matching_real_servers, resolve_places};
+use super::apply::validate_message_len;
+use super::drain::{matching_real_servers, resolve_target};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
-/// Longer-lasting settings belong in the document.
+/// Maximum duration of an override. Longer-lasting settings belong in the document.
 const MAX_OVERRIDE_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 
-pub(super) async fn set(
+pub(super) async fn set_override(
     fleet: &FleetHandle,
     request: Request<v1::SetOverrideRequest>,
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let context = CallContext::repeatable_with_author(&request, &unverified);
+    let context = CallContext::for_idempotent_call_by(&request, &unverified);
     let message = request.into_inner();
     let verdict = parse_verdict(&message)?;
     fleet
@@ -52,7 +52,7 @@ async fn execute_override(
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let state = fleet.serving.state();
     let what = &request.what;
-    let places = resolve_places(&state, what)?;
+    let places = resolve_target(&state, what)?;
     let is_affected =
         |real_server: &_| verdict.is_some() || state.overridden(real_server).is_some();
     let selected = matching_real_servers(&state, &places, is_affected);
@@ -76,7 +76,7 @@ async fn execute_override(
     let version_warning = fleet
         .require_feature_level(
             context,
-            &cluster_version::command_requirement("override", Feature::Overrides),
+            &cluster_version::subcommand_level_requirement("override", Feature::Overrides),
         )
         .await?;
     let now = unix_ms();
@@ -104,9 +104,9 @@ async fn execute_override(
     })
 }
 
-/// Validates the request and returns its verdict, or `None` to clear the override.
+/// Validates the request and returns the weight or health state to force, or `None` to clear the override.
 fn parse_verdict(request: &v1::SetOverrideRequest) -> Result<Option<Verdict>, CallError> {
-    validate_message(&request.message)?;
+    validate_message_len(&request.message)?;
     let invalid = |field, reason| Err(CallError::Field { field, reason });
     let max_lifetime = MAX_OVERRIDE_LIFETIME.as_millis();
     if u128::from(request.lifetime_ms) > max_lifetime {

@@ -45,11 +45,11 @@ impl PeerService {
         Self { handles, readiness_batcher: ReadinessBatcher::default() }
     }
 
-    async fn admit(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
+    async fn admit_node(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
         let caller = request.extensions().get::<Caller>().cloned();
         // Not safe to retry: a second admission would assign another ID, leaving the first as a voter that never
         // starts.
-        let context = CallContext::unrepeatable(&request);
+        let context = CallContext::for_non_idempotent_call(&request);
         let message = request.into_inner();
         let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
             .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })?;
@@ -111,12 +111,12 @@ impl PeerService {
                 reason: format!("wrong node ID {}: this is node {}", batch.to, identity.id),
             });
         }
-        let (from, view) = (NodeId(batch.from), self.handles.fleet.authenticator().view());
+        let (from, view) = (NodeId(batch.from), self.handles.fleet.authenticator().fleet_view());
         let claim = Claim { node: Some(from), epoch: Some(batch.epoch), ..claim.clone() };
         match self
             .handles
             .fleet
-            .check_peer_membership(&view, &self.handles.clones, &claim, batch.incarnation)
+            .check_peer_membership(&view, &self.handles.clone_detector, &claim, batch.incarnation)
             .await?
         {
             Judgement::Member => {}
@@ -143,7 +143,7 @@ impl PeerService {
         level: u32,
     ) -> Result<JoinResponse, CallError> {
         let name = candidate.name.clone();
-        let _admission = self.handles.fleet.check_join_level(&name, level).await?;
+        let _admission = self.handles.fleet.check_joiner_feature_level(&name, level).await?;
         let outcome = self.handles.fleet.leader.propose(Command::Admit(candidate)).await?;
         let Outcome::Admitted { id } = outcome else {
             return Err(CallError::unexpected_outcome(&outcome));
@@ -153,8 +153,8 @@ impl PeerService {
     }
 }
 
-/// Returns the request's connection digests. Rejects more than a sample's worth, which no agent sends.
-fn parse_digests(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
+/// Returns the connection digests of a `Compare` request. Rejects more digests than an agent ever samples.
+fn parse_connection_digests(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
     let count = request.digests.len();
     if count > SAMPLE {
         let reason = format!("{count} connection digests exceed the limit of {SAMPLE}");
@@ -180,14 +180,14 @@ impl Peer for PeerService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        Ok(Response::new(self.admit(request).await?))
+        Ok(Response::new(self.admit_node(request).await?))
     }
 
     async fn report(
         &self,
         request: Request<wire::ReportRequest>,
     ) -> Result<Response<wire::ReportResponse>, Status> {
-        let context = CallContext::repeatable(&request);
+        let context = CallContext::for_idempotent_call(&request);
         let readiness = Readiness::from(request.get_ref().readiness.clone().unwrap_or_default());
         if !(context.forwarded
             && request.extensions().get::<Identified>().is_some_and(|it| it.is_director()))
@@ -241,11 +241,11 @@ impl Peer for PeerService {
             return Err(CallError::Field { field: "fleet", reason }.into());
         }
         let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
-        let view = self.handles.fleet.authenticator().view();
+        let view = self.handles.fleet.authenticator().fleet_view();
         let judgement = self
             .handles
             .fleet
-            .check_peer_membership(&view, &self.handles.clones, &claim, incarnation)
+            .check_peer_membership(&view, &self.handles.clone_detector, &claim, incarnation)
             .await;
         let (verdict, reason) = match judgement.map_err(CallError::from)? {
             Judgement::Member => (Verdict::Member, String::new()),
@@ -276,10 +276,14 @@ impl Peer for PeerService {
         request: Request<wire::ResignRequest>,
     ) -> Result<Response<wire::ResignResponse>, Status> {
         check_sender(&request, request.get_ref().id)?;
-        let deadline = CallContext::repeatable(&request).deadline;
+        let deadline = CallContext::for_idempotent_call(&request).deadline;
         self.handles
             .fleet
-            .handle_shutdown_notice(&self.handles.resignations, request.into_inner(), deadline)
+            .handle_shutdown_notice(
+                &self.handles.voter_shutdown_notices,
+                request.into_inner(),
+                deadline,
+            )
             .await?;
         Ok(Response::new(wire::ResignResponse {}))
     }
@@ -352,7 +356,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::RejoinRequest>,
     ) -> Result<Response<wire::RejoinResponse>, Status> {
-        Ok(Response::new(super::rejoin::permit(&self.handles.pki, request).await?))
+        Ok(Response::new(super::rejoin::authorize_rejoin(&self.handles.pki, request).await?))
     }
 
     async fn announce(
@@ -371,7 +375,7 @@ impl Peer for PeerService {
         Ok(Response::new(
             probe_server::handle_probe_request(
                 &self.handles.fleet,
-                &self.handles.programs,
+                &self.handles.allowed_programs,
                 request,
             )
             .await?,
@@ -382,7 +386,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::SecondOpinionRequest>,
     ) -> Result<Response<wire::ProbeResponse>, Status> {
-        let (fleet, programs) = (&self.handles.fleet, &self.handles.programs);
+        let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
         Ok(Response::new(probe_server::second_opinion(fleet, programs, request.get_ref()).await?))
     }
 
@@ -391,7 +395,7 @@ impl Peer for PeerService {
         request: Request<wire::ForeseeRequest>,
     ) -> Result<Response<wire::ForeseeResponse>, Status> {
         let wire::ForeseeRequest { entry, revision } = request.into_inner();
-        let node = dry_run::preview_entry(&self.handles.kernel, &entry, revision).await?;
+        let node = dry_run::preview_entry(&self.handles.kernel_reader, &entry, revision).await?;
         Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
     }
 
@@ -406,14 +410,14 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::EnrolRequest>,
     ) -> Result<Response<wire::EnrolResponse>, Status> {
-        Ok(Response::new(enrolment::enrol(&self.handles.pki, request).await?))
+        Ok(Response::new(enrolment::enrol_node(&self.handles.pki, request).await?))
     }
 
     async fn renew(
         &self,
         request: Request<wire::RenewRequest>,
     ) -> Result<Response<wire::RenewResponse>, Status> {
-        Ok(Response::new(enrolment::renew(&self.handles.pki, &request)?))
+        Ok(Response::new(enrolment::renew_node_certificate(&self.handles.pki, &request)?))
     }
 
     async fn fetch_lease_key(
@@ -434,7 +438,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::CompareRequest>,
     ) -> Result<Response<wire::CompareResponse>, Status> {
-        let digests = parse_digests(request.get_ref())?;
+        let digests = parse_connection_digests(request.get_ref())?;
         let doing = "compare the IPVS connections";
         let result = failback::handle_compare_request(digests).await;
         Ok(Response::new(
@@ -458,7 +462,7 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::OrderResponse>, Status> {
         let doing = "read the order of real servers";
         let result = hash_scheduler_sync::handle_order_request(
-            &self.handles.hash_order,
+            &self.handles.hash_scheduler_sync,
             &request.into_inner(),
         )
         .await;

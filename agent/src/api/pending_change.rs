@@ -1,6 +1,6 @@
 //! Proposes changes that await confirmation.
 
-use lvsmesh_core::auto_rollback::healthy_targets;
+use lvsmesh_core::auto_rollback::healthy_services_and_groups;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, TentativeChange};
 use lvsmesh_core::model::DocumentDelta;
 
@@ -9,7 +9,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::local_service_health::Observer;
 
-/// Maximum number of proposals when other changes keep being committed first.
+/// Maximum attempts to propose a change when concurrent changes keep making its base revision stale.
 const MAX_ATTEMPTS: u32 = 5;
 
 /// Handles for committing a document and assessing service health for its automatic rollback.
@@ -20,7 +20,7 @@ pub(crate) struct ChangeHandles {
 }
 
 /// Proposes a change that awaits confirmation, as a delta against the current document.
-pub(super) async fn propose(
+pub(super) async fn propose_tentative_change(
     changes: &ChangeHandles,
     context: &CallContext,
     request_id: &str,
@@ -52,7 +52,7 @@ pub(super) async fn propose(
         let change = TentativeChange {
             amend,
             within_ms,
-            well: healthy_targets(&state, &changes.observer.verdict_facts(&state)),
+            well: healthy_services_and_groups(&state, &changes.observer.verdict_facts(&state)),
         };
         match changes
             .fleet

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{healthy_targets, regressions};
+use lvsmesh_core::auto_rollback::{describe_regressions, healthy_services_and_groups};
 use lvsmesh_core::change_preview::ProjectedState;
 use lvsmesh_core::command::{Amend, Apply, Command};
 use lvsmesh_core::model::{Document, DocumentDelta, Member};
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use super::apply::{
-    document_warnings, preview_apply, required_feature, restore_hidden_keys_and_validate,
+    document_warnings, feature_needed_by_apply, preview_apply, restore_hidden_keys_and_validate,
 };
 use super::dry_run;
 use super::vip_interface_check;
@@ -29,7 +29,7 @@ use crate::transport::channels::one_line;
 /// tenth of this.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn plan(
+pub(super) async fn plan_change(
     kernel: &KernelReader,
     context: &CallContext,
     request: v1::PlanRequest,
@@ -48,11 +48,12 @@ pub(super) async fn plan(
         let mut document = Document::try_from(document)
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
         let mut warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
-        let need = required_feature(&document);
-        kernel.fleet.check_member_levels(&need).await?;
+        let need = feature_needed_by_apply(&document);
+        kernel.fleet.check_member_feature_levels(&need).await?;
         warnings.extend(document_warnings(&kernel.fleet, &document).await);
-        warnings.extend(cluster_version::dry_run_raise_warning(&need, &state));
-        let unclaimable = vip_interface_check::unclaimable_groups(&kernel.fleet, &document).await;
+        warnings.extend(cluster_version::dry_run_version_bump_warning(&need, &state));
+        let unclaimable =
+            vip_interface_check::groups_without_interface(&kernel.fleet, &document).await;
         let (author, message) = (context.author.clone(), String::new());
         let delta = DocumentDelta::between(state.document(), &document);
         let apply =
@@ -73,8 +74,8 @@ pub(super) async fn plan(
         }));
         if let Ok(ahead) = ProjectedState::new(&state, command.clone()) {
             let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
-            let healthy_before = healthy_targets(&state, &Facts::held(true));
-            response.outages = regressions(
+            let healthy_before = healthy_services_and_groups(&state, &Facts::held(true));
+            response.outages = describe_regressions(
                 &ahead.settled,
                 &Facts { holding, ..Facts::default() },
                 &healthy_before,
@@ -83,7 +84,7 @@ pub(super) async fn plan(
     }
     response.nodes = collect_node_plans(kernel, context, members, command, revision).await;
     if state.document().routed().next().is_some() {
-        response.connections_cut = Some(total_connections_cut(
+        response.connections_cut = Some(total_dropped_connections(
             &response.nodes,
             state.document().fleet.ipvs.sync.is_some(),
         ));
@@ -91,9 +92,9 @@ pub(super) async fn plan(
     Ok(response)
 }
 
-/// Returns the total number of connections that the change would drop. Held groups have their connections on the
-/// holder. Routed groups spread theirs over all directors, and with a sync daemon each director has a copy of all.
-fn total_connections_cut(nodes: &[v1::PlannedNode], has_sync_daemon: bool) -> u64 {
+/// Returns the total number of connections that the change would drop. Only the holder counts for a VRRP group. Routed
+/// groups spread connections over all directors, and with a sync daemon each director has a copy of all.
+fn total_dropped_connections(nodes: &[v1::PlannedNode], has_sync_daemon: bool) -> u64 {
     let held = nodes
         .iter()
         .filter(|it| it.holding)

@@ -4,18 +4,18 @@ use futures_util::future::join_all;
 use lvsmesh_proto::v1;
 use tonic::{Request, Status};
 
-use super::explain_weights::select_chains;
+use super::explain_weights::select_weight_explanations;
 use crate::data_path::DataPath;
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
 
-pub(super) async fn probe(
+pub(super) async fn probe_service(
     data_path: &DataPath,
     request: Request<v1::ProbeServiceRequest>,
 ) -> Result<v1::ProbeServiceResponse, CallError> {
-    let (context, request) = (CallContext::repeatable(&request), request.into_inner());
+    let (context, request) = (CallContext::for_idempotent_call(&request), request.into_inner());
     let state = data_path.fleet.applied_state();
-    select_chains(&state, &request.service, &request.real_server)?;
+    select_weight_explanations(&state, &request.service, &request.real_server)?;
     let service = state.document().services.iter().find(|it| it.name == request.service);
     let Some(routed_group) = service
         .and_then(|it| state.document().routed_group(it))

@@ -31,19 +31,19 @@ const MAX_QUEUED_RESPONSES: usize = 4;
 /// Maximum number of real servers in one message, the same as for a file source.
 const MAX_REAL_SERVERS: usize = 500_000;
 
-/// Handles used by `SyncPool`.
+/// Dependencies of the `SyncPool` RPC, through which a client pushes a pool's real servers.
 #[derive(Clone, Debug)]
 pub(crate) struct PoolSync {
     pub(crate) fleet: FleetHandle,
     pub(crate) push_queues: PushQueues,
 }
 
-/// Handles the stream if this node is the leader, and otherwise forwards it to the leader.
-pub(super) async fn sync(
+/// Serves a `SyncPool` stream if this node is the leader, and otherwise forwards it to the leader.
+pub(super) async fn sync_pool(
     pools: &PoolSync,
     request: Request<Streaming<SyncPoolRequest>>,
 ) -> Result<ResponseStream, Status> {
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let mut messages = request.into_inner();
     let leader = pools.fleet.leader.call(
         &context,
@@ -94,7 +94,7 @@ async fn serve_stream(
     responses: &mpsc::Sender<Result<SyncPoolResponse, Status>>,
 ) -> Result<(), Status> {
     let mut status = fleet.raft.status.clone();
-    let mut processed = client.initial_count;
+    let mut processed = client.update_count_at_connect;
     loop {
         tokio::select! {
             message = messages.message() => {

@@ -19,9 +19,9 @@ use crate::transport::channels::Channels;
 /// Time to wait for the leader before falling back to this node's applied state.
 const LEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reads the latest state from the leader, or this node's applied state if there is none. Returns the result and
+/// Reads the latest state from the leader or, without a quorum, this node's applied state. Returns the result and
 /// whether it may be stale.
-pub(super) async fn read<T, R>(
+pub(super) async fn read_from_leader_or_local<T, R>(
     fleet: &FleetHandle,
     mut context: CallContext,
     read_local: impl Fn(&State) -> Result<T, CallError>,
@@ -58,7 +58,7 @@ where
 }
 
 /// Returns the document of a revision, or the current one for 0, as a client at `client_level` can read it.
-pub(super) fn get(
+pub(super) fn get_document(
     state: &State,
     revision: u64,
     client_level: u32,
@@ -96,7 +96,7 @@ fn describe_drains_and_overrides(state: &State) -> Vec<String> {
     drains.chain(overrides).collect()
 }
 
-pub(super) fn history(state: &State, limit: u32) -> v1::HistoryResponse {
+pub(super) fn list_revisions(state: &State, limit: u32) -> v1::HistoryResponse {
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     let revisions = state.history().summaries().rev().take(limit).map(Into::into).collect();
     let audit_records = state.audit_log().all().rev().take(limit).map(Into::into).collect();

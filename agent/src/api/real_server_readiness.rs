@@ -25,7 +25,7 @@ const MAX_REPORTS_PER_ENTRY: usize = 1000;
 
 type ResultSender = oneshot::Sender<Result<(), String>>;
 
-/// Queue of reports for the next batch.
+/// Collects readiness reports, so that several are committed in one log entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadinessBatcher(Arc<Mutex<Vec<(Readiness, ResultSender)>>>);
 
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn concurrent_reports_share_an_entry_and_late_report_gets_its_own() {
+    async fn reports_share_a_log_entry_only_when_they_arrive_within_batch_window() {
         let (reports, entries) = (ReadinessBatcher::default(), Arc::new(Mutex::new(Vec::new())));
         let report = async |node| {
             let entries = Arc::clone(&entries);

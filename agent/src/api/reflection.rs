@@ -22,7 +22,7 @@ fn public_descriptors() -> Result<FileDescriptorSet, Error> {
     Ok(all)
 }
 
-fn builder() -> Result<Builder<'static>, Error> {
+fn reflection_builder() -> Result<Builder<'static>, Error> {
     Ok(Builder::configure()
         .register_file_descriptor_set(public_descriptors()?)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -35,7 +35,7 @@ fn builder() -> Result<Builder<'static>, Error> {
 pub(super) fn v1_service(
     shutdown: &CancellationToken,
 ) -> Result<UntilShutdown<v1::ServerReflectionServer<impl v1::ServerReflection + use<>>>, Error> {
-    Ok(UntilShutdown { inner: builder()?.build_v1()?, shutdown: shutdown.clone() })
+    Ok(UntilShutdown { inner: reflection_builder()?.build_v1()?, shutdown: shutdown.clone() })
 }
 
 pub(super) fn v1alpha_service(
@@ -44,7 +44,7 @@ pub(super) fn v1alpha_service(
     UntilShutdown<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection + use<>>>,
     Error,
 > {
-    Ok(UntilShutdown { inner: builder()?.build_v1alpha()?, shutdown: shutdown.clone() })
+    Ok(UntilShutdown { inner: reflection_builder()?.build_v1alpha()?, shutdown: shutdown.clone() })
 }
 
 /// Wraps a service and ends its request streams at shutdown. Reflection clients keep their streams open indefinitely,
@@ -87,6 +87,6 @@ mod tests {
         assert_eq!(packages, ["lvsmesh.v1", "lvsmesh.v1"]);
         let imports = descriptors.file.iter().flat_map(|file| &file.dependency);
         assert!(imports.clone().all(|import| import.starts_with("lvsmesh/v1/")), "{descriptors:?}");
-        assert!(builder().unwrap().build_v1().is_ok());
+        assert!(reflection_builder().unwrap().build_v1().is_ok());
     }
 }

@@ -9,7 +9,7 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::peer_authentication::check_sender;
 use crate::pki::handle::Pki;
 
-pub(super) async fn permit(
+pub(super) async fn authorize_rejoin(
     pki: &Pki,
     request: Request<RejoinRequest>,
 ) -> Result<RejoinResponse, CallError> {

@@ -23,7 +23,7 @@ use crate::raft::RaftStatus;
 
 /// Time that the leader waits for responses from the remaining voters before a removal.
 const VOTER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time that a leader has to hand over before its own removal.
+/// Maximum time for a leader to transfer its leadership before it is removed.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,13 +32,13 @@ pub(super) enum Removal {
     Forced,
 }
 
-pub(super) async fn remove(
+pub(super) async fn remove_node(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
     removal: Removal,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
     let forced = removal == Removal::Forced;
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let name = message.name.clone();
     handover
@@ -47,9 +47,9 @@ pub(super) async fn remove(
         .call(
             &context,
             || async {
-                refuse_last_director(&handover.fleet, &name).await?;
+                refuse_removing_last_announcer(&handover.fleet, &name).await?;
                 if !forced {
-                    refuse_indispensable_holder(&handover.fleet, &name).await?;
+                    refuse_removal_without_successor(&handover.fleet, &name).await?;
                 }
                 prepare_removal(handover, &name, context.deadline).await?;
                 let pools = pools_listing_node(&handover.fleet.applied_state(), &name);
@@ -88,8 +88,8 @@ pub(super) async fn remove(
         .await
 }
 
-/// Like [`remove`], but can also remove the dead node of a pair, or a holder without a successor.
-pub(super) async fn force_remove(
+/// Like [`remove_node`], but can also remove the dead node of a two-voter fleet, or a holder without a successor.
+pub(super) async fn force_remove_node(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
@@ -115,10 +115,10 @@ pub(super) async fn force_remove(
             return Err(CallError::Field { field: "name", reason });
         }
     }
-    remove(handover, request, Removal::Forced).await
+    remove_node(handover, request, Removal::Forced).await
 }
 
-/// Removes the member's vote if it is the other of two voters and is unreachable. Returns whether the vote was removed.
+/// Removes an unreachable member from the voters if there are only two. Returns whether it was removed.
 pub(super) async fn exclude_unreachable_voter(fleet: &FleetHandle, member: &Member) -> bool {
     let is_pair = fleet.raft.status.borrow().voters.len() == 2;
     let excluded = is_pair
@@ -135,7 +135,7 @@ pub(super) async fn exclude_unreachable_voter(fleet: &FleetHandle, member: &Memb
 
 /// Refuses a removal that would withdraw the last route of a routed VIP group. An unreachable director can be removed,
 /// so that it can be replaced.
-async fn refuse_last_director(fleet: &FleetHandle, name: &str) -> Result<(), CallError> {
+async fn refuse_removing_last_announcer(fleet: &FleetHandle, name: &str) -> Result<(), CallError> {
     let state = fleet.applied_state();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
     let group = state.document().routed().find(|vip| is_last(&state, vip, member));
@@ -147,8 +147,11 @@ async fn refuse_last_director(fleet: &FleetHandle, name: &str) -> Result<(), Cal
     }
 }
 
-/// Refuses to remove the holder while its standbys could not serve. The only director can be removed.
-async fn refuse_indispensable_holder(fleet: &FleetHandle, name: &str) -> Result<(), CallError> {
+/// Refuses to remove the holder if no standby could take over. A fleet's only director can be removed.
+async fn refuse_removal_without_successor(
+    fleet: &FleetHandle,
+    name: &str,
+) -> Result<(), CallError> {
     if name != fleet.identity.name {
         return Ok(());
     }

@@ -25,13 +25,13 @@ const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 /// Maximum length of a node name pattern, in bytes.
 const MAX_NAME_PATTERN_LEN: usize = 63;
 
-pub(super) async fn create(
+pub(super) async fn create_token(
     pki: &Pki,
     request: Request<v1::CreateTokenRequest>,
 ) -> Result<v1::CreateTokenResponse, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
     // Not safe to retry, because the first token would stay valid although its text was lost.
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let template = parse_token_template(&message)?;
     pki.fleet
@@ -40,7 +40,7 @@ pub(super) async fn create(
             &context,
             || async {
                 let (token, join_token) =
-                    issue(&pki.fleet, keys, &context, &template, message.lifetime_ms).await?;
+                    issue_token(&pki.fleet, keys, &context, &template, message.lifetime_ms).await?;
                 Ok(v1::CreateTokenResponse {
                     token: Some((&token).into()),
                     text: join_token.to_string(),
@@ -59,7 +59,7 @@ pub(super) async fn create(
 }
 
 /// Creates a token with the roles, uses and limits of `template`. Runs on the leader.
-async fn issue(
+async fn issue_token(
     fleet: &FleetHandle,
     keys: &KeyStore,
     context: &CallContext,
@@ -105,11 +105,13 @@ pub(super) async fn issue_rejoin_token(
         names: member.name.clone(),
         ..v1::CreateTokenRequest::default()
     };
-    Ok(issue(fleet, keys, context, &parse_token_template(&request)?, request.lifetime_ms).await?.1)
+    Ok(issue_token(fleet, keys, context, &parse_token_template(&request)?, request.lifetime_ms)
+        .await?
+        .1)
 }
 
-/// Returns a director's gRPC address. Prefers this node, because another may be the dead one that the token is meant to
-/// replace.
+/// Returns the gRPC address of the director that a new node should contact. Prefers this node, because another director
+/// may be the dead one that is being replaced.
 fn join_address(fleet: &FleetHandle) -> String {
     let state = fleet.applied_state();
     let director =
@@ -200,16 +202,16 @@ fn parse_network(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(IpNet::from))
 }
 
-pub(super) async fn list(
+pub(super) async fn list_tokens(
     pki: &Pki,
     request: Request<v1::ListTokensRequest>,
 ) -> Result<v1::ListTokensResponse, CallError> {
     if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
-    let (response, stale) = read_desired_state::read(
+    let (response, stale) = read_desired_state::read_from_leader_or_local(
         &pki.fleet,
-        CallContext::repeatable(&request),
+        CallContext::for_idempotent_call(&request),
         |state| {
             let tokens = state.join_tokens().tokens().map(Into::into).collect();
             Ok(v1::ListTokensResponse { tokens, stale: false })
@@ -223,14 +225,14 @@ pub(super) async fn list(
     Ok(v1::ListTokensResponse { stale, ..response })
 }
 
-pub(super) async fn revoke(
+pub(super) async fn revoke_token(
     pki: &Pki,
     request: Request<v1::RevokeTokenRequest>,
 ) -> Result<v1::RevokeTokenResponse, CallError> {
     if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
-    let context = CallContext::unrepeatable(&request);
+    let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     pki.fleet
         .leader

@@ -11,7 +11,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::NodeError;
 
-pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
+pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
     let mut reports = fleet.query_members().await;
     let state = fleet.applied_state();
     let node = |member: &Member| {
@@ -38,17 +38,17 @@ pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
     }
 }
 
-pub(super) async fn finalize(
+pub(super) async fn finalize_upgrade(
     fleet: &FleetHandle,
     request: Request<v1::FinalizeUpgradeRequest>,
 ) -> Result<v1::FinalizeUpgradeResponse, CallError> {
     let context =
-        CallContext::repeatable_with_author(&request, &request.get_ref().unverified_author);
+        CallContext::for_idempotent_call_by(&request, &request.get_ref().unverified_author);
     let message = request.into_inner();
     let need =
         Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };
     // Check here as well as on the leader, because an older leader does not support this RPC.
-    fleet.check_member_levels(&need).await?;
+    fleet.check_member_feature_levels(&need).await?;
     let on_leader = async || {
         let from = fleet.raise_cluster_version(&context, &need).await?;
         let to = fleet.applied_state().cluster_version();

@@ -15,15 +15,15 @@ pub(super) async fn missing_interface_warnings(
     document: &Document,
 ) -> Vec<String> {
     let state = fleet.applied_state();
-    let current_interfaces: BTreeSet<&str> = interfaces(state.document()).collect();
-    if interfaces(document).all(|interface| current_interfaces.contains(interface)) {
+    let current_interfaces: BTreeSet<&str> = vip_interfaces(state.document()).collect();
+    if vip_interfaces(document).all(|interface| current_interfaces.contains(interface)) {
         return Vec::new();
     }
     format_missing_interfaces(&state, &fleet.query_directors().await, document)
 }
 
 /// Returns the VIP groups whose interface exists on no reachable director, each with a reason.
-pub(super) async fn unclaimable_groups(
+pub(super) async fn groups_without_interface(
     fleet: &FleetHandle,
     document: &Document,
 ) -> BTreeMap<String, String> {
@@ -37,7 +37,7 @@ pub(super) async fn unclaimable_groups(
         .collect()
 }
 
-fn interfaces(document: &Document) -> impl Iterator<Item = &str> {
+fn vip_interfaces(document: &Document) -> impl Iterator<Item = &str> {
     document.held().map(|vip| vip.interface.as_str())
 }
 

@@ -35,7 +35,7 @@ pub async fn join_if_configured(path: &Path, insecure: bool) {
     let _hangups = signal(SignalKind::hangup());
     notify_systemd(&[NotifyState::Ready]);
     tokio::select! {
-        () = retry_join(path, insecure) => {}
+        () = retry_until_joined(path, insecure) => {}
         () = feed_watchdog(|| raw_now().0, CancellationToken::new()) => {}
         _ = serve_health_endpoints(&config) => {}
     }
@@ -60,7 +60,7 @@ async fn serve_health_endpoints(config: &Config) -> Infallible {
     std::future::pending().await
 }
 
-async fn retry_join(path: &Path, insecure: bool) {
+async fn retry_until_joined(path: &Path, insecure: bool) {
     let mut logged: BTreeMap<String, String> = BTreeMap::new();
     for attempt_index in 0_usize.. {
         let Some(join) = config_if_join_pending(path).and_then(|it| it.join) else { return };
@@ -97,7 +97,7 @@ async fn try_join(
     let address = bootstrap::resolve(peer)?;
     let mut machine = Machine::load(path, &MachineOptions::default(), Some(address))?;
     let token = join.token_file.as_deref().map(enrol::read_token).transpose()?;
-    machine.check_ports()?;
+    machine.check_ports_available()?;
     // Test the connection first, because a join request to a dead peer takes long to time out.
     let connected = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await? }.await;
     drop(

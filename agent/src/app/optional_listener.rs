@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns the listener from the `first` bind attempt, or calls `retry` until it succeeds.
+/// Returns the listener in `first`, or calls `retry` until it binds. Meanwhile `errors` has the error under `key`.
 pub(super) async fn bind_with_retry<
     T,
     E: std::error::Error + 'static,

@@ -22,7 +22,7 @@ use crate::tls::credentials::{Credentials, TlsError};
 const FILE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Reloader {
-    pub(super) path: PathBuf,
+    pub(super) config_path: PathBuf,
     /// The configuration in use.
     pub(super) config: watch::Sender<Arc<Config>>,
     pub(super) allowed_programs: Arc<AllowedPrograms>,
@@ -41,7 +41,7 @@ pub(super) async fn run(reloader: Arc<Mutex<Reloader>>, mut hangups: Signal) {
     loop {
         tokio::select! {
             Some(()) = hangups.recv() => drop(reloader.lock().await.reload().await),
-            _ = ticks.tick() => reloader.lock().await.check_files().await,
+            _ = ticks.tick() => reloader.lock().await.poll_config_and_certificates().await,
         }
     }
 }
@@ -49,16 +49,16 @@ pub(super) async fn run(reloader: Arc<Mutex<Reloader>>, mut hangups: Signal) {
 impl Reloader {
     /// Reloads `agent.toml`. Fails unless the whole file is in effect afterwards.
     pub(super) async fn reload(&mut self) -> Result<(), String> {
-        tracing::info!(path = %self.path.display(), "reloading the configuration");
+        tracing::info!(path = %self.config_path.display(), "reloading the configuration");
         tls::clear_system_roots_cache();
         let result = self.apply_config().await;
         self.last_certificate_warning = None;
-        self.check_files().await;
+        self.poll_config_and_certificates().await;
         result.inspect_err(|error| tracing::error!(error, "cannot reload the configuration"))
     }
 
     async fn load_config(&self) -> Result<Config, String> {
-        let path = self.path.clone();
+        let path = self.config_path.clone();
         let loaded = spawn_blocking(move || Config::load(&path)).await;
         loaded.map_err(|error| error.to_string())?.map_err(|error| chain(&error))
     }
@@ -72,7 +72,7 @@ impl Reloader {
             tracing::info!(log, "telemetry.log reloaded");
         }
         if fresh.scripts().next().is_some() {
-            Runner::in_run_dir(&running.run_dir).reload().await?;
+            Runner::in_run_dir(&running.run_dir).request_config_reload().await?;
         }
         let (restart_keys, next) = (
             keys_needing_restart(&running, &fresh).join(", "),
@@ -82,8 +82,9 @@ impl Reloader {
             Some(name) => next.notify_scripts.contains_key(name),
             None => !next.notify.is_empty(),
         };
-        self.notify_results
-            .send_modify(|results| results.failing.retain(|(key, _), _| is_configured(key)));
+        self.notify_results.send_modify(|results| {
+            results.current_failures.retain(|(key, _), _| is_configured(key))
+        });
         self.allowed_programs.reload(&next);
         self.config.send_replace(Arc::new(next));
         if restart_keys.is_empty() {
@@ -92,7 +93,7 @@ impl Reloader {
         Err(format!("restart the agent to apply {restart_keys}; any other changes were applied"))
     }
 
-    async fn check_files(&mut self) {
+    async fn poll_config_and_certificates(&mut self) {
         let (fresh, running) = (self.load_config().await, Arc::clone(&self.config.borrow()));
         let warning = match fresh {
             Ok(fresh) if fresh == *running => None,
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_keys_that_need_restart_are_listed() {
+    fn only_non_reloadable_changes_are_listed_as_needing_restart() {
         let running = config_with("");
         assert_eq!(
             keys_needing_restart(&running, &config_with("[telemetry]\nlog = \"debug\"")),

@@ -16,7 +16,7 @@ pub(super) type TaskExit = (&'static str, Result<(), AppError>);
 pub(super) struct Spawner<'a>(pub(super) &'a mut JoinSet<TaskExit>);
 
 impl Spawner<'_> {
-    pub(super) fn task(
+    pub(super) fn spawn_task(
         &mut self,
         name: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
@@ -27,7 +27,7 @@ impl Spawner<'_> {
         });
     }
 
-    pub(super) fn fallible_task<E: Into<AppError>>(
+    pub(super) fn spawn_fallible_task<E: Into<AppError>>(
         &mut self,
         name: &'static str,
         future: impl Future<Output = Result<(), E>> + Send + 'static,
@@ -35,9 +35,9 @@ impl Spawner<'_> {
         self.0.spawn(async move { (name, future.await.map_err(Into::into)) });
     }
 
-    /// Like [`Self::task`], but on a dedicated thread. Intended for light but frequent work, where each subtask would
-    /// wake a second worker thread of the shared runtime.
-    pub(super) fn task_on_own_thread(
+    /// Spawns a task on a dedicated thread. Intended for light but frequent work, where each subtask would wake a
+    /// second worker thread of the shared runtime.
+    pub(super) fn spawn_on_own_thread(
         &mut self,
         name: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
@@ -53,7 +53,7 @@ impl Spawner<'_> {
             let _waited = result_tx.send(result);
         };
         let thread = thread::Builder::new().name("apart".to_owned()).spawn(run);
-        self.fallible_task(name, async move {
+        self.spawn_fallible_task(name, async move {
             let spawn_error = system_error(format!("start a thread for {name}"));
             match (thread, result_rx.await) {
                 (Err(error), _) | (Ok(_), Ok(Err(error))) => Err(spawn_error(error)),

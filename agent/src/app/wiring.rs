@@ -48,9 +48,9 @@ use crate::{discovery, routed_vips, service_registration};
 
 pub(super) struct Wiring<'a> {
     pub(super) handles: Handles,
-    local: Arc<LocalNode>,
-    senders: &'a ObserverSenders,
-    metrics: Sources,
+    local_node: Arc<LocalNode>,
+    observer_senders: &'a ObserverSenders,
+    metric_sources: Sources,
     routed_rounds: watch::Sender<Option<RoutedRound>>,
     /// The claimed VIP groups whose routes are installed.
     groups_with_routes: watch::Sender<BTreeSet<String>>,
@@ -59,109 +59,109 @@ pub(super) struct Wiring<'a> {
 impl<'a> Wiring<'a> {
     pub(super) fn new(
         fleet: FleetHandle,
-        local: Arc<LocalNode>,
-        senders: &'a ObserverSenders,
+        local_node: Arc<LocalNode>,
+        observer_senders: &'a ObserverSenders,
         sessions: Option<Sessions>,
         telemetry: &Telemetry,
     ) -> Self {
-        let config = &local.config;
+        let config = &local_node.startup_config;
         let failures = Arc::new(health::saved_failures::load(&config.run_dir));
-        senders.routed_results.send_modify(|results| results.failures = failures);
-        let metrics = Sources {
+        observer_senders.routed_results.send_modify(|results| results.failures = failures);
+        let metric_sources = Sources {
             served: fleet.serving.subscribe(),
-            observer: local.observer.clone(),
-            survival: local.failover_readiness.clone(),
+            observer: local_node.observer.clone(),
+            survival: local_node.failover_readiness.clone(),
             raft: fleet.raft.clone(),
             lease: fleet.lease.clone(),
-            report: local.report.clone(),
+            report: local_node.node_report.clone(),
             membership: fleet.membership.clone(),
-            credentials: local.credentials.clone(),
+            credentials: local_node.credentials.clone(),
             traffic: Traffic::new(config.telemetry.real_servers),
             exemplars: telemetry.exemplars(),
-            undelivered: local.notification_failures.clone(),
-            unpublished: local.registry_failures.clone(),
+            undelivered: local_node.notification_failures.clone(),
+            unpublished: local_node.registry_failures.clone(),
             node: config.name.clone(),
         };
-        let sources = metrics.clone();
+        let sources = metric_sources.clone();
         let diagnostics = Diagnostics::new(telemetry.log_buffer(), move || {
             let sources = sources.clone();
             async move { metrics::endpoint::text(&sources).await }
         });
-        let (shutdown, rate_limit) = (CancellationToken::new(), RateLimiter::default());
+        let (shutdown, login_rate_limiter) = (CancellationToken::new(), RateLimiter::default());
         let owner_record =
             OwnerRecord::in_data_dir(&config.data_dir).with_fallback_dir(&config.run_dir);
-        let kernel = KernelReader {
+        let kernel_reader = KernelReader {
             fleet: fleet.clone(),
             owner_record,
-            probe_templates: senders.probe_templates.subscribe(),
+            probe_templates: observer_senders.probe_templates.subscribe(),
         };
         let routed_rounds = watch::Sender::default();
         let handles = Handles {
             pki: Pki {
                 fleet: fleet.clone(),
-                credentials: local.credentials.clone(),
-                keys: local.key_store.clone(),
-                lease_keyring: local.lease_keyring.clone(),
+                credentials: local_node.credentials.clone(),
+                keys: local_node.key_store.clone(),
+                lease_keyring: local_node.lease_keyring.clone(),
                 certificate_lifetime: config.certificate_lifetime,
-                rate_limit: rate_limit.clone(),
+                rate_limit: login_rate_limiter.clone(),
             },
             data_path: DataPath {
                 fleet: fleet.clone(),
-                observer: local.observer.clone(),
-                path_faults: senders.own_path_faults.clone(),
-                probe_templates: senders.probe_templates.clone(),
+                observer: local_node.observer.clone(),
+                path_faults: observer_senders.own_path_faults.clone(),
+                probe_templates: observer_senders.probe_templates.clone(),
                 interfaces: config.interfaces.clone(),
                 monitor_state: Arc::default(),
             },
-            changes: ChangeHandles { fleet: fleet.clone(), observer: local.observer.clone() },
+            changes: ChangeHandles { fleet: fleet.clone(), observer: local_node.observer.clone() },
             handover: vip_handover::Handover {
-                config: local.current_config.clone(),
+                config: local_node.current_config.clone(),
                 fleet: fleet.clone(),
-                report: local.report.clone(),
-                tracked: local.tracked.clone(),
-                failback: local.failback.clone(),
-                observer: local.observer.clone(),
-                readiness: local.failover_readiness.clone(),
+                node_report: local_node.node_report.clone(),
+                tracked_results: local_node.tracked_results.clone(),
+                failback: local_node.failback.clone(),
+                observer: local_node.observer.clone(),
+                readiness: local_node.failover_readiness.clone(),
             },
-            hash_order: hash_scheduler_sync::HashOrder {
+            hash_scheduler_sync: hash_scheduler_sync::HashOrder {
                 fleet: fleet.clone(),
-                rounds: routed_rounds.subscribe(),
-                routes: senders.routes.subscribe(),
-                report: local.report.clone(),
+                routed_rounds: routed_rounds.subscribe(),
+                routes: observer_senders.routes.subscribe(),
+                node_report: local_node.node_report.clone(),
             },
-            pools: PoolSync { fleet: fleet.clone(), push_queues: PushQueues::default() },
+            pool_sync: PoolSync { fleet: fleet.clone(), push_queues: PushQueues::default() },
             traces: Traces { fleet: fleet.clone(), trace_buffer: telemetry.trace_buffer() },
             doctor: Doctor {
                 fleet: fleet.clone(),
                 config: Arc::clone(config),
-                config_differences: Arc::clone(&local.config_differences),
-                credentials: local.credentials.clone(),
-                report: local.report.clone(),
-                observer: local.observer.clone(),
-                failover_readiness: local.failover_readiness.clone(),
+                config_differences: Arc::clone(&local_node.config_differences),
+                credentials: local_node.credentials.clone(),
+                report: local_node.node_report.clone(),
+                observer: local_node.observer.clone(),
+                failover_readiness: local_node.failover_readiness.clone(),
             },
             ui: WebUi {
                 fleet: fleet.clone(),
-                kernel: kernel.clone(),
+                kernel: kernel_reader.clone(),
                 sessions,
-                requires_login: local.credentials.is_some(),
-                rate_limit,
+                requires_login: local_node.credentials.is_some(),
+                login_rate_limiter,
                 shutdown: shutdown.clone(),
             },
-            reconcile_report: local.report.clone(),
-            clones: local.clone_detector.clone(),
-            resignations: watch::Sender::default(),
-            programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
+            reconcile_report: local_node.node_report.clone(),
+            clone_detector: local_node.clone_detector.clone(),
+            voter_shutdown_notices: watch::Sender::default(),
+            allowed_programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             fleet,
-            kernel,
+            kernel_reader,
             diagnostics,
             shutdown,
         };
         Self {
             handles,
-            local,
-            senders,
-            metrics,
+            local_node,
+            observer_senders,
+            metric_sources,
             routed_rounds,
             groups_with_routes: watch::Sender::default(),
         }
@@ -202,7 +202,7 @@ impl<'a> Wiring<'a> {
     }
 
     fn is_director(&self) -> bool {
-        self.local.config.roles.contains(&Role::Director)
+        self.local_node.startup_config.roles.contains(&Role::Director)
     }
 
     /// Spawns the tasks that program the kernel. Returns the state of the network links.
@@ -213,13 +213,13 @@ impl<'a> Wiring<'a> {
         mut report: watch::Sender<NodeReport>,
         guard: Option<Guard>,
     ) -> watch::Receiver<reconcile::Links> {
-        let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
+        let (fleet, interfaces) = (&self.handles.fleet, &self.local_node.startup_config.interfaces);
         let (links_sender, links) = watch::channel(reconcile::Links::default());
         let (kernel_events_tx, kernel_events) = mpsc::channel(reconcile::KERNEL_EVENT_CAPACITY);
         let (reinsert_tx, reinsert_rx) = mpsc::channel(1);
         let served = fleet.serving.subscribe();
-        let routed_results = self.senders.routed_results.subscribe();
-        let initial = reconcile::local_health_overlay::overlay(
+        let routed_results = self.observer_senders.routed_results.subscribe();
+        let initial = reconcile::local_health_overlay::with_local_failures(
             served.borrow().clone(),
             &routed_results.borrow().failures,
         );
@@ -229,17 +229,17 @@ impl<'a> Wiring<'a> {
             let published = std::mem::take(&mut report);
             let mandatory = mandatory_tracking::run(
                 report.subscribe(),
-                self.local.tracked.subscribe(),
+                self.local_node.tracked_results.subscribe(),
                 published,
             );
-            spawn.task("mandatory tracking", self.until_shutdown(mandatory));
+            spawn.spawn_task("mandatory tracking", self.until_shutdown(mandatory));
             let (sender, routing_state) = watch::channel(applied.borrow().clone());
             let rollback = routing_rollback::run(
                 self.fleet(),
                 sender,
-                self.senders.faults.reverted_revision.clone(),
+                self.observer_senders.faults.reverted_revision.clone(),
             );
-            spawn.task("rollback of routes", self.until_shutdown(rollback));
+            spawn.spawn_task("rollback of routes", self.until_shutdown(rollback));
             let routing = reconcile::routing::Routing {
                 interfaces: interfaces.clone(),
                 applied: routing_state,
@@ -248,28 +248,28 @@ impl<'a> Wiring<'a> {
                 guard: guard.clone(),
                 faults,
             };
-            spawn.task(
+            spawn.spawn_task(
                 "VIP routes",
                 routing.run_with_progress(self.groups_with_routes.clone(), self.shutdown_token()),
             );
             let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),
-                rounds: self.routed_rounds.subscribe(),
-                tracked: self.local.tracked.clone(),
-                probe_results: self.senders.routed_results.subscribe(),
-                daemon: self.local.config.routing.clone(),
-                hash_order: self.handles.hash_order.clone(),
-                put_back: reinsert_tx.clone(),
-                routes: self.senders.routes.clone(),
+                reconciler_rounds: self.routed_rounds.subscribe(),
+                tracked_items: self.local_node.tracked_results.clone(),
+                probe_results: self.observer_senders.routed_results.subscribe(),
+                routing_daemon: self.local_node.startup_config.routing.clone(),
+                hash_order: self.handles.hash_scheduler_sync.clone(),
+                reorder_requests: reinsert_tx.clone(),
+                routes: self.observer_senders.routes.clone(),
             };
-            spawn.task("routed VIPs", routed_vips::run(routed, self.shutdown_token()));
+            spawn.spawn_task("routed VIPs", routed_vips::run(routed, self.shutdown_token()));
         }
         let reconciler = Reconciler {
             routing: routing_faults,
             own: fleet.identity.id,
             interfaces: interfaces.clone(),
             kernel,
-            record: self.handles.kernel.owner_record.clone(),
+            record: self.handles.kernel_reader.owner_record.clone(),
             applied,
             links: links.clone(),
             news: kernel_events,
@@ -279,7 +279,7 @@ impl<'a> Wiring<'a> {
             report,
             routed: self.routed_rounds.clone(),
         };
-        spawn.task(
+        spawn.spawn_task(
             "local failures",
             reconcile::local_health_overlay::run(
                 served,
@@ -288,12 +288,12 @@ impl<'a> Wiring<'a> {
                 self.shutdown_token(),
             ),
         );
-        spawn.task(
+        spawn.spawn_task(
             "kernel monitor",
             reconcile::monitor(links_sender, kernel_events_tx, self.shutdown_token()),
         );
         let (mut applied, stop) = (reconciler.applied.clone(), self.shutdown_token());
-        spawn.fallible_task("reconciler", async move {
+        spawn.spawn_fallible_task("reconciler", async move {
             // Wait for the first applied entry: a joining node has only the member list, while its kernel may already
             // be serving.
             let joined =
@@ -303,10 +303,10 @@ impl<'a> Wiring<'a> {
                 Some(false) | None => Ok(()),
             }
         });
-        spawn.task(
+        spawn.spawn_task(
             "hash order",
             self.when_director_or_voter(hash_scheduler_sync::run(
-                self.handles.hash_order.clone(),
+                self.handles.hash_scheduler_sync.clone(),
                 reinsert_tx,
                 self.shutdown_token(),
             )),
@@ -319,40 +319,43 @@ impl<'a> Wiring<'a> {
         spawn: &mut Spawner<'_>,
         links: watch::Receiver<reconcile::Links>,
     ) {
-        let LocalNode { config, serving, health_view, tracked, .. } = &*self.local;
+        let LocalNode { startup_config, served_state, health_view, tracked_results, .. } =
+            &*self.local_node;
         let resources = health::CheckResources {
-            own: self.local.identity.id,
+            own: self.local_node.identity.id,
             files: raise_open_file_limit(),
-            programs: Arc::clone(&self.handles.programs),
+            programs: Arc::clone(&self.handles.allowed_programs),
             channels: self.handles.fleet.channels.clone(),
         };
         let standby = health::standby_probing::run(
-            serving.clone(),
+            served_state.clone(),
             resources.clone(),
             Arc::clone(health_view),
-            self.senders.routed_results.clone(),
+            self.observer_senders.routed_results.clone(),
             self.shutdown_token(),
         );
         let probes = health::run(
-            serving.clone(),
+            served_state.clone(),
             resources,
-            self.senders.check_progress.clone(),
+            self.observer_senders.check_progress.clone(),
             self.shutdown_token(),
         );
-        spawn.task_on_own_thread("health checks", async {
+        spawn.spawn_on_own_thread("health checks", async {
             ((), ()) = tokio::join!(probes, standby);
         });
-        let (run_dir, results) = (config.run_dir.clone(), self.senders.routed_results.subscribe());
-        spawn.task(
+        let (run_dir, results) =
+            (startup_config.run_dir.clone(), self.observer_senders.routed_results.subscribe());
+        spawn.spawn_task(
             "saved failures",
             health::saved_failures::run(run_dir, results, self.shutdown_token()),
         );
-        spawn.task("slow start", slow_start::run(serving.clone(), self.shutdown_token()));
-        spawn.task(
+        spawn
+            .spawn_task("slow start", slow_start::run(served_state.clone(), self.shutdown_token()));
+        spawn.spawn_task(
             "tracking",
             self.until_shutdown(health::track::monitor_items(
-                self.local.current_config.clone(),
-                tracked.clone(),
+                self.local_node.current_config.clone(),
+                tracked_results.clone(),
                 links,
             )),
         );
@@ -365,17 +368,17 @@ impl<'a> Wiring<'a> {
         stopping: &watch::Receiver<bool>,
     ) {
         let LocalNode {
-            config,
-            serving,
+            startup_config,
+            served_state,
             observer,
             discovery_warnings,
             notification_failures,
             registry_failures,
             ..
-        } = &*self.local;
-        let secrets = || Secrets::below(&config.secrets);
-        let push_queues = self.handles.pools.push_queues.clone();
-        spawn.task(
+        } = &*self.local_node;
+        let secrets = || Secrets::below(&startup_config.secrets);
+        let push_queues = self.handles.pool_sync.push_queues.clone();
+        spawn.spawn_task(
             "discovery",
             discovery::run(
                 self.fleet(),
@@ -385,7 +388,7 @@ impl<'a> Wiring<'a> {
                 self.shutdown_token(),
             ),
         );
-        spawn.task(
+        spawn.spawn_task(
             "publishing",
             service_registration::run(
                 self.fleet(),
@@ -395,10 +398,10 @@ impl<'a> Wiring<'a> {
                 self.shutdown_token(),
             ),
         );
-        spawn.task(
+        spawn.spawn_task(
             "notifications",
             delivery::run(
-                serving.clone(),
+                served_state.clone(),
                 observer.clone(),
                 notification_failures.clone(),
                 secrets(),
@@ -409,56 +412,66 @@ impl<'a> Wiring<'a> {
         let hooks = hooks::Hooks {
             groups_with_routes: self.groups_with_routes.clone(),
             fleet: self.fleet(),
-            config: self.local.current_config.clone(),
-            results: self.senders.notify_results.clone(),
-            report: self.local.report.clone(),
-            tracked: self.local.tracked.clone(),
+            config: self.local_node.current_config.clone(),
+            script_results: self.observer_senders.notify_results.clone(),
+            node_report: self.local_node.node_report.clone(),
+            tracked_items: self.local_node.tracked_results.clone(),
         };
         let command = hooks::Subscriber {
-            way: hooks::Sink::Command(config.notify.clone()),
-            pools: config.notify_pools,
-            real_servers: config.notify_real_servers,
+            way: hooks::Sink::Command(startup_config.notify.clone()),
+            pools: startup_config.notify_pools,
+            real_servers: startup_config.notify_real_servers,
         };
         let fifo = hooks::Subscriber {
-            way: hooks::Sink::Fifo(config.notify_fifo.clone().unwrap_or_default()),
+            way: hooks::Sink::Fifo(startup_config.notify_fifo.clone().unwrap_or_default()),
             pools: true,
             real_servers: true,
         };
-        let scripts = hooks::Subscriber::of_scripts(&config.notify_scripts, stopping);
+        let scripts = hooks::Subscriber::of_scripts(&startup_config.notify_scripts, stopping);
         for subscriber in [command, fifo].into_iter().chain(scripts) {
-            spawn
-                .task("notify hooks", hooks::run(subscriber, hooks.clone(), self.shutdown_token()));
+            spawn.spawn_task(
+                "notify hooks",
+                hooks::run(subscriber, hooks.clone(), self.shutdown_token()),
+            );
         }
     }
 
     pub(super) fn spawn_pki_tasks(&self, spawn: &mut Spawner<'_>) {
         let pki = || self.handles.pki.clone();
-        spawn.task("certificate renewal", renewal::run(pki(), self.shutdown_token()));
-        spawn.task("lease keys", lease_key_sync::run(pki(), self.shutdown_token()));
-        spawn.task("key rotation", rotation::run(pki(), self.shutdown_token()));
+        spawn.spawn_task("certificate renewal", renewal::run(pki(), self.shutdown_token()));
+        spawn.spawn_task("lease keys", lease_key_sync::run(pki(), self.shutdown_token()));
+        spawn.spawn_task("key rotation", rotation::run(pki(), self.shutdown_token()));
     }
 
     pub(super) fn spawn_controllers(&self, spawn: &mut Spawner<'_>, telemetry: &Telemetry) {
-        let LocalNode { identity, config, raft, serving, lease, report, observer, .. } =
-            &*self.local;
+        let LocalNode {
+            identity,
+            startup_config,
+            raft,
+            served_state,
+            lease,
+            node_report,
+            observer,
+            ..
+        } = &*self.local_node;
         let (handles, stop) = (&self.handles, || self.shutdown_token());
-        let (own_id, name, interfaces) = (identity.id, &identity.name, &config.interfaces);
-        spawn.task(
+        let (own_id, name, interfaces) = (identity.id, &identity.name, &startup_config.interfaces);
+        spawn.spawn_task(
             "election priority",
             election_priority::run(
                 own_id,
                 interfaces.clone(),
                 raft.clone(),
-                report.clone(),
+                node_report.clone(),
                 lease.clone(),
                 stop(),
             ),
         );
         let membership = membership::Membership {
             fleet: self.fleet(),
-            resignations: handles.resignations.clone(),
+            resignations: handles.voter_shutdown_notices.clone(),
         };
-        spawn.task("membership", membership::run(membership, stop()));
+        spawn.spawn_task("membership", membership::run(membership, stop()));
         let membership_check = MembershipCheck {
             identity: Arc::clone(identity),
             incarnation: handles.fleet.incarnation,
@@ -467,18 +480,30 @@ impl<'a> Wiring<'a> {
             patience: handles.fleet.timeouts.answer,
             membership: handles.fleet.membership.clone(),
         };
-        spawn.task("status reports", status_reports::run_collector(self.fleet(), stop()));
-        let consent =
-            sole_voter_consent::run(self.fleet(), self.senders.faults.awaiting_consent.clone());
-        spawn.task("sole voter consent", self.when_director_or_voter(self.until_shutdown(consent)));
-        let comparison = divergence::run(self.fleet(), self.senders.faults.diverged.clone());
+        spawn.spawn_task("status reports", status_reports::run_collector(self.fleet(), stop()));
+        let consent = sole_voter_consent::run(
+            self.fleet(),
+            self.observer_senders.faults.awaiting_consent.clone(),
+        );
+        spawn.spawn_task(
+            "sole voter consent",
+            self.when_director_or_voter(self.until_shutdown(consent)),
+        );
+        let comparison =
+            divergence::run(self.fleet(), self.observer_senders.faults.diverged_nodes.clone());
+        spawn.spawn_task(
+            "divergence check",
+            self.when_director_or_voter(self.until_shutdown(comparison)),
+        );
+        spawn.spawn_task("idle channels", handles.fleet.channels.clone().close_idle(stop()));
+        spawn.spawn_task("membership check", removal_detection::run(membership_check, stop()));
         spawn
-            .task("divergence check", self.when_director_or_voter(self.until_shutdown(comparison)));
-        spawn.task("idle channels", handles.fleet.channels.clone().close_idle(stop()));
-        spawn.task("membership check", removal_detection::run(membership_check, stop()));
-        spawn.task("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
-        spawn.task("override expiry", override_expiry::run(serving.clone(), name.clone(), stop()));
-        spawn.task(
+            .spawn_task("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
+        spawn.spawn_task(
+            "override expiry",
+            override_expiry::run(served_state.clone(), name.clone(), stop()),
+        );
+        spawn.spawn_task(
             "automatic rollback",
             self.when_director_or_voter(auto_rollback::run(
                 raft.clone(),
@@ -489,33 +514,33 @@ impl<'a> Wiring<'a> {
         );
         let reporter = real_server_readiness::ReadinessReporter {
             fleet: self.fleet(),
-            report: report.clone(),
+            report: node_report.clone(),
         };
-        spawn.task("readiness report", real_server_readiness::run(reporter, stop()));
+        spawn.spawn_task("readiness report", real_server_readiness::run(reporter, stop()));
         let monitor = cluster_event_recorder::EventMonitor {
             fleet: self.fleet(),
-            notification_failures: self.local.notification_failures.clone(),
-            registry_failures: self.local.registry_failures.clone(),
+            notification_failures: self.local_node.notification_failures.clone(),
+            registry_failures: self.local_node.registry_failures.clone(),
             observer: observer.clone(),
-            other_path_faults: self.senders.other_path_faults.clone(),
+            other_path_faults: self.observer_senders.other_path_faults.clone(),
         };
-        spawn.task(
+        spawn.spawn_task(
             "event monitor",
             self.when_director_or_voter(cluster_event_recorder::run(monitor, stop())),
         );
-        spawn.task(
+        spawn.spawn_task(
             "failback",
             self.when_director_or_voter(failback::run(handles.handover.clone(), stop())),
         );
-        spawn.task(
+        spawn.spawn_task(
             "ranking",
             self.when_director_or_voter(self.until_shutdown(director_ranking::rank_directors(
                 handles.handover.clone(),
-                config.track.interval,
-                self.senders.failover.clone(),
+                startup_config.track.interval,
+                self.observer_senders.failover_state.clone(),
             ))),
         );
-        spawn.task(
+        spawn.spawn_task(
             "failover traces",
             self.when_director_or_voter(failover_trace::run(
                 self.fleet(),
@@ -525,21 +550,21 @@ impl<'a> Wiring<'a> {
         );
         let prober = failover_readiness::Prober {
             fleet: self.fleet(),
-            config: self.local.current_config.clone(),
-            readiness: self.local.failover_readiness.clone(),
+            config: self.local_node.current_config.clone(),
+            readiness: self.local_node.failover_readiness.clone(),
             doctor: handles.doctor.clone(),
         };
-        spawn.task("failover readiness", failover_readiness::run(prober, stop()));
+        spawn.spawn_task("failover readiness", failover_readiness::run(prober, stop()));
         if self.is_director() {
-            spawn.task("data path", handles.data_path.clone().run(stop()));
+            spawn.spawn_task("data path", handles.data_path.clone().run(stop()));
             // On its own thread, because listing routes and addresses blocks.
-            spawn.task_on_own_thread(
+            spawn.spawn_on_own_thread(
                 "uplink probes",
                 self.until_shutdown(uplinks::probe_uplinks(
                     raft.clone(),
                     interfaces.clone(),
                     observer.clone(),
-                    self.senders.uplinks.clone(),
+                    self.observer_senders.uplinks.clone(),
                 )),
             );
         }
@@ -554,17 +579,18 @@ impl<'a> Wiring<'a> {
         ui: Option<Result<UiListener, ListenError>>,
         telemetry: &Telemetry,
     ) {
-        let sources = || self.metrics.clone();
+        let sources = || self.metric_sources.clone();
         if let Some(meter) = telemetry.meter() {
-            metrics::export(&meter, &self.metrics);
-            spawn.task("IPVS counters", sources().run_traffic_refresh(self.shutdown_token()));
+            metrics::export(&meter, &self.metric_sources);
+            spawn.spawn_task("IPVS counters", sources().run_traffic_refresh(self.shutdown_token()));
         }
-        let (listen, errors) = (&self.local.config.listen, &self.senders.faults.listener_errors);
+        let (listen, errors) =
+            (&self.local_node.startup_config.listen, &self.observer_senders.faults.listener_errors);
         if let Some((first, address)) = ui.zip(listen.page) {
             let listener =
                 bind_with_retry("page", first, move || UiListener::bind(address), errors.clone());
             let (ui, stop) = (self.handles.ui.clone(), self.shutdown_token());
-            spawn.task("web UI", async move {
+            spawn.spawn_task("web UI", async move {
                 if let Some(listener) = stop.run_until_cancelled(listener).await {
                     listener.serve(ui).await;
                 }
@@ -573,13 +599,13 @@ impl<'a> Wiring<'a> {
         let (address, metrics, stop) = (listen.metrics, sources(), self.shutdown_token());
         let endpoint =
             bind_with_retry("metrics", endpoint, move || Endpoint::bind(address), errors.clone());
-        spawn.task("metrics endpoint", async move {
+        spawn.spawn_task("metrics endpoint", async move {
             if let Some(endpoint) = stop.run_until_cancelled(endpoint).await {
                 endpoint.serve(metrics, stop).await;
             }
         });
         let targets = metrics::scrape_targets::router(self.handles.fleet.raft.clone());
         let routes = metrics::endpoint::router(sources()).merge(targets);
-        spawn.fallible_task("gRPC server", api.serve(self.handles.clone(), routes));
+        spawn.spawn_fallible_task("gRPC server", api.serve(self.handles.clone(), routes));
     }
 }

@@ -29,20 +29,20 @@ impl Default for Checks {
 
 pub(super) fn read_section(mut section: Section<'_>) -> Checks {
     let programs = read_programs(&mut section);
-    let scripts = script::read_named_tables(&mut section, "script", |entry| {
+    let scripts = script::read_named_subtables(&mut section, "script", |entry| {
         script::read_script(entry, script::CHECK_PLACEHOLDERS)
     });
     for name in scripts.keys().filter(|name| programs.commands.contains_key(*name)) {
         section.add_fault(&format!("script.{name}"), KeyError::DuplicateCheckName);
     }
-    section.finish();
+    section.reject_unknown_keys();
     Checks { scripts, ..programs }
 }
 
 /// Reads the keys `user` and `commands`.
 pub(super) fn read_programs(section: &mut Section<'_>) -> Checks {
-    let user = section.with_default("user", DEFAULT_USER, parse_string).unwrap_or_default();
-    let commands = section.optional("commands", parse_commands).unwrap_or_default();
+    let user = section.read_or_default("user", DEFAULT_USER, parse_string).unwrap_or_default();
+    let commands = section.read_optional("commands", parse_commands).unwrap_or_default();
     Checks { user, commands, scripts: BTreeMap::new() }
 }
 

@@ -14,12 +14,12 @@ pub(super) enum KeyError {
     Missing,
     #[error("unknown key; did you mean `{suggestion}`?")]
     Misspelt { suggestion: &'static str },
-    #[error("unknown key; expected one of {}", known.join(", "))]
-    Unknown { known: Vec<&'static str> },
-    #[error("unknown key; expected one of {}; is its `[section]` line commented out?", known.join(", "))]
-    UnknownAtTopLevel { known: Vec<&'static str> },
-    #[error("required with {other}")]
-    RequiredWith { other: &'static str },
+    #[error("unknown key; expected one of {}", known_keys.join(", "))]
+    Unknown { known_keys: Vec<&'static str> },
+    #[error("unknown key; expected one of {}; is its `[section]` line commented out?", known_keys.join(", "))]
+    UnknownAtTopLevel { known_keys: Vec<&'static str> },
+    #[error("required with {other_key}")]
+    RequiredWith { other_key: &'static str },
     #[error(
         "the profile `{profile}` sets this automatically; remove the key, or choose another profile"
     )]

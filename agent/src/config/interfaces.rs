@@ -8,7 +8,7 @@ use super::toml_reader::parse_string;
 /// `IFNAMSIZ` minus the NUL terminator.
 const MAX_NAME_LEN: usize = 15;
 
-pub(super) fn parse_mapping(value: toml::Value) -> Result<Interfaces, ValueError> {
+pub(super) fn parse_interface_mapping(value: toml::Value) -> Result<Interfaces, ValueError> {
     let toml::Value::Table(table) = value else {
         return Err(ValueError::wrong_type("names such as { eth0 = \"ens5\" }", &value));
     };
@@ -36,7 +36,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn names_are_mapped_and_invalid_names_are_rejected() {
+    fn interface_mapping_is_parsed_only_if_its_names_are_valid() {
         let read = |line: &str| {
             let text = format!(
                 "name = 'a'\nroles = ['director']\naddresses = ['192.0.2.1']\ninterfaces = {line}"

@@ -10,16 +10,16 @@ use super::value_parsers::{parse_absolute_path, parse_string_list};
 pub struct Join {
     /// Agents to contact, as `HOST` or `HOST:PORT`. Never empty.
     pub(crate) peers: Vec<String>,
-    /// `None` with `[tls]` or `--insecure`.
+    /// File that contains the join token. `None` with `[tls]` or `--insecure`, which need no token.
     pub(crate) token_file: Option<PathBuf>,
 }
 
 pub(super) fn read_section(mut section: Section<'_>) -> Option<Join> {
     let (peers, token_file) = (
-        section.required("peers", parse_string_list),
-        section.optional("token_file", parse_absolute_path),
+        section.read_required("peers", parse_string_list),
+        section.read_optional("token_file", parse_absolute_path),
     );
-    section.finish();
+    section.reject_unknown_keys();
     Some(Join { peers: peers?, token_file })
 }
 

@@ -10,7 +10,7 @@ use super::toml_reader::{Section, parse_bool, parse_string};
 /// The lease's timing and scheduling.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
-    /// Must be the same on every node.
+    /// The lease protocol's durations. They must be the same on every node.
     pub timing: Timing,
     /// Whether the lease thread requests `SCHED_RR`.
     pub realtime: bool,
@@ -24,12 +24,12 @@ const ADAPTIVE_PROFILE: &str = "adaptive";
 /// Reads `[beat]`. Returns `None` if the timing is invalid.
 pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {
     let faults_before = section.fault_count();
-    let choice = section.with_default("profile", "default", parse_profile);
-    let promise = section.optional("promise_ms", parse_millis);
-    let lease = section.optional("lease_ms", parse_millis);
-    let beat = section.optional("beat_ms", parse_millis);
-    let realtime = section.optional("realtime", parse_bool).unwrap_or(false);
-    let gate = section.optional("gate", parse_bool).unwrap_or(true);
+    let choice = section.read_or_default("profile", "default", parse_profile);
+    let promise = section.read_optional("promise_ms", parse_millis);
+    let lease = section.read_optional("lease_ms", parse_millis);
+    let beat = section.read_optional("beat_ms", parse_millis);
+    let realtime = section.read_optional("realtime", parse_bool).unwrap_or(false);
+    let gate = section.read_optional("gate", parse_bool).unwrap_or(true);
     // Check the durations against each other only if all of them were parsed.
     let all_parsed = section.fault_count() == faults_before;
     let timing = choice.filter(|_| all_parsed).and_then(|choice| match choice {
@@ -62,7 +62,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {
             span.checked().map_err(report_violation).ok().map(Timing::from_span)
         }
     });
-    section.finish();
+    section.reject_unknown_keys();
     Some(Beat { timing: timing?, realtime, gate })
 }
 
@@ -111,7 +111,7 @@ mod tests {
             .map_err(|faults| ConfigError::Faults { path: "agent.toml".into(), faults }.to_string())
     }
 
-    fn timing_micros(beat: &str) -> (u64, u64, u64) {
+    fn promise_lease_beat_micros(beat: &str) -> (u64, u64, u64) {
         let Span { promise, lease, beat } = parse_beat_section(beat).unwrap().timing.span;
         let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap();
         (micros(promise), micros(lease), micros(beat))
@@ -119,18 +119,21 @@ mod tests {
 
     #[test]
     fn profile_sets_defaults_and_each_duration_can_be_overridden() {
-        assert_eq!(timing_micros(""), (200_000, 170_000, 25_000));
-        assert_eq!(timing_micros("profile = \"fast\""), (100_000, 80_000, 15_000));
-        assert_eq!(timing_micros("profile = \"fast\"\nbeat_ms = 10"), (100_000, 80_000, 10_000));
-        assert_eq!(timing_micros("promise_ms = 60"), (60_000, 44_000, 7_500));
+        assert_eq!(promise_lease_beat_micros(""), (200_000, 170_000, 25_000));
+        assert_eq!(promise_lease_beat_micros("profile = \"fast\""), (100_000, 80_000, 15_000));
         assert_eq!(
-            timing_micros("promise_ms = 300\nlease_ms = 200\nbeat_ms = 20"),
+            promise_lease_beat_micros("profile = \"fast\"\nbeat_ms = 10"),
+            (100_000, 80_000, 10_000)
+        );
+        assert_eq!(promise_lease_beat_micros("promise_ms = 60"), (60_000, 44_000, 7_500));
+        assert_eq!(
+            promise_lease_beat_micros("promise_ms = 300\nlease_ms = 200\nbeat_ms = 20"),
             (300_000, 200_000, 20_000)
         );
     }
 
     #[test]
-    fn adaptive_profile_starts_at_the_default_and_rejects_overrides() {
+    fn adaptive_profile_starts_with_default_timing_and_rejects_explicit_durations() {
         let timing = parse_beat_section("profile = \"adaptive\"").unwrap().timing;
         assert_eq!(timing.adaptive, Some(Adaptive::WIDEST));
         assert_eq!(timing.span, Profile::Default.span());

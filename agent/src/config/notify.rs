@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::errors::{AddressError, KeyError, NameError, ValueError};
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_string};
-use super::value_parsers::{duration_at_least, parse_name, parse_string_list};
+use super::value_parsers::{duration_parser_with_min, parse_name, parse_string_list};
 
 /// The states of a VIP group, as passed to scripts.
 const VIP_STATES: &[&str] = &["MASTER", "BACKUP", "FAULT", "STOP", "DELETED"];
@@ -23,16 +23,16 @@ pub struct NotifyScript {
     pub subject: Vec<String>,
     /// The states that trigger the script, in upper case.
     pub on: Vec<String>,
-    /// If set, the script is retried and repeated while this machine is master.
+    /// If set, the script is retried on failure and rerun periodically while this machine holds the VIP group.
     pub ensure: Option<Ensure>,
 }
 
-/// `ensure` and `timeout` of a notify script.
+/// Schedule of a notify script that is rerun periodically, from its keys `ensure` and `timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ensure {
     /// Time between the starts of two successful runs.
     pub interval: Duration,
-    /// A run is killed after this time.
+    /// Maximum duration of one run, after which the script is killed.
     pub timeout: Duration,
 }
 
@@ -46,10 +46,10 @@ impl NotifyScript {
 }
 
 pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
-    let vip = section.optional("vip", parse_name);
+    let vip = section.read_optional("vip", parse_name);
     let (service, real_server) = (
-        section.optional("service", parse_keepalived_endpoint),
-        section.optional("real_server", parse_keepalived_endpoint),
+        section.read_optional("service", parse_keepalived_endpoint),
+        section.read_optional("real_server", parse_keepalived_endpoint),
     );
     let script = script::read_script(
         section,
@@ -61,8 +61,9 @@ pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
         known.ok_or(ValueError::UnknownState { text: word, allowed: states })
     };
     let ensure = read_ensure(section);
-    let on = section
-        .optional("on", |value| parse_string_list(value)?.into_iter().map(parse_state).collect());
+    let on = section.read_optional("on", |value| {
+        parse_string_list(value)?.into_iter().map(parse_state).collect()
+    });
     let subject = match (vip, service, real_server) {
         (Some(vip), None, None) => vec!["INSTANCE".to_owned(), vip],
         (None, Some(service), None) => vec!["VS".to_owned(), service],
@@ -83,7 +84,7 @@ pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
 fn read_ensure(section: &mut Section<'_>) -> Option<Ensure> {
     let faults_before = section.fault_count();
     let [interval, timeout] = ["ensure", "timeout"]
-        .map(|key| section.optional(key, duration_at_least(Duration::from_secs(1))));
+        .map(|key| section.read_optional(key, duration_parser_with_min(Duration::from_secs(1))));
     if interval.is_none() && timeout.is_some() && section.fault_count() == faults_before {
         section.add_fault("timeout", KeyError::TimeoutWithoutEnsure);
     }

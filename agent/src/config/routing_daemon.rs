@@ -20,8 +20,8 @@ pub(super) fn read_section(
     may_be_director: bool,
 ) -> Option<RoutingDaemon> {
     let (bird, frr) = (
-        section.optional("bird", parse_absolute_path),
-        section.optional("frr", parse_absolute_path),
+        section.read_optional("bird", parse_absolute_path),
+        section.read_optional("frr", parse_absolute_path),
     );
     if bird.is_some() && frr.is_some() {
         section.add_fault("frr", KeyError::FrrWithBird);
@@ -29,6 +29,6 @@ pub(super) fn read_section(
         section
             .add_fault(if bird.is_some() { "bird" } else { "frr" }, KeyError::RoutingOnRealServer);
     }
-    section.finish();
+    section.reject_unknown_keys();
     bird.map(RoutingDaemon::Bird).or(frr.map(RoutingDaemon::Frr))
 }

@@ -40,7 +40,7 @@ fn is_shell(word: &str) -> bool {
 }
 
 /// Reads each `[SECTION.key.NAME]` table with `read_entry`, and returns the results by name.
-pub(super) fn read_named_tables<T>(
+pub(super) fn read_named_subtables<T>(
     section: &mut Section<'_>,
     key: &'static str,
     mut read_entry: impl FnMut(&mut Section<'_>) -> Option<T>,
@@ -53,7 +53,7 @@ pub(super) fn read_named_tables<T>(
         }
         let mut entry = parent.named_section(&key);
         entries.extend(read_entry(&mut entry).map(|it| (key, it)));
-        entry.finish();
+        entry.reject_unknown_keys();
     }
     entries
 }
@@ -63,14 +63,14 @@ pub(super) fn read_script(
     section: &mut Section<'_>,
     allowed_placeholders: &[&str],
 ) -> Option<Script> {
-    let command = section.required("command", |value| {
+    let command = section.read_required("command", |value| {
         validate_command(parse_string_list(value)?, allowed_placeholders)
             .map_err(ValueError::Command)
     });
-    let users = section.with_default("user", "nobody", |value| {
+    let users = section.read_or_default("user", "nobody", |value| {
         if value.is_array() { parse_string_list(value) } else { Ok(vec![parse_string(value)?]) }
     });
-    let group = section.optional("group", parse_string);
+    let group = section.read_optional("group", parse_string);
     Some(Script { command: command?, users: users?, group })
 }
 

@@ -31,11 +31,11 @@ pub enum LogFormat {
 }
 
 pub(super) fn read_section(mut section: Section<'_>) -> Option<Telemetry> {
-    let otlp_endpoint = section.optional("otlp_endpoint", parse_otlp_endpoint);
-    let real_servers = section.optional("real_servers", parse_count);
-    let log = section.with_default("log", "info", parse_log_filter);
-    let log_format = section.with_default("log_format", "text", parse_log_format);
-    section.finish();
+    let otlp_endpoint = section.read_optional("otlp_endpoint", parse_otlp_endpoint);
+    let real_servers = section.read_optional("real_servers", parse_count);
+    let log = section.read_or_default("log", "info", parse_log_filter);
+    let log_format = section.read_or_default("log_format", "text", parse_log_format);
+    section.reject_unknown_keys();
     Some(Telemetry {
         otlp_endpoint,
         real_servers: real_servers.unwrap_or(DEFAULT_MAX_REAL_SERVERS),

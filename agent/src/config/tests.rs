@@ -51,7 +51,7 @@ fn data_dir_can_be_read_from_an_incomplete_or_missing_file() {
 
 /// The package installs this template.
 #[test]
-fn template_lacks_only_the_derived_keys() {
+fn config_template_lacks_only_name_roles_and_addresses() {
     let faults = parse(&template()).unwrap_err();
     let keys = faults.iter().map(|fault| fault.key.as_str()).collect::<Vec<_>>();
     assert_eq!(keys, ["name", "roles", "addresses"]);
@@ -192,7 +192,7 @@ fn advertise_defaults_to_the_first_address_and_the_listen_port() {
 }
 
 #[test]
-fn any_encoding_is_accepted_if_the_values_are_decodable() {
+fn non_utf8_config_file_loads_unless_a_value_is_undecodable() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("agent.toml");
     let load = |bytes: &[u8]| {
@@ -217,7 +217,7 @@ fn any_encoding_is_accepted_if_the_values_are_decodable() {
 }
 
 #[test]
-fn only_a_missing_file_gets_the_hint_to_create_it() {
+fn load_error_suggests_creating_the_file_only_when_it_is_missing() {
     let directory = tempfile::tempdir().unwrap();
     let missing = Config::load(&directory.path().join("agent.toml")).unwrap_err();
     assert!(missing.hint().unwrap().contains("--print-default-config >"), "{missing}");

@@ -17,7 +17,7 @@ pub struct Fault {
 
 /// One table of the file. Keys that are never read are reported as unknown.
 pub(super) struct Section<'a> {
-    prefix: String,
+    key_prefix: String,
     table: toml::Table,
     known_keys: Vec<&'static str>,
     faults: &'a mut Vec<Fault>,
@@ -25,14 +25,14 @@ pub(super) struct Section<'a> {
 
 impl<'a> Section<'a> {
     pub(super) fn root(table: toml::Table, faults: &'a mut Vec<Fault>) -> Self {
-        Self { prefix: String::new(), table, known_keys: Vec::new(), faults }
+        Self { key_prefix: String::new(), table, known_keys: Vec::new(), faults }
     }
 
     /// Returns the table under `key`, or an empty section if it is absent.
     pub(super) fn section(&mut self, key: &'static str) -> Section<'_> {
-        let prefix = format!("{}{key}.", self.prefix);
-        let table = self.optional(key, parse_table).unwrap_or_default();
-        Section { prefix, table, known_keys: Vec::new(), faults: self.faults }
+        let key_prefix = format!("{}{key}.", self.key_prefix);
+        let table = self.read_optional(key, parse_table).unwrap_or_default();
+        Section { key_prefix, table, known_keys: Vec::new(), faults: self.faults }
     }
 
     /// Returns the keys that have not been read yet.
@@ -40,13 +40,13 @@ impl<'a> Section<'a> {
         self.table.keys().cloned().collect()
     }
 
-    /// Returns the table under a user-defined key.
+    /// Returns the subtable under `key`, a name chosen by the user, such as `NAME` in `[track.script.NAME]`.
     pub(super) fn named_section(&mut self, key: &str) -> Section<'_> {
         let parsed = self.table.remove(key).map(parse_table).transpose();
         let table = parsed.map_err(|error| self.add_fault(key, error)).ok().flatten();
-        let prefix = format!("{}{key}.", self.prefix);
+        let key_prefix = format!("{}{key}.", self.key_prefix);
         Section {
-            prefix,
+            key_prefix,
             table: table.unwrap_or_default(),
             known_keys: Vec::new(),
             faults: self.faults,
@@ -55,12 +55,12 @@ impl<'a> Section<'a> {
 
     /// Returns the table under `key`, or `None` if it is absent.
     pub(super) fn optional_section(&mut self, key: &'static str) -> Option<Section<'_>> {
-        let prefix = format!("{}{key}.", self.prefix);
-        let table = self.optional(key, parse_table)?;
-        Some(Section { prefix, table, known_keys: Vec::new(), faults: self.faults })
+        let key_prefix = format!("{}{key}.", self.key_prefix);
+        let table = self.read_optional(key, parse_table)?;
+        Some(Section { key_prefix, table, known_keys: Vec::new(), faults: self.faults })
     }
 
-    pub(super) fn optional<T>(
+    pub(super) fn read_optional<T>(
         &mut self,
         key: &'static str,
         decode: impl FnOnce(toml::Value) -> Result<T, ValueError>,
@@ -71,7 +71,7 @@ impl<'a> Section<'a> {
     }
 
     /// Decodes the value of `key`, or `default` if the key is absent. Returns `None` after recording an error.
-    pub(super) fn with_default<T>(
+    pub(super) fn read_or_default<T>(
         &mut self,
         key: &'static str,
         default: &str,
@@ -82,7 +82,7 @@ impl<'a> Section<'a> {
         decode(value).map_err(|error| self.add_fault(key, error)).ok()
     }
 
-    pub(super) fn required<T>(
+    pub(super) fn read_required<T>(
         &mut self,
         key: &'static str,
         decode: impl FnOnce(toml::Value) -> Result<T, ValueError>,
@@ -92,21 +92,23 @@ impl<'a> Section<'a> {
             self.add_fault(key, KeyError::Missing);
             return None;
         }
-        self.optional(key, decode)
+        self.read_optional(key, decode)
     }
 
     /// Records an error for each key that was not read.
-    pub(super) fn finish(self) {
+    pub(super) fn reject_unknown_keys(self) {
         for key in self.table.keys() {
             let error = match nearest(key, self.known_keys.iter().copied()) {
                 Some(suggestion) => KeyError::Misspelt { suggestion },
-                None if self.prefix.is_empty() => {
-                    KeyError::UnknownAtTopLevel { known: self.known_keys.clone() }
+                None if self.key_prefix.is_empty() => {
+                    KeyError::UnknownAtTopLevel { known_keys: self.known_keys.clone() }
                 }
-                None => KeyError::Unknown { known: self.known_keys.clone() },
+                None => KeyError::Unknown { known_keys: self.known_keys.clone() },
             };
-            self.faults
-                .push(Fault { key: format!("{}{key}", self.prefix), message: error.to_string() });
+            self.faults.push(Fault {
+                key: format!("{}{key}", self.key_prefix),
+                message: error.to_string(),
+            });
         }
     }
 
@@ -117,7 +119,7 @@ impl<'a> Section<'a> {
 
     pub(super) fn add_fault(&mut self, key: &str, error: impl Error) {
         self.faults
-            .push(Fault { key: format!("{}{key}", self.prefix), message: error.to_string() });
+            .push(Fault { key: format!("{}{key}", self.key_prefix), message: error.to_string() });
     }
 }
 

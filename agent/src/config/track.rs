@@ -12,7 +12,7 @@ use super::errors::{AddressError, KeyError, ValueError};
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_bool, parse_string};
 use super::value_parsers::{
-    duration_at_least, parse_absolute_path, parse_keyword, parse_string_list,
+    duration_parser_with_min, parse_absolute_path, parse_keyword, parse_string_list,
 };
 
 /// The equivalent of keepalived's `track_script`, `track_process`, `track_file` and `track_interface`.
@@ -22,19 +22,19 @@ pub struct Track {
     pub programs: Checks,
     /// Time between two runs of a program.
     pub interval: Duration,
-    /// A run that takes longer than this fails.
+    /// Maximum duration of one run of a program. A longer run counts as a failure.
     pub timeout: Duration,
     /// Number of consecutive failures after which a program counts as failing. At least 1.
     pub fall: u32,
     /// Number of consecutive successes after which a program counts as passing. At least 1.
     pub rise: u32,
-    /// This director's priority, to which weights are added.
+    /// This director's base priority, to which the weights of the tracked items are added.
     pub priority: Option<u8>,
     /// All tracked items by name, including the programs.
     pub items: BTreeMap<String, Tracker>,
 }
 
-/// A tracked item. The timing fields are as in [`Track`].
+/// One monitored script, process, file, interface or port, with its check timing and its effect on the priority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tracker {
     pub target: Target,
@@ -42,10 +42,10 @@ pub struct Tracker {
     pub timeout: Duration,
     pub fall: u32,
     pub rise: u32,
-    /// With 0, a failure is a fault. A positive weight is added to the priority while the item passes, a negative
-    /// weight while it fails. For a file, the weight is multiplied by the file's value.
+    /// Priority adjustment, as in keepalived: added while the item passes if positive, or while it fails if negative.
+    /// With 0, a failure is a fault. For a file, the weight is multiplied by the file's value.
     pub weight: i32,
-    /// The director never holds the VIPs unless this item passes.
+    /// Whether the director may hold the VIPs only while this item passes.
     pub mandatory: bool,
 }
 
@@ -79,24 +79,26 @@ pub struct Process {
     pub quorum: RangeInclusive<u32>,
 }
 
-type ReadTarget = fn(&mut Section<'_>) -> Option<Target>;
+type TargetReader = fn(&mut Section<'_>) -> Option<Target>;
 
-const TARGET_READERS: [(&str, ReadTarget); 5] = [
+const TARGET_READERS: [(&str, TargetReader); 5] = [
     ("script", |section| script::read_script(section, &[]).map(Target::Script)),
     ("process", |section| read_process(section).map(Target::Process)),
-    ("file", |section| section.required("path", parse_absolute_path).map(Target::File)),
-    ("interface", |section| section.required("interface", parse_string).map(Target::Interface)),
-    ("port", |section| section.required("address", parse_socket_address).map(Target::Port)),
+    ("file", |section| section.read_required("path", parse_absolute_path).map(Target::File)),
+    ("interface", |section| {
+        section.read_required("interface", parse_string).map(Target::Interface)
+    }),
+    ("port", |section| section.read_required("address", parse_socket_address).map(Target::Port)),
 ];
 
 pub(super) fn read_section(mut section: Section<'_>) -> Track {
     let interval =
-        section.with_default("interval", "1s", parse_interval_or_timeout).unwrap_or_default();
+        section.read_or_default("interval", "1s", parse_interval_or_timeout).unwrap_or_default();
     let timeout =
-        section.with_default("timeout", "3s", parse_interval_or_timeout).unwrap_or_default();
-    let fall = section.optional("fall", integer_in_range(1..=100)).unwrap_or(2);
-    let rise = section.optional("rise", integer_in_range(1..=100)).unwrap_or(2);
-    let priority = section.optional("priority", integer_in_range(1..=255));
+        section.read_or_default("timeout", "3s", parse_interval_or_timeout).unwrap_or_default();
+    let fall = section.read_optional("fall", integer_range_parser(1..=100)).unwrap_or(2);
+    let rise = section.read_optional("rise", integer_range_parser(1..=100)).unwrap_or(2);
+    let priority = section.read_optional("priority", integer_range_parser(1..=255));
     let programs = check_programs::read_programs(&mut section);
     let defaults = Tracker {
         target: Target::Command,
@@ -110,7 +112,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Track {
     let mut items: BTreeMap<String, Tracker> =
         programs.commands.keys().map(|name| (name.clone(), defaults.clone())).collect();
     for (kind, target) in TARGET_READERS {
-        for (name, tracker) in script::read_named_tables(&mut section, kind, |entry| {
+        for (name, tracker) in script::read_named_subtables(&mut section, kind, |entry| {
             read_tracker(entry, target, &defaults)
         }) {
             if items.insert(name.clone(), tracker).is_some() {
@@ -118,27 +120,30 @@ pub(super) fn read_section(mut section: Section<'_>) -> Track {
             }
         }
     }
-    section.finish();
+    section.reject_unknown_keys();
     Track { programs, interval, timeout, fall, rise, priority, items }
 }
 
 fn read_tracker(
     section: &mut Section<'_>,
-    read_target: ReadTarget,
+    read_target: TargetReader,
     defaults: &Tracker,
 ) -> Option<Tracker> {
-    let weight = section.optional("weight", integer_in_range(-254..=254)).unwrap_or_default();
-    let mandatory = section.optional("mandatory", parse_bool).unwrap_or_default();
+    let weight =
+        section.read_optional("weight", integer_range_parser(-254..=254)).unwrap_or_default();
+    let mandatory = section.read_optional("mandatory", parse_bool).unwrap_or_default();
     if mandatory && weight != 0 {
         section.add_fault("mandatory", KeyError::MandatoryWithWeight);
     }
     Some(Tracker {
         interval: section
-            .optional("interval", parse_interval_or_timeout)
+            .read_optional("interval", parse_interval_or_timeout)
             .unwrap_or(defaults.interval),
-        timeout: section.optional("timeout", parse_interval_or_timeout).unwrap_or(defaults.timeout),
-        fall: section.optional("fall", integer_in_range(1..=100)).unwrap_or(defaults.fall),
-        rise: section.optional("rise", integer_in_range(1..=100)).unwrap_or(defaults.rise),
+        timeout: section
+            .read_optional("timeout", parse_interval_or_timeout)
+            .unwrap_or(defaults.timeout),
+        fall: section.read_optional("fall", integer_range_parser(1..=100)).unwrap_or(defaults.fall),
+        rise: section.read_optional("rise", integer_range_parser(1..=100)).unwrap_or(defaults.rise),
         weight,
         mandatory,
         target: read_target(section)?,
@@ -146,14 +151,16 @@ fn read_tracker(
 }
 
 fn read_process(section: &mut Section<'_>) -> Option<Process> {
-    let name = section.required("process", parse_string);
-    let arguments = section.optional("arguments", parse_string_list);
-    let full_command = section.optional("full_command", parse_bool).unwrap_or_default();
-    let matching = section.with_default("match", "exact", |value| {
+    let name = section.read_required("process", parse_string);
+    let arguments = section.read_optional("arguments", parse_string_list);
+    let full_command = section.read_optional("full_command", parse_bool).unwrap_or_default();
+    let matching = section.read_or_default("match", "exact", |value| {
         parse_keyword(value, &["exact", "initial", "partial"])
     });
-    let min = section.optional("quorum", integer_in_range(0..=u32::MAX.into())).unwrap_or(1);
-    let max = section.optional("quorum_max", integer_in_range(min.into()..=u32::MAX.into()));
+    let min =
+        section.read_optional("quorum", integer_range_parser(0..=u32::MAX.into())).unwrap_or(1);
+    let max =
+        section.read_optional("quorum_max", integer_range_parser(min.into()..=u32::MAX.into()));
     Some(Process {
         name: name?,
         full_command,
@@ -169,10 +176,10 @@ fn parse_socket_address(value: toml::Value) -> Result<SocketAddr, ValueError> {
 }
 
 fn parse_interval_or_timeout(value: toml::Value) -> Result<Duration, ValueError> {
-    duration_at_least(Duration::from_millis(100))(value)
+    duration_parser_with_min(Duration::from_millis(100))(value)
 }
 
-fn integer_in_range<T: TryFrom<i64>>(
+fn integer_range_parser<T: TryFrom<i64>>(
     range: RangeInclusive<i64>,
 ) -> impl FnOnce(toml::Value) -> Result<T, ValueError> {
     move |value| {

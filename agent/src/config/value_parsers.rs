@@ -62,7 +62,7 @@ pub(super) fn parse_keyword(
 }
 
 /// Returns a parser for a duration from `min` to one hour.
-pub(super) fn duration_at_least(
+pub(super) fn duration_parser_with_min(
     min: Duration,
 ) -> impl FnOnce(toml::Value) -> Result<Duration, ValueError> {
     move |value| {

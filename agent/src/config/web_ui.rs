@@ -17,9 +17,9 @@ pub struct PageNames {
 }
 
 pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> Option<PageNames> {
-    let name = section.optional("name", parse_host_name);
-    let cert = section.optional("cert", parse_absolute_path);
-    let key = section.optional("key", parse_absolute_path);
+    let name = section.read_optional("name", parse_host_name);
+    let cert = section.read_optional("cert", parse_absolute_path);
+    let key = section.read_optional("key", parse_absolute_path);
     let reported_key = if name.is_some() { "name" } else { "cert" };
     if !is_ui_enabled && (name.is_some() || cert.is_some() || key.is_some()) {
         section.add_fault(reported_key, KeyError::WebUiDisabled);
@@ -28,15 +28,15 @@ pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> Opt
         (Some(cert), Some(key)) => Some((cert, key)),
         (None, None) => None,
         (Some(_), None) => {
-            section.add_fault("key", KeyError::RequiredWith { other: "page.cert" });
+            section.add_fault("key", KeyError::RequiredWith { other_key: "page.cert" });
             None
         }
         (None, Some(_)) => {
-            section.add_fault("cert", KeyError::RequiredWith { other: "page.key" });
+            section.add_fault("cert", KeyError::RequiredWith { other_key: "page.key" });
             None
         }
     };
-    section.finish();
+    section.reject_unknown_keys();
     Some(PageNames { name, files })
 }
 

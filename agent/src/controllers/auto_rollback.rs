@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{Countdown, first_regression};
+use lvsmesh_core::auto_rollback::{Countdown, describe_first_regression};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
@@ -34,7 +34,8 @@ pub async fn run(
         let status = status.borrow();
         status.settled && status.backed
     };
-    let find_regression = |state: &State| first_regression(state, &observer.verdict_facts(state));
+    let find_regression =
+        |state: &State| describe_first_regression(state, &observer.verdict_facts(state));
     shutdown
         .run_until_cancelled(run_countdown(
             raft,
@@ -125,7 +126,7 @@ mod tests {
     /// A node that runs the controller, with a clock and a leadership flag that the test controls.
     struct TestNode {
         clock: Arc<AtomicU64>,
-        clock_reads: Arc<AtomicU64>,
+        clock_read_count: Arc<AtomicU64>,
         leader_flag: Arc<AtomicBool>,
         applied: watch::Receiver<Applied>,
         task: JoinHandle<()>,
@@ -152,8 +153,10 @@ mod tests {
                 message: String::new(),
                 unix_ms: 0,
             };
-            let working_services =
-                lvsmesh_core::auto_rollback::healthy_targets(&fleet.state, &Facts::held(true));
+            let working_services = lvsmesh_core::auto_rollback::healthy_services_and_groups(
+                &fleet.state,
+                &Facts::held(true),
+            );
             assert_eq!(working_services, ["web", "vips/web"]);
             fleet.apply_command(Command::Try(TentativeChange {
                 amend,
@@ -163,10 +166,11 @@ mod tests {
             after_change(&mut fleet);
             let (state, applied) = watch::channel(fleet.applied());
             let log = FakeLog { fleet: Arc::new(Mutex::new(fleet)), state: state.clone() };
-            let (clock, clock_reads) = (Arc::new(AtomicU64::new(7)), Arc::new(AtomicU64::new(0)));
+            let (clock, clock_read_count) =
+                (Arc::new(AtomicU64::new(7)), Arc::new(AtomicU64::new(0)));
             let leader_flag = Arc::new(AtomicBool::new(leads));
             let (now, count, is_leader) =
-                (Arc::clone(&clock), Arc::clone(&clock_reads), Arc::clone(&leader_flag));
+                (Arc::clone(&clock), Arc::clone(&clock_read_count), Arc::clone(&leader_flag));
             let task = tokio::spawn(async move {
                 let leads = || is_leader.load(Ordering::SeqCst);
                 let clock = || {
@@ -177,21 +181,21 @@ mod tests {
                     log,
                     state.subscribe(),
                     leads,
-                    |state| first_regression(state, &Facts::held(true)),
+                    |state| describe_first_regression(state, &Facts::held(true)),
                     "lvs-1",
                     clock,
                 )
                 .await;
             });
-            Self { clock, clock_reads, leader_flag, applied, task }
+            Self { clock, clock_read_count, leader_flag, applied, task }
         }
 
         /// Advances the clock by `duration`, and waits until the controller has read it.
         async fn advance_clock(&self, duration: Duration) {
             self.clock.fetch_add(nanos(duration), Ordering::SeqCst);
-            let expected_reads = self.clock_reads.load(Ordering::SeqCst) + 2;
+            let expected_reads = self.clock_read_count.load(Ordering::SeqCst) + 2;
             let wait_for_reads = async {
-                while self.clock_reads.load(Ordering::SeqCst) < expected_reads {
+                while self.clock_read_count.load(Ordering::SeqCst) < expected_reads {
                     sleep(CHECK_INTERVAL / 10).await;
                 }
             };

@@ -47,10 +47,10 @@ pub struct EventMonitor {
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(record_events(&monitor)).await;
+    shutdown.run_until_cancelled(run_event_recorder(&monitor)).await;
 }
 
-async fn record_events(monitor: &EventMonitor) {
+async fn run_event_recorder(monitor: &EventMonitor) {
     let mut node_monitor =
         NodeMonitor::new(monitor.fleet.identity.id, monitor.fleet.timeouts.leader);
     let mut tenure = monitor.fleet.lease.tenure.clone();
@@ -71,9 +71,9 @@ async fn record_events(monitor: &EventMonitor) {
         let leads = if monitor.fleet.raft.fault().is_some() {
             Leadership::Other
         } else {
-            leadership(&status)
+            leadership_from_status(&status)
         };
-        let facts = node_monitor.observe(&ClusterSample {
+        let facts = node_monitor.derive_facts(&ClusterSample {
             now: raw_now(),
             unix_ms: unix_ms(),
             leads,
@@ -99,7 +99,8 @@ async fn record_events(monitor: &EventMonitor) {
                     reason.clone()?,
                 ))
             }));
-            record_facts(&monitor.fleet, partners.observe(raw_now(), &failing, recorded)).await;
+            record_facts(&monitor.fleet, partners.debounce_changes(raw_now(), &failing, recorded))
+                .await;
         } else {
             (partners, script_failures) = Default::default();
         }
@@ -111,7 +112,7 @@ async fn record_events(monitor: &EventMonitor) {
             if is_query_due {
                 queried_at = Instant::now();
             }
-            record_without_quorum(&monitor.fleet, is_query_due).await;
+            record_events_without_quorum(&monitor.fleet, is_query_due).await;
         }
         if leads == Leadership::Own && queried_at.elapsed() >= QUERY_INTERVAL {
             queried_at = Instant::now();
@@ -134,9 +135,9 @@ async fn record_events(monitor: &EventMonitor) {
     }
 }
 
-/// Records the events of a holder without a quorum: that it holds the VIPs and, if `query_members` is set, which nodes
-/// are reachable.
-async fn record_without_quorum(fleet: &FleetHandle, query_members: bool) {
+/// Records the events of a VIP holder that has no quorum: that it holds the VIPs and, if `query_members` is set, which
+/// nodes are reachable.
+async fn record_events_without_quorum(fleet: &FleetHandle, query_members: bool) {
     record_facts(fleet, vec![Fact::Holds { node: fleet.identity.id, why: String::new() }]).await;
     if query_members {
         let responses = fleet.query_members().await.into_iter();
@@ -150,7 +151,7 @@ async fn record_without_quorum(fleet: &FleetHandle, query_members: bool) {
     }
 }
 
-/// Submits the facts that the state does not have yet. Facts that fail to commit are still new on the next call.
+/// Submits the observed facts that are not yet recorded as events. Those that fail to commit are retried next time.
 async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     let state = fleet.serving.state();
     // The leader has the lease even if no VIP needs it.
@@ -207,7 +208,7 @@ fn failing_components(
         .errors_by_target()
         .into_iter()
         .map(|(name, reason)| (MonitoredComponent::Target(redacted(&name)), reason));
-    let diverged = monitor.observer.faults.diverged.borrow().clone().into_iter();
+    let diverged = monitor.observer.faults.diverged_nodes.borrow().clone().into_iter();
     let replicas = diverged
         .filter(|_| state.allows(Feature::DivergenceEvents))
         .map(|(node, difference)| (MonitoredComponent::Replica(node), difference));
@@ -227,7 +228,7 @@ fn failing_components(
 
 /// Returns the directors on which a tracked item fails. A director that sends no reports keeps its recorded state.
 fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(MonitoredComponent, String)> {
-    let view = &monitor.observer.failover.borrow().view;
+    let view = &monitor.observer.failover_state.borrow().view;
     let failure = |id: &NodeId| {
         let partner = MonitoredComponent::Tracked(state.member(*id)?.name.clone());
         let reason = match view.nodes.get(id).map(|node| &node.fitness) {
@@ -248,7 +249,7 @@ fn health_view(response: &SelfResponse) -> HealthView {
     response.opinion.clone().map(HealthView::from).unwrap_or_default()
 }
 
-fn leadership(status: &RaftStatus) -> Leadership {
+fn leadership_from_status(status: &RaftStatus) -> Leadership {
     match status.leader {
         _ if status.settled && status.backed => Leadership::Own,
         Some(leader) if leader != status.id => Leadership::Other,

@@ -36,34 +36,34 @@ pub(crate) async fn rank_directors(
     track_interval: Duration,
     failover_state: watch::Sender<FailoverState>,
 ) {
-    let driver = Driver {
+    let driver = RankingDriver {
         controller: Controller::new(handover.fleet.identity.id, track_interval, raw_now()),
         handover,
         failover_state,
-        reports: Reports::default(),
-        posture: Posture::default(),
+        fitness_reports: Reports::default(),
+        takeover_posture: Posture::default(),
         handover_tasks: JoinSet::new(),
         poll_tasks: JoinSet::new(),
-        polled_at: Mono(0),
+        voters_polled_at: Mono(0),
         takeover_counts: BTreeMap::new(),
     };
     driver.run().await;
 }
 
-struct Driver {
+struct RankingDriver {
     handover: Handover,
     failover_state: watch::Sender<FailoverState>,
     controller: Controller,
-    reports: Reports<FitnessReport>,
-    posture: Posture,
+    fitness_reports: Reports<FitnessReport>,
+    takeover_posture: Posture,
     handover_tasks: JoinSet<()>,
     poll_tasks: JoinSet<Option<FitnessReport>>,
-    polled_at: Mono,
+    voters_polled_at: Mono,
     /// The last takeover count that each other voter reported.
     takeover_counts: BTreeMap<NodeId, u64>,
 }
 
-impl Driver {
+impl RankingDriver {
     async fn run(mut self) {
         let (mut ticks, mut tenure) = (interval(TICK), self.handover.fleet.lease.tenure.clone());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -73,16 +73,16 @@ impl Driver {
                 changed = tenure.changed() => if changed.is_err() { return },
                 Some(_) = self.handover_tasks.join_next() => self.controller.move_ended(),
             }
-            self.step(raw_now());
+            self.evaluate_ranking(raw_now());
         }
     }
 
-    fn step(&mut self, now: Mono) {
-        self.receive_reports(now);
+    fn evaluate_ranking(&mut self, now: Mono) {
+        self.receive_fitness_reports(now);
         let (view, mut node) = self.build_views();
         self.detect_split_brain();
         self.controller.set_track_interval(self.handover.config.borrow().track.interval);
-        let Handover { fleet, observer, tracked, .. } = &self.handover;
+        let Handover { fleet, observer, tracked_results, .. } = &self.handover;
         let (own_id, leader) = (fleet.identity.id, fleet.raft.status.borrow().leader);
         let rival = fleet.lease.outlook.borrow().rival;
         let decision = self.controller.step(
@@ -90,35 +90,35 @@ impl Driver {
             &view,
             Local { leader, rival, deaf: *observer.receives_nothing.borrow() },
         );
-        if decision.posture != self.posture {
-            self.posture = decision.posture;
-            fleet.lease.inputs.send_command(LeaseCommand::Posture(self.posture.clone()));
+        if decision.posture != self.takeover_posture {
+            self.takeover_posture = decision.posture;
+            fleet.lease.inputs.send_command(LeaseCommand::Posture(self.takeover_posture.clone()));
         }
         let (receiving, since) = observer.receiving_groups.borrow().clone();
         if !receiving.is_empty() {
             fleet.lease.inputs.send_command(LeaseCommand::Received(receiving, since));
         }
         if let Some(planned) = decision.start {
-            self.handover_tasks.spawn(hand_over(self.handover.clone(), planned));
+            self.handover_tasks.spawn(hand_over_vips(self.handover.clone(), planned));
         }
-        let tracked = tracked.borrow().failures();
-        node.lowered = self.posture.is_lowered();
+        let tracked_item_failures = tracked_results.borrow().failures_by_item();
+        node.lowered = self.takeover_posture.is_lowered();
         if view.preemptive && view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
-            self.send_reports(
+            self.send_fitness_reports(
                 &FitnessReport { takeovers, ..encode(own_id, now.0, &node, &view.groups) },
                 &view,
             );
         } else if node.hold == Hold::Leased
-            && (!node.fitness.is_flawless() || now.since(self.polled_at) >= POLL_INTERVAL)
+            && (!node.fitness.is_flawless() || now.since(self.voters_polled_at) >= POLL_INTERVAL)
         {
             self.poll_voters(now, &view);
         }
         self.failover_state.send_replace(FailoverState {
             own_id,
             view,
-            is_lagging: decision.lagging,
-            tracked,
+            is_raft_log_lagging: decision.lagging,
+            tracked_item_failures,
         });
     }
 
@@ -127,7 +127,8 @@ impl Driver {
     fn detect_split_brain(&mut self) {
         let is_holder =
             self.handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
-        for (id, report) in self.reports.iter().filter(|(_, it)| !is_holder || !it.holding) {
+        for (id, report) in self.fitness_reports.iter().filter(|(_, it)| !is_holder || !it.holding)
+        {
             let previous_count = self.takeover_counts.insert(id, report.takeovers).unwrap_or(0);
             if is_holder && ![0, previous_count].contains(&report.takeovers) {
                 self.handover.fleet.lease.inputs.send_command(LeaseCommand::OtherMaster);
@@ -135,29 +136,29 @@ impl Driver {
         }
     }
 
-    fn receive_reports(&mut self, now: Mono) {
+    fn receive_fitness_reports(&mut self, now: Mono) {
         let fleet = &self.handover.fleet;
-        let datagrams = fleet.lease.counters.reports.take().into_iter();
+        let datagrams = fleet.lease.counters.report_inbox.take().into_iter();
         let datagrams = datagrams.filter_map(|bytes| FitnessReport::decode(bytes.as_slice()).ok());
         let polled = std::iter::from_fn(|| self.poll_tasks.try_join_next()).flatten().flatten();
-        self.reports.expire(now);
+        self.fitness_reports.expire(now);
         for report in datagrams.chain(polled) {
             let from = NodeId(report.node);
             if from != fleet.identity.id && fleet.raft.status.borrow().voters.contains(&from) {
-                self.reports.insert(now, from, report.sequence, report.relayed, report);
+                self.fitness_reports.insert(now, from, report.sequence, report.relayed, report);
             }
         }
     }
 
     /// Returns the current views of the fleet and of this node.
     fn build_views(&self) -> (FleetView, NodeView) {
-        let Handover { fleet, report, readiness, .. } = &self.handover;
+        let Handover { fleet, node_report, readiness, .. } = &self.handover;
         let (voters, commit) = {
             let status = fleet.raft.status.borrow();
             (status.voters.clone(), status.commit)
         };
         let mut own = NodeView { fitness: fleet.local.fitness(), commit, ..NodeView::default() };
-        own.ineligible = report
+        own.ineligible = node_report
             .borrow()
             .ineligible
             .clone()
@@ -168,7 +169,7 @@ impl Driver {
             .as_ref()
             .map(|links| node_ids(&links.uncalled))
             .unwrap_or_default();
-        own.unheard = self.reports.unheard(fleet.identity.id, &voters);
+        own.unheard = self.fitness_reports.unheard(fleet.identity.id, &voters);
         let holding = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
         {
             let lease_status = fleet.lease.outlook.borrow();
@@ -182,19 +183,19 @@ impl Driver {
             [(fleet.identity.id, own.clone())].into(),
         );
         let uncommitted = fleet.serving.net_changes();
-        for (id, report) in self.reports.iter() {
+        for (id, report) in self.fitness_reports.iter() {
             let mut node = decode(report, &view.groups, &own.fitness);
             // Standbys compare their health checks with the log, which may be behind this node.
-            node.fitness.real_servers.subtract_uncommitted(&uncommitted);
+            node.fitness.real_servers.subtract_uncommitted_changes(&uncommitted);
             view.nodes.insert(id, node);
         }
         (view, own)
     }
 
-    fn send_reports(&self, own_report: &FitnessReport, view: &FleetView) {
+    fn send_fitness_reports(&self, own_report: &FitnessReport, view: &FleetView) {
         for &to in view.voters.iter().filter(|id| id.0 != own_report.node) {
             let relayed = self
-                .reports
+                .fitness_reports
                 .missed_by(to, view)
                 .map(|it| FitnessReport { relayed: true, ..it.clone() });
             for report in relayed.chain([own_report.clone()]) {
@@ -209,7 +210,7 @@ impl Driver {
 
     /// Polls the other voters by gRPC, because agents before 0.3.0 report their fitness in no other way.
     fn poll_voters(&mut self, now: Mono, view: &FleetView) {
-        self.polled_at = now;
+        self.voters_polled_at = now;
         let (fleet, state) = (&self.handover.fleet, self.handover.fleet.applied_state());
         for member in view
             .voters
@@ -226,7 +227,7 @@ impl Driver {
     }
 }
 
-async fn hand_over(handover: Handover, planned: Move) {
+async fn hand_over_vips(handover: Handover, planned: Move) {
     let Some(to) = handover.fleet.applied_state().member(planned.to).cloned() else { return };
     tracing::warn!(
         to = to.name,

@@ -8,7 +8,7 @@ use lvsmesh_core::model::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::doctor::state_consistency::compare_with;
+use crate::doctor::state_consistency::compare_with_member;
 use crate::fleet::handle::FleetHandle;
 
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
@@ -18,18 +18,18 @@ const LEARNERS_PER_ROUND: usize = 4;
 
 /// Result of the last comparison with one node.
 #[derive(Default)]
-struct Replica {
+struct ReplicaComparison {
     queried_at: Option<Instant>,
-    /// The log index of the last comparison. An idle fleet needs no further one.
+    /// The log index at which the node was last compared. It is compared again only once the index has changed.
     compared_index: u64,
-    difference: Option<String>,
+    state_difference: Option<String>,
 }
 
 pub(crate) async fn run(
     fleet: FleetHandle,
     diverged_nodes: watch::Sender<BTreeMap<String, String>>,
 ) {
-    let mut replicas = BTreeMap::<NodeId, Replica>::new();
+    let mut replicas = BTreeMap::<NodeId, ReplicaComparison>::new();
     loop {
         sleep(COMPARE_INTERVAL).await;
         let (state, status) = (fleet.applied_state(), fleet.raft.status.borrow().clone());
@@ -49,24 +49,25 @@ pub(crate) async fn run(
         due.truncate(
             due.iter().filter(|it| status.voters.contains(&it.id)).count() + LEARNERS_PER_ROUND,
         );
-        let comparisons = join_all(due.iter().map(|member| compare_with(&fleet, member))).await;
+        let comparisons =
+            join_all(due.iter().map(|member| compare_with_member(&fleet, member))).await;
         for (member, comparison) in due.into_iter().zip(comparisons) {
             let replica = replicas.entry(member.id).or_default();
             replica.queried_at = Some(Instant::now());
             if let Some(comparison) = comparison {
                 let parts = comparison.differing.join(", ");
                 replica.compared_index = comparison.index;
-                replica.difference =
+                replica.state_difference =
                     (!parts.is_empty()).then(|| format!("its replicated state differs ({parts})"));
             }
         }
-        let fault = |(id, replica): (&NodeId, &Replica)| {
+        let fault = |(id, replica): (&NodeId, &ReplicaComparison)| {
             let ahead = status
                 .ahead
                 .contains(id)
                 .then_some("it has committed entries that the leader lacks");
             let (description, name) =
-                (ahead.or(replica.difference.as_deref())?, &state.member(*id)?.name);
+                (ahead.or(replica.state_difference.as_deref())?, &state.member(*id)?.name);
             let line = format!(
                 "{description}; save both states with `lvsctl snapshot save --stale`, then rejoin the wrong node with \
                  `lvs-agent join ADDRESS --replace`: see docs/recovery.md"

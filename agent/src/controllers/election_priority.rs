@@ -23,7 +23,7 @@ use crate::reconcile::NodeReport;
 /// voter rejects candidates with a lower priority than its own, so the most preferred director wins.
 const PREFERRED_DIRECTOR_PRIORITY: i64 = 100;
 
-/// The highest Raft priority, so that a holder without a quorum keeps the VIPs when the quorum returns.
+/// Raft priority of a node that holds the VIPs without a quorum. The highest, so that it keeps them afterwards.
 const UNLEASED_HOLDER_PRIORITY: i64 = 1000;
 
 /// Added to the rank of a drained director, which puts it behind the other voters that can hold.
@@ -37,12 +37,12 @@ const INELIGIBLE_PRIORITY: i64 = -1000;
 /// The settings that this controller sends to the lease thread and Raft, except for [`address_commands`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ElectionSettings {
-    standing: Standing,
-    priority: i64,
+    eligibility_and_rank: Standing,
+    raft_priority: i64,
     vips: Vec<Vip>,
     unclaimable_groups: BTreeSet<String>,
     other_director_addresses: Vec<BTreeSet<IpAddr>>,
-    without_quorum: WithoutQuorum,
+    no_quorum_settings: WithoutQuorum,
 }
 
 /// Keeps the lease thread's and Raft's settings for this node up to date until `shutdown` is cancelled.
@@ -59,7 +59,7 @@ pub async fn run(
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
     let LeaseHandle { inputs, outlook: lease_status, .. } = lease;
-    let sync = sync_settings(
+    let sync = sync_election_settings(
         (own_id, &interfaces),
         state,
         status,
@@ -73,7 +73,7 @@ pub async fn run(
     shutdown.run_until_cancelled(sync).await;
 }
 
-async fn sync_settings(
+async fn sync_election_settings(
     (own_id, interfaces): (NodeId, &Interfaces),
     mut state: watch::Receiver<crate::raft::Applied>,
     mut status: watch::Receiver<RaftStatus>,
@@ -91,7 +91,7 @@ async fn sync_settings(
         let mut next = election_settings(&applied, own_id, &report.borrow_and_update(), &voters);
         next.vips = interfaces.vips(&next.vips);
         if holds_without_lease {
-            next.priority = UNLEASED_HOLDER_PRIORITY;
+            next.raft_priority = UNLEASED_HOLDER_PRIORITY;
         }
         let previous = last_sent.as_ref();
         // Send the peers and VIPs before the permission to hold the VIPs.
@@ -106,8 +106,8 @@ async fn sync_settings(
         }) {
             lease.send_command(LeaseCommand::Directors(next.other_director_addresses.clone()));
         }
-        if previous.is_none_or(|previous| previous.without_quorum != next.without_quorum) {
-            lease.send_command(LeaseCommand::WithoutQuorum(next.without_quorum.clone()));
+        if previous.is_none_or(|previous| previous.no_quorum_settings != next.no_quorum_settings) {
+            lease.send_command(LeaseCommand::WithoutQuorum(next.no_quorum_settings.clone()));
         }
         if previous.is_none_or(|previous| previous.vips != next.vips) {
             lease.send_command(LeaseCommand::Vips(next.vips.clone()));
@@ -117,12 +117,14 @@ async fn sync_settings(
         }) {
             lease.send_command(LeaseCommand::Down(next.unclaimable_groups.clone()));
         }
-        if previous.is_none_or(|previous| previous.priority != next.priority) {
-            set_priority(next.priority);
+        if previous.is_none_or(|previous| previous.raft_priority != next.raft_priority) {
+            set_priority(next.raft_priority);
         }
-        if previous.is_none_or(|previous| previous.standing != next.standing) {
-            tracing::info!("this node {}", next.standing);
-            lease.send(Input::Standing(next.standing));
+        if previous
+            .is_none_or(|previous| previous.eligibility_and_rank != next.eligibility_and_rank)
+        {
+            tracing::info!("this node {}", next.eligibility_and_rank);
+            lease.send(Input::Standing(next.eligibility_and_rank));
         }
         last_sent = Some(next);
         tokio::select! {
@@ -158,7 +160,7 @@ fn election_settings(
     // ineligible.
     let is_director = state.member(own_id).is_some_and(Member::is_director);
     let eligible = is_director && report.ineligible.is_none();
-    let standing = Standing {
+    let eligibility_and_rank = Standing {
         eligible,
         rank: rank.saturating_add(if is_drained(state, own_id) { DRAINED_RANK_PENALTY } else { 0 }),
         witness,
@@ -171,9 +173,9 @@ fn election_settings(
     let policy = policy(state, voters);
     directors.remove(&own_id);
     ElectionSettings {
-        without_quorum: WithoutQuorum { policy, rank, directors },
-        standing,
-        priority: priority(standing),
+        no_quorum_settings: WithoutQuorum { policy, rank, directors },
+        eligibility_and_rank,
+        raft_priority: priority(eligibility_and_rank),
         vips: if is_director { state.document().held().cloned().collect() } else { vec![] },
         unclaimable_groups: report.unclaimable.keys().cloned().collect(),
         other_director_addresses: state
@@ -232,18 +234,22 @@ mod tests {
         for (case, fleet, own_id, ineligible, standing, priority) in cases {
             let settings =
                 election_settings(&fleet.state, own_id, &sample_report(ineligible), &all_voters());
-            assert_eq!((settings.standing, settings.priority), (standing, priority), "{case}");
+            assert_eq!(
+                (settings.eligibility_and_rank, settings.raft_priority),
+                (standing, priority),
+                "{case}"
+            );
         }
         assert!(
             !election_settings(&by_id.state, LVS_1, &NodeReport::default(), &all_voters())
-                .standing
+                .eligibility_and_rank
                 .eligible,
             "before the first round"
         );
     }
 
     #[test]
-    fn only_directors_get_vips_and_peers_exclude_own_node() {
+    fn lease_settings_omit_own_node_from_peers_and_omit_vips_on_non_directors() {
         let fleet = TestFleet::new();
         let director = election_settings(&fleet.state, LVS_1, &sample_report(None), &all_voters());
         assert_eq!(director.vips, [reference_vip()]);
@@ -262,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lease_thread_gets_only_changes_and_vips_before_eligibility() {
+    async fn settings_are_sent_to_lease_thread_only_when_they_change() {
         let mut fleet = TestFleet::new();
         let (state, state_rx) = watch::channel(fleet.applied());
         let raft = RaftStatus { voters: all_voters(), ..RaftStatus::default() };
@@ -272,7 +278,7 @@ mod tests {
         let priorities = RefCell::new(vec![]);
         let (lease_status_tx, lease_status) = watch::channel(LeaseStatus::default());
         let interfaces = Interfaces::default();
-        let sync = sync_settings(
+        let sync = sync_election_settings(
             (LVS_1, &interfaces),
             state_rx,
             status,

@@ -30,7 +30,7 @@ use crate::lease::Tenure;
 use crate::transport::channels::one_line;
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Minimum time between two comparisons, because each reads every connection on two nodes.
+/// Minimum time between comparisons of two nodes' IPVS connection tables, because each reads both tables in full.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of a comparison request. A node with millions of connections needs a second or two to read them.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -59,26 +59,26 @@ async fn run_controller(handover: &Handover) {
         let count = *manual_failovers.borrow_and_update();
         if count > handled_count {
             handled_count = count;
-            controller.machine.announce_manual_move(raw_now());
+            controller.state_machine.announce_manual_move(raw_now());
         }
-        controller.step(handover).await;
+        controller.evaluate_failback(handover).await;
     }
 }
 
 #[derive(Debug, Default)]
 struct FailbackController {
-    machine: Machine,
+    state_machine: Machine,
     /// Time, peer and result of the last comparison of connections.
     last_comparison: Option<(Instant, Member, Result<(), String>)>,
 }
 
 impl FailbackController {
-    async fn step(&mut self, handover: &Handover) {
+    async fn evaluate_failback(&mut self, handover: &Handover) {
         // Without a quorum the VIPs cannot be moved, and observations from that time must not count towards a failback.
         let is_unleased = handover.fleet.lease.outlook.borrow().unleased.is_some();
         let tenure = Some(*handover.fleet.lease.tenure.borrow()).filter(|_| !is_unleased);
         let Some(Tenure::Holding { epoch }) = tenure else {
-            self.machine.released();
+            self.state_machine.released();
             self.last_comparison = None;
             handover.failback.set_status(None);
             return;
@@ -104,13 +104,16 @@ impl FailbackController {
         let queried: Vec<Candidate> = preferred
             .into_iter()
             .zip(responses)
-            .map(|(member, response)| Candidate { member, response })
+            .map(|(member, eligible_status)| Candidate { member, eligible_status })
             .collect();
-        let observations: Vec<Observation> =
-            queried.iter().map(|queried| queried.observation(&handover.fleet)).collect();
+        let observations: Vec<Observation> = queried
+            .iter()
+            .map(|queried| queried.to_failback_observation(&handover.fleet))
+            .collect();
         let has_connection_sync = state.document().fleet.ipvs.sync.is_some();
         let now = raw_now();
-        let verdict = self.machine.decide(now, policy, epoch, &observations, has_connection_sync);
+        let verdict =
+            self.state_machine.decide(now, policy, epoch, &observations, has_connection_sync);
         let find_candidate = |id| queried.iter().find(|queried| queried.member.id == id);
         let verdict = match verdict {
             Verdict::Move(to) | Verdict::Compare(to) => {
@@ -127,7 +130,7 @@ impl FailbackController {
             Verdict::Compare(to) => match find_candidate(to) {
                 Some(queried) => {
                     let outcome = self.compare_connections(&handover.fleet, &queried.member).await;
-                    self.machine.on_sync_checked(to, outcome)
+                    self.state_machine.on_sync_checked(to, outcome)
                 }
                 None => Verdict::Stay,
             },
@@ -167,11 +170,11 @@ impl FailbackController {
         {
             Ok(moved) => {
                 tracing::info!(to = name, epoch = moved.epoch, "failback complete");
-                self.machine.record_move(to.id, raw_now());
+                self.state_machine.record_move(to.id, raw_now());
             }
             Err(error) => {
                 tracing::warn!(to = name, error = chain(&error), "failback failed");
-                self.machine.record_failure(to.id, raw_now());
+                self.state_machine.record_failure(to.id, raw_now());
             }
         }
         handover.failback.set_status(None);
@@ -198,16 +201,16 @@ impl FailbackController {
 /// A preferred director, and its status or the reason why it cannot hold.
 struct Candidate {
     member: Member,
-    response: Result<SelfResponse, String>,
+    eligible_status: Result<SelfResponse, String>,
 }
 
 impl Candidate {
-    fn observation(&self, fleet: &FleetHandle) -> Observation {
+    fn to_failback_observation(&self, fleet: &FleetHandle) -> Observation {
         Observation {
             node: self.member.id,
-            run: self.response.as_ref().map_or(0, |response| response.incarnation),
+            run: self.eligible_status.as_ref().map_or(0, |response| response.incarnation),
             fit: self
-                .response
+                .eligible_status
                 .as_ref()
                 .map_err(Clone::clone)
                 .and_then(|response| vip_handover::check_failback_target(fleet, response)),
@@ -222,7 +225,8 @@ impl Candidate {
             return Some(format!("its Raft log has not caught up to entry {commit}"));
         }
         let revision = state.revision();
-        let node_status = self.response.as_ref().ok().and_then(|response| response.status.as_ref());
+        let node_status =
+            self.eligible_status.as_ref().ok().and_then(|response| response.status.as_ref());
         let converged = node_status
             .is_some_and(|node_status| node_status.converged && node_status.revision >= revision);
         (!converged).then(|| format!("it has not applied revision {revision} to its kernel"))
@@ -276,7 +280,7 @@ pub(crate) async fn handle_compare_request(
 ) -> Result<CompareResponse, KernelError> {
     let daemons = Ipvs::open().await?.daemons().await?;
     let receiving = daemons.iter().any(|daemon| daemon.role == SyncRole::Backup);
-    let known = tokio::task::spawn_blocking(move || count_known_connections(digests)).await;
+    let known = tokio::task::spawn_blocking(move || count_connections_in_local_ipvs(digests)).await;
     let known = known.unwrap_or_else(|error| {
         tracing::error!(%error, "comparing connections panicked");
         Ok(0)
@@ -284,7 +288,7 @@ pub(crate) async fn handle_compare_request(
     Ok(CompareResponse { known: u32::try_from(known).unwrap_or(u32::MAX), receiving })
 }
 
-fn count_known_connections(mut digests: BTreeSet<u64>) -> Result<usize, KernelError> {
+fn count_connections_in_local_ipvs(mut digests: BTreeSet<u64>) -> Result<usize, KernelError> {
     let requested_count = digests.len();
     for connection in Connections::open()? {
         let connection = connection?;
@@ -317,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_reports_keyword_remaining_time_and_reason_of_each_wait() {
+    fn each_failback_wait_condition_maps_to_its_status_fields() {
         let secs = Duration::from_secs;
         #[rustfmt::skip]
         let cases = [

@@ -43,16 +43,16 @@ pub async fn run(prober: Prober, shutdown: CancellationToken) {
     tokio::select! {
         biased;
         () = shutdown.cancelled() => {}
-        () = test_links(&prober) => {}
-        () = test_disk(&prober.fleet) => {}
-        () = check_prerequisites(&prober) => {}
-        () = verify_scripts(&prober) => {}
-        () = find_vrrp_daemon(&prober), if prober.config.borrow().roles.contains(&Role::Director) => {}
-        () = count_single_points(&prober) => {}
+        () = monitor_voter_links(&prober) => {}
+        () = monitor_log_writability(&prober.fleet) => {}
+        () = monitor_files_and_modules(&prober) => {}
+        () = monitor_script_availability(&prober) => {}
+        () = monitor_other_vrrp_daemon(&prober), if prober.config.borrow().roles.contains(&Role::Director) => {}
+        () = count_single_points_of_failure(&prober) => {}
     }
 }
 
-async fn test_links(prober: &Prober) {
+async fn monitor_voter_links(prober: &Prober) {
     let mut status = prober.fleet.raft.status.clone();
     while status.wait_for(|status| status.is_voter()).await.is_ok() {
         let mut tester = LinkTester::default();
@@ -68,7 +68,7 @@ async fn test_links(prober: &Prober) {
 
 /// Periodically tests a write to the Raft log. An idle fleet writes nothing, so a failed disk would otherwise show only
 /// in the next election.
-async fn test_disk(fleet: &FleetHandle) {
+async fn monitor_log_writability(fleet: &FleetHandle) {
     let mut status = fleet.raft.status.clone();
     while status.wait_for(|status| status.is_voter() && status.voters.len() > 1).await.is_ok() {
         sleep(lvsmesh_core::failover::DISK_TEST_INTERVAL).await;
@@ -78,7 +78,7 @@ async fn test_disk(fleet: &FleetHandle) {
     std::future::pending::<()>().await;
 }
 
-async fn check_prerequisites(prober: &Prober) {
+async fn monitor_files_and_modules(prober: &Prober) {
     let mut applied = prober.fleet.raft.state.clone();
     let mut checked_revision = None;
     loop {
@@ -113,7 +113,7 @@ async fn check_prerequisites(prober: &Prober) {
     }
 }
 
-async fn verify_scripts(prober: &Prober) {
+async fn monitor_script_availability(prober: &Prober) {
     let mut configs = prober.config.clone();
     loop {
         let config = Arc::clone(&configs.borrow_and_update());
@@ -137,7 +137,7 @@ async fn verify_scripts(prober: &Prober) {
 }
 
 /// Watches for another VRRP daemon on this machine. Searches the processes only when the VRRP sockets have changed.
-async fn find_vrrp_daemon(prober: &Prober) {
+async fn monitor_other_vrrp_daemon(prober: &Prober) {
     let (mut known_sockets, mut daemon) = (None, None);
     loop {
         let (sockets, previous) = (Some(socket_listing::vrrp_sockets()), daemon.clone());
@@ -154,7 +154,7 @@ async fn find_vrrp_daemon(prober: &Prober) {
     }
 }
 
-async fn count_single_points(prober: &Prober) {
+async fn count_single_points_of_failure(prober: &Prober) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let mut count = None;

@@ -27,8 +27,8 @@ use crate::lease::Tenure;
 use crate::reconcile::{NodeReport, ReorderRequest, RoutedRound};
 use crate::transport::channels::one_line;
 
-/// Interval between comparisons. The order changes when real servers are added or removed, and reading it costs the
-/// holder one request per hashed service.
+/// Interval between comparisons of the real server order with the holder's. The order changes when real servers are
+/// added or removed, and reading it costs the holder one request per hashed service.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The real servers of each service, in the kernel's order.
@@ -38,15 +38,15 @@ type RealServerOrders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
 #[derive(Clone, Debug)]
 pub struct HashOrder {
     pub(crate) fleet: FleetHandle,
-    pub(crate) report: watch::Receiver<NodeReport>,
-    pub(crate) rounds: watch::Receiver<Option<RoutedRound>>,
+    pub(crate) node_report: watch::Receiver<NodeReport>,
+    pub(crate) routed_rounds: watch::Receiver<Option<RoutedRound>>,
     pub(crate) routes: watch::Receiver<OwnRoutes>,
 }
 
-/// The result of a comparison with another director.
+/// The result of comparing this kernel's order of real servers with another director's.
 #[derive(Debug)]
 pub(crate) struct Comparison {
-    /// The other director's rank. The holder ranks as ready.
+    /// How authoritative the other director's order is. The holder's counts as that of a ready director.
     pub(crate) rank: OrderRank,
     /// By service: the real servers to reinsert to get the other director's order.
     pub(crate) reinsertions: Vec<(ServiceKey, Vec<SocketAddr>)>,
@@ -103,7 +103,7 @@ pub(crate) async fn compare_order(
     other: &Member,
     routed_group: Option<&str>,
 ) -> Result<Option<Comparison>, String> {
-    let round = task.rounds.borrow().clone();
+    let round = task.routed_rounds.borrow().clone();
     let tables = round.iter().flat_map(|round| &round.tables);
     let groups: BTreeMap<&ServiceKey, &str> = tables
         .flat_map(|(group, table)| table.services.iter().map(|key| (key, group.as_str())))
@@ -114,7 +114,7 @@ pub(crate) async fn compare_order(
     if own_orders.is_empty() {
         return Ok(Some(Comparison { rank: OrderRank::Ready, reinsertions: Vec::new() }));
     }
-    let services = own_orders.iter().map(|(key, order)| encode_digest(key, order)).collect();
+    let services = own_orders.iter().map(|(key, order)| encode_order_digest(key, order)).collect();
     let request =
         OrderRequest { services, routed_group: routed_group.unwrap_or_default().to_owned() };
     let mut peer = task.fleet.channels.peer_client(other);
@@ -203,7 +203,7 @@ fn services_with_different_order(
         .collect()
 }
 
-fn encode_digest(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
+fn encode_order_digest(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
     OrderedService {
         service: key.to_string(),
         digest: order_digest(order),
@@ -213,7 +213,7 @@ fn encode_digest(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
 
 fn encode_order(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
     let real_servers = order.iter().map(ToString::to_string).collect();
-    OrderedService { real_servers, ..encode_digest(key, order) }
+    OrderedService { real_servers, ..encode_order_digest(key, order) }
 }
 
 /// Reads the kernel's order of real servers for the services that this agent created and that use a hash scheduler.
@@ -222,7 +222,7 @@ async fn read_kernel_orders(
     is_wanted: impl Fn(&ServiceKey) -> bool,
 ) -> Result<RealServerOrders, KernelError> {
     let keys: Vec<ServiceKey> =
-        task.report.borrow().hashed.keys().copied().filter(is_wanted).collect();
+        task.node_report.borrow().hashed.keys().copied().filter(is_wanted).collect();
     let mut orders = RealServerOrders::new();
     if keys.is_empty() {
         return Ok(orders);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn only_differing_services_are_returned_and_reordered() {
+    fn real_servers_are_reinserted_only_where_order_differs_from_holder() {
         let holder = RealServerOrders::from([
             (service_key(80), real_server_order([1, 2, 3])),
             (service_key(81), real_server_order([1, 2])),
@@ -261,7 +261,7 @@ mod tests {
             (service_key(81), real_server_order([1, 2])),
             (service_key(82), real_server_order([2, 1])),
         ]);
-        let services = standby.iter().map(|(key, order)| encode_digest(key, order)).collect();
+        let services = standby.iter().map(|(key, order)| encode_order_digest(key, order)).collect();
         let returned = services_with_different_order(
             &holder,
             &OrderRequest { services, routed_group: String::new() },

@@ -42,7 +42,7 @@ async fn commit_journal(fleet: &FleetHandle) {
     let mut view = serving.subscribe();
     loop {
         view.mark_unchanged();
-        if serving.oldest_pending().is_none() {
+        if serving.oldest_uncommitted_change().is_none() {
             if view.changed().await.is_err() {
                 return;
             }
@@ -61,8 +61,8 @@ async fn commit_journal(fleet: &FleetHandle) {
     }
 }
 
-/// Returns the timestamp and command of the next log entry, and the journal changes that it contains.
-fn next_entry(fleet: &FleetHandle) -> Option<(u64, Command, Vec<LocalChange>)> {
+/// Returns the next Raft entry to propose from the local journal: its Unix time in ms, command and journal changes.
+fn next_entry_to_commit(fleet: &FleetHandle) -> Option<(u64, Command, Vec<LocalChange>)> {
     let merge = fleet.serving.pending_merge();
     let first = merge.changes.first()?.clone();
     Some(match fleet.applied_state().allows(Feature::JournalMerge) {
@@ -78,7 +78,7 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
         });
     };
     if fleet.serving.can_commit() {
-        let Some((unix_ms, command, changes)) = next_entry(fleet) else { return Ok(()) };
+        let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
         // A new leader stays detached for a moment, and then discards some of its health check results.
         if fleet.serving.is_detached()
             && changes.iter().any(|it| matches!(it.command, Command::Health(_)))
@@ -99,7 +99,7 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
     let leader = leader.filter(|leader| *leader != fleet.identity.id);
     let address =
         leader.and_then(|id| Some(fleet.applied_state().member(id)?.grpc)).ok_or("no leader")?;
-    let Some((unix_ms, command, changes)) = next_entry(fleet) else { return Ok(()) };
+    let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
     if !changes.iter().all(|change| is_drain_or_override(&change.command)) {
         fleet.serving.modify_journal(Journal::forget_observations);
         return Ok(());

@@ -18,7 +18,7 @@ use crate::fleet::voter_shutdown_notices::Resignations;
 use crate::node::identity::random_bits;
 use crate::raft::RaftStatus;
 
-/// Delay after a rejected change, and poll interval while a learner catches up without a status change.
+/// Delay before retrying a rejected membership change, and the poll interval while a learner catches up.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Time without a response after which a voter may lose its vote to another member. Longer than an agent restart.
@@ -64,7 +64,7 @@ async fn reconcile_membership(task: &Membership) {
             .settled
             .then(|| membership::next_change(state.members(), status.configuration(), &away));
         if let Some(change) = pending_change.flatten() {
-            if !apply_change(&task.fleet, change).await {
+            if !apply_membership_change(&task.fleet, change).await {
                 sleep(RETRY_DELAY).await;
             }
             continue;
@@ -136,7 +136,7 @@ async fn prune_resignations(task: &Membership) {
     }
 }
 
-async fn apply_change(fleet: &FleetHandle, change: Change) -> bool {
+async fn apply_membership_change(fleet: &FleetHandle, change: Change) -> bool {
     tracing::info!(%change, "changing the Raft membership");
     if let Change::HandOver(successor) = change {
         // A leader that is to be removed gives up the lease first.

@@ -97,12 +97,12 @@ mod tests {
     struct FakeLog {
         fleet: Arc<Mutex<TestFleet>>,
         state: watch::Sender<Applied>,
-        attempts: Arc<AtomicU64>,
+        proposal_count: Arc<AtomicU64>,
     }
 
     impl Proposer for FakeLog {
         async fn propose(&self, command: Command) -> Result<(), String> {
-            if self.attempts.fetch_add(1, Ordering::SeqCst) == 0 {
+            if self.proposal_count.fetch_add(1, Ordering::SeqCst) == 0 {
                 return Err("no".into());
             }
             let mut fleet = self.fleet.lock().unwrap();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn override_expires_only_when_leader_clock_reaches_its_end() {
+    async fn override_is_removed_only_when_leader_clock_reaches_its_expiry_time() {
         const START_MS: u64 = 1_709_210_096_000;
         const LIFETIME_MS: u64 = 10;
         let mut fleet = TestFleet::new();
@@ -126,7 +126,7 @@ mod tests {
         }
         let (state, mut state_rx) = watch::channel(fleet.applied());
         let fleet = Arc::new(Mutex::new(fleet));
-        let log = FakeLog { fleet, state: state.clone(), attempts: Arc::default() };
+        let log = FakeLog { fleet, state: state.clone(), proposal_count: Arc::default() };
         let clock = Arc::new(AtomicU64::new(START_MS));
         let now = Arc::clone(&clock);
         let task = expire_overrides(log, state.subscribe(), "lvs-1".into(), move || {

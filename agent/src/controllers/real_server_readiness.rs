@@ -41,14 +41,14 @@ pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
         // Any change after this point wakes the wait below.
         reports.mark_unchanged();
         applied.mark_unchanged();
-        let pending = pending_readiness(&task);
+        let pending = unreported_readiness(&task);
         let sent = match &pending {
             None => true,
             Some(readiness) => {
                 tokio::select! {
                     biased;
                     () = shutdown.cancelled() => return,
-                    sent = send_report(&task.fleet, readiness) => sent,
+                    sent = send_readiness_report(&task.fleet, readiness) => sent,
                 }
             }
         };
@@ -80,7 +80,7 @@ pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
 }
 
 /// Returns the readiness to report, or `None` if the replicated state already has it or this node is not a real server.
-fn pending_readiness(task: &ReadinessReporter) -> Option<Readiness> {
+fn unreported_readiness(task: &ReadinessReporter) -> Option<Readiness> {
     // Other nodes reject reports from a machine that is not a member.
     if task.fleet.membership.non_member().is_some() {
         return None;
@@ -105,7 +105,7 @@ fn pending_readiness(task: &ReadinessReporter) -> Option<Readiness> {
     (state.readiness(node) != Some(&readiness)).then_some(readiness)
 }
 
-async fn send_report(fleet: &FleetHandle, readiness: &Readiness) -> bool {
+async fn send_readiness_report(fleet: &FleetHandle, readiness: &Readiness) -> bool {
     let span = tracing::info_span!("report.ready", otel.kind = "client");
     propagate::set_parent(&span, &fleet.raft.state.borrow().traceparent);
     let context = CallContext::for_node(&fleet.identity.name);

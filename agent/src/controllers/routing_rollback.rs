@@ -19,7 +19,7 @@ use crate::raft::Applied;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Sends to `routing` the state from which routes and rules are installed, until the Raft thread exits.
+/// Publishes the state for routes and rules, reverted if a change is not confirmed in time. Ends when Raft exits.
 pub(crate) async fn run(
     fleet: FleetHandle,
     routing: watch::Sender<Applied>,

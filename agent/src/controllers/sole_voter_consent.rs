@@ -16,7 +16,7 @@ use crate::transport::channels::one_line;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Runs until the Raft thread exits.
+/// Obtains the other directors' consent before this node campaigns as the only voter. Runs until Raft exits.
 pub(crate) async fn run(fleet: FleetHandle, awaiting_consent: watch::Sender<Vec<String>>) {
     let mut status = fleet.raft.status.clone();
     loop {
@@ -50,7 +50,7 @@ pub(crate) async fn run(fleet: FleetHandle, awaiting_consent: watch::Sender<Vec<
     }
 }
 
-/// Requests `director`'s consent. The error explains why this node waits, and the remedy.
+/// Requests `director`'s consent for this node to lead as the only voter. The error explains the wait and remedy.
 async fn request_consent(
     fleet: &FleetHandle,
     director: &Member,
@@ -103,7 +103,7 @@ pub(crate) async fn handle_consent_request(
     request: ConsentRequest,
 ) -> ConsentResponse {
     let last_position = LogPosition { term: request.last_term, index: request.last_index };
-    match fleet.raft.grant_consent(NodeId(request.id), last_position).await {
+    match fleet.raft.grant_sole_voter_consent(NodeId(request.id), last_position).await {
         Some(decision) => consent_response(decision.err()),
         None => {
             ConsentResponse { objection: "its Raft log is unavailable".to_owned(), ahead: false }

@@ -31,7 +31,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 /// Interval at which the probe targets are recomputed from routes and addresses.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Never returns.
+/// Continuously probes the gateway or arbiters of each VIP group, and publishes the results to `senders`.
 pub(crate) async fn probe_uplinks(
     raft: RaftHandle,
     interfaces: Interfaces,
@@ -56,20 +56,20 @@ pub(crate) async fn probe_uplinks(
             );
             uplinks.resolve_targets(&groups);
         }
-        let mut connected = uplinks.step();
+        let mut connected = uplinks.run_probe_round();
         // A default route that no director has any more was removed on purpose.
         let lost = uplinks
             .groups_without_gateway
             .iter()
-            .filter(|group| observer.is_connected_elsewhere(group));
+            .filter(|group| observer.other_director_reaches_gateway(group));
         connected.extend(lost.map(|group| (group.clone(), false)));
         let needed: &[Vip] =
             if document.fleet.no_quorum == NoQuorum::Strict { &[] } else { &groups };
         senders.receiving_groups.send_replace(reception.poll_counters(needed));
-        senders
-            .receives_nothing
-            .send_replace(connected.iter().any(|(group, up)| !up && reception.is_silent(group)));
-        senders.connected.send_if_modified(|current| {
+        senders.receives_nothing.send_replace(
+            connected.iter().any(|(group, up)| !up && reception.has_no_recent_rx(group)),
+        );
+        senders.uplink_reachability.send_if_modified(|current| {
             *current != connected && {
                 *current = connected;
                 true
@@ -133,11 +133,11 @@ impl Uplinks {
     }
 
     /// Reads the replies and sends the next probes. Returns the connectivity of each VIP group that has a result.
-    fn step(&mut self) -> BTreeMap<String, bool> {
+    fn run_probe_round(&mut self) -> BTreeMap<String, bool> {
         let results: BTreeMap<&Target, bool> = self
             .probes
             .iter_mut()
-            .filter_map(|(target, probe)| Some((target, probe.step(target)?)))
+            .filter_map(|(target, probe)| Some((target, probe.run_probe_round(target)?)))
             .collect();
         let group_result =
             |(group, target): (&String, &Target)| Some((group.clone(), *results.get(target)?));

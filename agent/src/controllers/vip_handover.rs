@@ -37,14 +37,14 @@ use crate::lease::Tenure;
 use crate::reconcile::NodeReport;
 use crate::transport::channels::one_line;
 
-/// A link that has just been repaired is still reported as broken for up to this long.
+/// Maximum time for which a repaired link between voters is still reported as broken.
 const LINK_RETEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum wait for the lease thread to release the lease. It normally does so within milliseconds.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between status queries to the target.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum part of the caller's timeout that is reserved for finding the holder after a failed handover. With the `wan`
-/// profile that may take four times as long, but the handover itself needs most of the time.
+/// Maximum part of the caller's timeout that is reserved for finding out who holds the VIPs after a failed handover.
+/// The `wan` profile may need four times as long, but most of the timeout must remain for the handover.
 const HOLDER_QUERY_RESERVE: Duration = Duration::from_millis(1500);
 /// The part of [`HOLDER_QUERY_RESERVE`] that is left for the response to reach the caller.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
@@ -54,8 +54,8 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
 pub struct Handover {
     pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) fleet: FleetHandle,
-    pub(crate) report: watch::Receiver<NodeReport>,
-    pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) node_report: watch::Receiver<NodeReport>,
+    pub(crate) tracked_results: watch::Sender<Tracked>,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
     pub(crate) readiness: watch::Sender<FailoverReadiness>,
@@ -68,7 +68,7 @@ pub struct Moved {
     pub from: String,
     /// Name of the new holder.
     pub to: String,
-    /// The new holder's tenure.
+    /// The number that identifies the new holder's tenure.
     pub epoch: u64,
 }
 
@@ -80,7 +80,7 @@ pub enum Trigger<'a> {
     Operator(&'a CallContext),
     /// The `fleet.failback` policy.
     Failback,
-    /// The holder cannot reach real servers that the target reaches. The target does not fail back automatically.
+    /// The holder cannot reach real servers that the target can. The VIPs do not fail back automatically afterwards.
     Reach,
     /// The holder ranks below the target for the given reason. `fleet.failback` determines whether the VIPs move back.
     Ranking(&'a str),
@@ -137,7 +137,7 @@ pub async fn move_vips(
         // This node is the leader, so it gets the lease and the VIPs automatically if it does not have them yet.
         suppress_failback(handover, &target, trigger).await;
     } else {
-        let machine = new_state_machine(&handover.fleet, target.id, Route::Direct);
+        let machine = new_handover_state_machine(&handover.fleet, target.id, Route::Direct);
         let machine = if from.is_empty() { machine.without_disk_test() } else { machine };
         let timeout_error = |_| CallError::Unfit {
             name: target.name.clone(),
@@ -168,7 +168,7 @@ pub(super) async fn execute_planned_move(
     };
     let next_leader = prepare_handover(
         fleet,
-        new_state_machine(fleet, target.id, planned.route),
+        new_handover_state_machine(fleet, target.id, planned.route),
         target,
         trigger,
     )
@@ -178,7 +178,7 @@ pub(super) async fn execute_planned_move(
     Ok(())
 }
 
-fn new_state_machine(fleet: &FleetHandle, to: NodeId, route: Route) -> failover::Handover {
+fn new_handover_state_machine(fleet: &FleetHandle, to: NodeId, route: Route) -> failover::Handover {
     failover::Handover::new(raw_now(), to, route, fleet.raft.status.borrow().voters.len())
 }
 
@@ -210,7 +210,7 @@ async fn prepare_handover(
                 status
                     .voters
                     .into_iter()
-                    .for_each(|voter| writes.push(test_log_write(fleet, voter)));
+                    .for_each(|voter| writes.push(probe_voter_log_write(fleet, voter)));
             }
             Step::Wait(until) => tokio::select! {
                 () = &mut event_recorded, if !progress.explained => progress.explained = true,
@@ -237,8 +237,8 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     tracing::info!(to = successor.name, "handing over leadership before stopping");
     let held_vips = handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
     let reason = format!("the agent of {} was stopped", handover.fleet.identity.name);
-    let machine =
-        new_state_machine(&handover.fleet, successor.id, Route::Direct).without_disk_test();
+    let machine = new_handover_state_machine(&handover.fleet, successor.id, Route::Direct)
+        .without_disk_test();
     let handover = async {
         if prepare_handover(&handover.fleet, machine, &successor, Trigger::Ranking(&reason))
             .await
@@ -286,7 +286,7 @@ async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
     }
 }
 
-async fn test_log_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, bool) {
+async fn probe_voter_log_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, bool) {
     let written = match fleet.applied_state().member(voter) {
         _ if voter == fleet.identity.id => fleet.raft.sync().await,
         Some(member) => {
@@ -338,7 +338,7 @@ async fn suppress_failback(handover: &Handover, target: &Member, trigger: Trigge
 
 /// Builds a fleet view from some nodes' responses. Voters that were not queried count as healthy, because the handover
 /// tests them.
-fn partial_view(fleet: &FleetHandle, responses: &NodeResponses) -> FleetView {
+fn fleet_view_assuming_healthy(fleet: &FleetHandle, responses: &NodeResponses) -> FleetView {
     let voters = fleet.raft.status.borrow().voters.clone();
     let mut view = fleet_view::from_responses(&fleet.applied_state(), &voters, responses);
     view.nodes.extend(
@@ -359,7 +359,7 @@ async fn validate_target(fleet: &FleetHandle, name: &str) -> Result<Member, Call
     loop {
         let response = query_eligible_status(fleet, &member).await.map_err(ineligible_error)?;
         let target = fleet_view::node_view(&response);
-        let mut view = partial_view(
+        let mut view = fleet_view_assuming_healthy(
             fleet,
             &[(member.id, Ok(response)), (own_id, Ok(fleet.local.status()))].into(),
         );
@@ -384,8 +384,9 @@ async fn validate_target(fleet: &FleetHandle, name: &str) -> Result<Member, Call
 async fn select_best_target(fleet: &FleetHandle) -> Result<Member, CallError> {
     let (state, own_id, responses) =
         (fleet.applied_state(), fleet.identity.id, fleet.query_directors().await);
-    if let Some(member) =
-        partial_view(fleet, &responses).best_other(own_id).and_then(|id| state.member(id))
+    if let Some(member) = fleet_view_assuming_healthy(fleet, &responses)
+        .best_other(own_id)
+        .and_then(|id| state.member(id))
     {
         return Ok(member.clone());
     }
@@ -487,7 +488,7 @@ async fn wait_for_new_holder(
     let moved = |epoch| Moved { from: from.clone(), to: target.name.clone(), epoch };
     loop {
         // An unresponsive target must not use up the time that is reserved for finding the holder.
-        let result = timeout_at(poll_until, query_tenure(fleet, target)).await;
+        let result = timeout_at(poll_until, query_tenure_epoch(fleet, target)).await;
         if let Ok(Some(epoch)) = result {
             return Ok(moved(epoch));
         }
@@ -520,8 +521,8 @@ async fn wait_for_new_holder(
     }
 }
 
-/// Returns the member's tenure if it reports holding the VIPs.
-async fn query_tenure(fleet: &FleetHandle, member: &Member) -> Option<u64> {
+/// Returns the epoch of the member's tenure as holder, or `None` if it does not report holding the VIPs.
+async fn query_tenure_epoch(fleet: &FleetHandle, member: &Member) -> Option<u64> {
     fleet
         .query_status(member)
         .await

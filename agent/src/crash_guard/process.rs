@@ -87,16 +87,16 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     let page = SharedMemory::open(run_dir).map_err(GuardFault::Page)?;
     let mut routes = RouteSocket::open().map_err(GuardFault::Socket)?;
 
-    let mut watcher = Watcher { run_dir: Some(run_dir.to_owned()), ..Watcher::default() };
+    let mut watcher = AgentWatcher { run_dir: Some(run_dir.to_owned()), ..AgentWatcher::default() };
     // Read unbuffered, so that no line waits in a buffer while the pipe polls as empty.
     let pipe = io::stdin().as_fd().try_clone_to_owned().map_err(GuardFault::Pipe)?;
     if watcher.wait_for_agent_exit(&mut File::from(pipe), &page, &mut routes)? == AgentExit::Clean {
         return Ok(());
     }
-    let Watcher { registered, agent, .. } = watcher;
+    let AgentWatcher { registered, agent_process, .. } = watcher;
     tracing::warn!(
         vips = registered.vips.len(),
-        services = registered.services.len(),
+        services = registered.services_to_remove.len(),
         "the agent died; removing its VIPs"
     );
     let mut not_removed = remove_vips(&registered, &mut routes);
@@ -105,14 +105,14 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     if not_removed == 0 {
         send_relinquish(&registered, &page);
     }
-    not_removed += remove_services(&registered.services);
-    if registered.has_routing {
-        not_removed += remove_routing();
+    not_removed += remove_services(&registered.services_to_remove);
+    if registered.may_have_vip_routing {
+        not_removed += remove_vip_routing();
     }
     if not_removed == 0 {
         remove_egress_filters(&registered, &mut routes);
     }
-    if let Some(agent) = agent {
+    if let Some(agent) = agent_process {
         // The agent's sockets may still be closing. Wait for its exit, so that the next agent, which waits for this
         // guard, finds the ports free.
         let mut exit_fds = [PollFd::new(agent.as_fd(), PollFlags::POLLIN)];
@@ -132,12 +132,13 @@ enum AgentExit {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RegisteredState {
     credentials: Option<Credentials>,
-    peers: BTreeSet<SocketAddr>,
+    voter_addresses: BTreeSet<SocketAddr>,
     vips: BTreeSet<Vip>,
+    /// Keyed by VIP group name and unicast destination (`None` for multicast).
     priority_zero_adverts: BTreeMap<(String, Option<IpAddr>), Goodbye>,
-    services: BTreeSet<ServiceKey>,
+    services_to_remove: BTreeSet<ServiceKey>,
     filtered_interfaces: BTreeSet<u32>,
-    has_routing: bool,
+    may_have_vip_routing: bool,
 }
 
 impl RegisteredState {
@@ -147,11 +148,10 @@ impl RegisteredState {
     }
 }
 
-/// Monitors one agent process.
 #[derive(Debug, Default)]
-struct Watcher {
+struct AgentWatcher {
     registered: RegisteredState,
-    agent: Option<ProcessHandle>,
+    agent_process: Option<ProcessHandle>,
     has_killed_agent: bool,
     hang_detector: HangDetector,
     /// The start of a line whose newline has not been read yet.
@@ -162,7 +162,7 @@ struct Watcher {
     liveness_stream: Option<UnixStream>,
 }
 
-impl Watcher {
+impl AgentWatcher {
     /// Waits until the agent dies or reports a clean shutdown, and kills it if it hangs.
     ///
     /// EOF on the pipe does not prove a crash, because a live agent also closes the pipe when it replaces its guard. So
@@ -178,7 +178,7 @@ impl Watcher {
         let mut next_check_at: Option<Mono> = None;
         loop {
             let checks_for_hang =
-                page.is_holding() && self.agent.is_some() && !self.has_killed_agent;
+                page.is_holding() && self.agent_process.is_some() && !self.has_killed_agent;
             let interval = page
                 .lease_duration()
                 .filter(|_| checks_for_hang)
@@ -194,7 +194,7 @@ impl Watcher {
                 if !pipe_closed {
                     fds.push(PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
                 }
-                if let Some(agent) = &self.agent {
+                if let Some(agent) = &self.agent_process {
                     fds.push(PollFd::new(agent.as_fd(), PollFlags::POLLIN));
                 }
                 if let Some(liveness_stream) = &self.liveness_stream {
@@ -226,24 +226,24 @@ impl Watcher {
                 }
                 return Ok(AgentExit::Died);
             }
-            if pipe_closed && self.agent.is_none() {
+            if pipe_closed && self.agent_process.is_none() {
                 // The agent died before the guard had opened a handle to its process.
                 return Ok(AgentExit::Died);
             }
             if next_check_at.is_some_and(|at| at <= raw_now()) {
                 next_check_at = None;
-                if self.hang_detector.check(page) {
+                if self.hang_detector.check_for_hang(page) {
                     self.kill_hung_agent(routes);
                 }
             }
         }
     }
 
-    /// Returns how long the lease thread may stall before the agent is killed. The kernel answers for an unfiltered
-    /// address whatever the agent does, and must not do so for longer than `lease`. Otherwise a stalled agent emits
-    /// nothing after its lease expires, so there is time to distinguish a hang from CPU starvation.
+    /// Returns how long the lease thread may stall before the agent is killed. If a VIP has no egress filter, the
+    /// kernel keeps answering ARP for it, so the limit is `lease`. Otherwise a stalled agent emits nothing after its
+    /// lease expires, and the limit is at least one second, to distinguish a hang from CPU starvation.
     fn hang_timeout(&self, lease: Duration) -> Duration {
-        /// Longer than a busy machine delays a thread at nice -20.
+        /// Hang timeout if the egress filter protects all VIPs. It exceeds scheduling delays at nice -20.
         const MIN_FENCED_HANG_TIMEOUT: Duration = Duration::from_secs(1);
         if self.registered.has_unfiltered_vip() {
             lease
@@ -255,7 +255,7 @@ impl Watcher {
     /// Kills a hung agent and removes its addresses immediately, before the voters' promises expire. They are removed
     /// again after it has exited, because a pending system call may still add them.
     fn kill_hung_agent(&mut self, routes: &mut RouteSocket) {
-        let Some(agent) = &self.agent else { return };
+        let Some(agent) = &self.agent_process else { return };
         tracing::error!(
             answers_without_it = self.registered.has_unfiltered_vip(),
             "the agent holds the VIPs and its lease thread is stalled; killing the agent"
@@ -297,10 +297,10 @@ impl Watcher {
     fn apply_line(&mut self, line: Line) {
         let registered = &mut self.registered;
         match line {
-            Line::Agent(pid) => self.agent = open_parent(pid),
+            Line::Agent(pid) => self.agent_process = open_parent(pid),
             Line::Lease(credentials) => {
                 if credentials.realtime {
-                    request_realtime();
+                    request_realtime_priority();
                 }
                 if let (None, Some(run_dir)) = (&self.liveness_stream, &self.run_dir) {
                     self.liveness_stream =
@@ -309,10 +309,10 @@ impl Watcher {
                 registered.credentials = Some(credentials);
             }
             Line::Peer(address) => {
-                registered.peers.insert(address);
+                registered.voter_addresses.insert(address);
             }
             Line::Unpeer(address) => {
-                registered.peers.remove(&address);
+                registered.voter_addresses.remove(&address);
             }
             Line::Hold(vip) => {
                 registered.vips.insert(vip);
@@ -333,12 +333,12 @@ impl Watcher {
                 registered.priority_zero_adverts.retain(|(name, _), _| *name != group);
             }
             Line::Serve(key) => {
-                registered.services.insert(key);
+                registered.services_to_remove.insert(key);
             }
             Line::Unserve(key) => {
-                registered.services.remove(&key);
+                registered.services_to_remove.remove(&key);
             }
-            Line::Routing => registered.has_routing = true,
+            Line::Routing => registered.may_have_vip_routing = true,
             // `Watch` only needs to wake the loop, and the caller handles `Done`.
             Line::Watch | Line::Done => {}
         }
@@ -358,7 +358,7 @@ fn spawn_liveness_watcher(run_dir: PathBuf, realtime: bool) -> Option<UnixStream
         .ok()?;
     let wait = move || {
         if realtime {
-            request_realtime();
+            request_realtime_priority();
         }
         match wait_for_liveness_lock(&run_dir) {
             // Keep the lock until this process exits.
@@ -398,7 +398,7 @@ fn open_parent(pid: u32) -> Option<ProcessHandle> {
 }
 
 /// Requests the lease thread's real-time priority, so that the guard can detect a hang under CPU load.
-fn request_realtime() {
+fn request_realtime_priority() {
     const REALTIME_PRIORITY: i32 = 10;
     /// Higher than the lease thread's limit, because removing a large IPVS table takes more CPU time.
     const CPU_LIMIT: Duration = Duration::from_secs(5);
@@ -466,8 +466,8 @@ fn send_priority_zero_adverts(registered: &RegisteredState) {
     }
 }
 
-/// Sends RELINQUISH for all HOLDs that the agent can have sent. This is a no-op for a tenure that has already ended. It
-/// cannot affect the next agent's tenure, because no run leads a term of an earlier run.
+/// Sends RELINQUISH to the voters, which cancels their promises to the dead agent. It cannot affect a tenure that has
+/// ended, or one of a restarted agent, which always leads a later term.
 fn send_relinquish(registered: &RegisteredState, page: &SharedMemory) {
     let (Some(credentials), Some((term, last_seq))) = (&registered.credentials, page.tenure())
     else {
@@ -486,14 +486,14 @@ fn send_relinquish(registered: &RegisteredState, page: &SharedMemory) {
         by: RelinquishSender::Guard,
     };
     let mut buffer = [0; MAX_LEN];
-    let Some(length) = authenticator.write(&message, &mut buffer) else { return };
+    let Some(length) = authenticator.write_lease_message(&message, &mut buffer) else { return };
     let v4 = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0));
     let v6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
     for attempt in 0..RELINQUISH_SEND_COUNT {
         if attempt > 0 {
             std::thread::sleep(RELINQUISH_INTERVAL);
         }
-        for peer in &registered.peers {
+        for peer in &registered.voter_addresses {
             let socket = if peer.is_ipv4() { &v4 } else { &v6 };
             let sent = match socket {
                 Ok(socket) => socket.send_to(&buffer[..length], peer).map(drop),
@@ -507,13 +507,13 @@ fn send_relinquish(registered: &RegisteredState, page: &SharedMemory) {
     tracing::warn!(
         term,
         last_seq,
-        voters = registered.peers.len(),
+        voters = registered.voter_addresses.len(),
         "released the lease of the crashed agent"
     );
 }
 
 /// Removes the VIP groups' routes, rules and devices. Returns how many could not be removed.
-fn remove_routing() -> usize {
+fn remove_vip_routing() -> usize {
     let errors = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(lvsmesh_kernel::routing::withdraw()),
         Err(error) => vec![error.to_string()],
@@ -566,7 +566,7 @@ fn try_remove_services(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelE
 mod tests {
     use super::*;
 
-    fn vip(last: u8) -> Vip {
+    fn vip_with_last_octet(last: u8) -> Vip {
         Vip { ifindex: 3, address: IpAddr::from([192, 0, 2, last]) }
     }
 
@@ -579,7 +579,7 @@ mod tests {
                 self.0.read(&mut buffer[..length])
             }
         }
-        let mut watcher = Watcher::default();
+        let mut watcher = AgentWatcher::default();
         let mut pipe = Pieces(text.as_bytes());
         let outcome = loop {
             if let Some(outcome) = watcher.read_lines(&mut pipe) {
@@ -590,16 +590,16 @@ mod tests {
     }
 
     #[test]
-    fn hang_timeout_is_one_lease_with_an_unfiltered_vip_else_at_least_a_second() {
+    fn hang_timeout_is_at_least_one_second_unless_a_vip_has_no_egress_filter() {
         let (lease, longer) = (Duration::from_millis(44), Duration::from_millis(1790));
-        let mut watcher = Watcher::default();
+        let mut watcher = AgentWatcher::default();
         assert_eq!(watcher.hang_timeout(lease), Duration::from_secs(1));
         assert_eq!(watcher.hang_timeout(longer), longer);
-        watcher.registered.vips.insert(vip(1));
+        watcher.registered.vips.insert(vip_with_last_octet(1));
         assert_eq!(watcher.hang_timeout(lease), lease);
         watcher.apply_line(Line::Gate(3));
         assert_eq!(watcher.hang_timeout(lease), Duration::from_secs(1), "the gate is silent");
-        watcher.registered.vips.insert(Vip { ifindex: 4, ..vip(2) });
+        watcher.registered.vips.insert(Vip { ifindex: 4, ..vip_with_last_octet(2) });
         assert_eq!(watcher.hang_timeout(lease), lease, "on the other interface it answers");
         watcher.apply_line(Line::Gate(4));
         watcher.apply_line(Line::Ungate(3));
@@ -616,27 +616,30 @@ mod tests {
              goodbye c eth0 3 192.0.2.3 192.0.2.4 24\ngoodbye c eth0 3 192.0.2.3 192.0.2.5 25\nwatch\n",
         );
         assert_eq!(outcome, Some(AgentExit::Died));
-        assert_eq!(registered.vips, BTreeSet::from([vip(2)]));
+        assert_eq!(registered.vips, BTreeSet::from([vip_with_last_octet(2)]));
         assert_eq!(
-            registered.services,
+            registered.services_to_remove,
             BTreeSet::from([ServiceKey::Mark { ipv6: false, mark: 8 }])
         );
-        assert_eq!(registered.peers, BTreeSet::from(["192.0.2.8:7401".parse().unwrap()]));
+        assert_eq!(registered.voter_addresses, BTreeSet::from(["192.0.2.8:7401".parse().unwrap()]));
         let adverts: Vec<_> =
             registered.priority_zero_adverts.values().map(|goodbye| &goodbye.advert[..]).collect();
         assert_eq!(adverts, [[0x22], [0x24], [0x25]], "one group each, or to each router");
     }
 
     #[test]
-    fn done_line_reports_a_clean_exit() {
+    fn done_message_from_agent_counts_as_clean_exit() {
         assert_eq!(read_in_pieces("hold 3 192.0.2.1\ndone\n").1, Some(AgentExit::Clean));
     }
 
     #[test]
-    fn invalid_and_incomplete_lines_are_skipped() {
+    fn guard_skips_invalid_and_incomplete_protocol_lines() {
         let (registered, _) =
             read_in_pieces("hold 3 192.0.2.1\nfly\n\nhold 3 192.0.2.2\nhold 3 192.0");
-        assert_eq!(registered.vips, BTreeSet::from([vip(1), vip(2)]));
+        assert_eq!(
+            registered.vips,
+            BTreeSet::from([vip_with_last_octet(1), vip_with_last_octet(2)])
+        );
     }
 
     #[test]

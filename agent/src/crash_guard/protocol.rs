@@ -9,7 +9,6 @@ use lvsmesh_core::plan::ServiceKey;
 
 use crate::transport::lease_hmac::LeaseKey;
 
-/// A VIP address on an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Vip {
     pub ifindex: u32,
@@ -59,9 +58,9 @@ pub enum Line {
     Unpeer(SocketAddr),
     /// The agent now holds the VIPs: start checking whether it hangs.
     Watch,
-    /// This address may be in the kernel from now on.
+    /// Registers a VIP that the guard must remove from its interface if the agent dies.
     Hold(Vip),
-    /// This address was removed from the kernel.
+    /// Unregisters a VIP that the agent has removed from its interface.
     Drop(Vip),
     /// The egress filter on this interface drops VIP announcements after the lease expires, even without the agent.
     Gate(u32),
@@ -69,13 +68,13 @@ pub enum Line {
     Ungate(u32),
     /// The group is now advertised. Send this priority-0 advert if the agent dies.
     Goodbye(Goodbye),
-    /// This group is no longer advertised to any destination.
+    /// Unregisters the priority-0 adverts of the named VIP group, which is no longer advertised.
     Quiet(String),
-    /// This IPVS service of a held VIP may be in the kernel from now on.
+    /// Registers an IPVS service of a held VIP, which the guard must remove if the agent dies.
     Serve(ServiceKey),
-    /// This IPVS service was removed, or may remain after the agent dies.
+    /// Unregisters an IPVS service, because it was removed or may remain after the agent dies.
     Unserve(ServiceKey),
-    /// Routes, rules or devices of VIP groups may be in the kernel from now on.
+    /// Registers that VIP groups may have routes, rules or devices, which the guard must remove if the agent dies.
     Routing,
     /// The agent is shutting down and has cleaned up itself.
     Done,
@@ -310,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_round_trips() {
+    fn every_protocol_line_round_trips_through_text() {
         for (text, line) in sample_lines() {
             assert_eq!(line.to_string(), text);
             assert_eq!(text.parse(), Ok(line));

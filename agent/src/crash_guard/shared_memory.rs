@@ -44,7 +44,7 @@ impl SharedMemory {
         }
     }
 
-    /// Returns the term and sequence number stored by [`set_tenure`](Self::set_tenure).
+    /// Returns the current tenure's Raft term and the sequence number of its newest HOLD, if there is a tenure.
     pub(super) fn tenure(&self) -> Option<(u64, u64)> {
         let term = self.0.get(TERM_INDEX);
         (term != 0).then(|| (term, self.0.get(LAST_SEQ_INDEX)))
@@ -70,11 +70,11 @@ impl SharedMemory {
             .filter(|lease| !lease.is_zero())
     }
 
-    pub fn count_iteration(&self) {
+    pub fn count_loop_iteration(&self) {
         self.0.set(ITERATIONS_INDEX, self.0.get(ITERATIONS_INDEX).wrapping_add(1));
     }
 
-    pub(super) fn iterations(&self) -> u64 {
+    pub(super) fn loop_iteration_count(&self) -> u64 {
         self.0.get(ITERATIONS_INDEX)
     }
 }
@@ -82,8 +82,8 @@ impl SharedMemory {
 /// Detects a hung lease thread by polling the shared memory.
 #[derive(Debug, Default)]
 pub(super) struct HangDetector {
-    last_iterations: u64,
-    stalled_checks: u32,
+    last_iteration_count: u64,
+    consecutive_stalled_checks: u32,
 }
 
 /// Number of consecutive checks without a loop iteration after which the lease thread counts as hung. Counting checks
@@ -91,15 +91,15 @@ pub(super) struct HangDetector {
 pub(super) const CHECKS_UNTIL_HUNG: u32 = 8;
 
 impl HangDetector {
-    /// Performs one check. Returns whether the lease thread is hung.
-    pub(super) fn check(&mut self, page: &SharedMemory) -> bool {
-        let iterations = page.iterations();
-        if iterations != self.last_iterations || !page.is_holding() {
-            *self = Self { last_iterations: iterations, stalled_checks: 0 };
+    /// Samples the lease thread's iteration count. Returns whether it has been stuck for [`CHECKS_UNTIL_HUNG`] calls.
+    pub(super) fn check_for_hang(&mut self, page: &SharedMemory) -> bool {
+        let iterations = page.loop_iteration_count();
+        if iterations != self.last_iteration_count || !page.is_holding() {
+            *self = Self { last_iteration_count: iterations, consecutive_stalled_checks: 0 };
         } else {
-            self.stalled_checks += 1;
+            self.consecutive_stalled_checks += 1;
         }
-        self.stalled_checks >= CHECKS_UNTIL_HUNG
+        self.consecutive_stalled_checks >= CHECKS_UNTIL_HUNG
     }
 }
 
@@ -131,22 +131,22 @@ mod tests {
     }
 
     #[test]
-    fn hang_is_detected_only_while_holding_without_loop_iterations() {
+    fn hang_is_detected_only_when_lease_loop_stalls_while_holding_vips() {
         let page = temp_shared_memory();
         let mut detector = HangDetector::default();
         for _ in 0..100 {
-            assert!(!detector.check(&page), "it holds nothing");
+            assert!(!detector.check_for_hang(&page), "it holds nothing");
         }
         page.set_holding(true);
         for _ in 0..100 {
-            page.count_iteration();
-            assert!(!detector.check(&page), "it moves");
+            page.count_loop_iteration();
+            assert!(!detector.check_for_hang(&page), "it moves");
         }
         for _ in 1..CHECKS_UNTIL_HUNG {
-            assert!(!detector.check(&page), "not for long enough");
+            assert!(!detector.check_for_hang(&page), "not for long enough");
         }
-        assert!(detector.check(&page));
-        page.count_iteration();
-        assert!(!detector.check(&page), "it moves again");
+        assert!(detector.check_for_hang(&page));
+        page.count_loop_iteration();
+        assert!(!detector.check_for_hang(&page), "it moves again");
     }
 }

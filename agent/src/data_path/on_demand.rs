@@ -32,7 +32,7 @@ impl DataPath {
         request: &v1::ProbeServiceRequest,
     ) -> Result<Vec<v1::ProbedPath>, String> {
         let mut monitor_state = self.monitor_state.lock().await;
-        self.configure(&mut monitor_state);
+        self.update_listeners(&mut monitor_state);
         let matching = monitor_state
             .monitor
             .listeners()
@@ -46,8 +46,10 @@ impl DataPath {
             paths.extend(listener.without_servers().map(|diagnosis| {
                 self.build_path_result(listener, None, Some(diagnosis), [false; 4])
             }));
-            let servers =
-                listener.servers.iter().filter(|it| matches_filter(it, &request.real_server));
+            let servers = listener
+                .servers
+                .iter()
+                .filter(|it| matches_address_or_node(it, &request.real_server));
             pairs.extend(servers.map(|server| (*index, listener, server)));
             let count = (2 * listener.servers.len()).min(BATCH.div_ceil(listeners.len()));
             due.extend((0..count).filter_map(|_| Some((*index, listener.probe_address()?))));
@@ -61,7 +63,7 @@ impl DataPath {
         let vip_sockets = ProbeChannels::default();
         let tests: Vec<_> = pairs
             .iter()
-            .map(|&(_, listener, server)| test_directly(&vip_sockets, listener, server))
+            .map(|&(_, listener, server)| probe_bypassing_ipvs(&vip_sockets, listener, server))
             .collect();
         let (direct, via_ipvs) =
             tokio::join!(join_all(tests), self.probe_and_sample(&mut monitor_state, &due));
@@ -80,7 +82,7 @@ impl DataPath {
             evidence.probe =
                 listener_probes().filter(applies_to_server).min_by_key(|it| it.has_failed());
             evidence.clients = monitor_state.monitor.clients(raw_now(), index, server.address);
-            evidence.no_listener = monitor_state.has_no_listener(listener, server);
+            evidence.no_listener = monitor_state.lacks_listening_socket(listener, server);
             let (reply, accepts) =
                 (evidence.probe.map(|it| it.reply), evidence.direct == Some(Reply::Accepted));
             let arrives = forwarded || evidence.clients != Clients::Unknown;
@@ -136,14 +138,14 @@ impl DataPath {
     }
 }
 
-fn matches_filter(server: &Server, name: &str) -> bool {
+fn matches_address_or_node(server: &Server, name: &str) -> bool {
     name.is_empty()
         || name.parse() == Ok(server.address)
         || name.parse() == Ok(server.address.ip())
         || server.node.as_deref() == Some(name)
 }
 
-async fn test_directly(
+async fn probe_bypassing_ipvs(
     vip_sockets: &ProbeChannels,
     listener: &Listener,
     server: &Server,
@@ -151,10 +153,11 @@ async fn test_directly(
     let host = server.address.ip();
     let gateway = spawn_blocking(move || next_hop(host)?.gateway).await.unwrap_or_default();
     let port = listener.port().filter(|_| host.is_ipv6() == listener.vip.is_ipv6());
-    let direct = async { connect(vip_sockets, server, listener.arrival(server, port?)).await };
+    let direct =
+        async { connect_via_server(vip_sockets, server, listener.arrival(server, port?)).await };
     let tunnelled = port.filter(|_| matches!(server.forwarding, Forwarding::Tunnel(_)));
     let own_address =
-        async { connect(vip_sockets, server, SocketAddr::new(host, tunnelled?)).await };
+        async { connect_via_server(vip_sockets, server, SocketAddr::new(host, tunnelled?)).await };
     let (direct, own_address) = tokio::join!(direct, own_address);
     Evidence {
         direct,
@@ -165,7 +168,11 @@ async fn test_directly(
 }
 
 /// Connects to `to` on `server` and returns the reply to the SYN, or `None` if the connection cannot be attempted.
-async fn connect(vip_sockets: &ProbeChannels, server: &Server, to: SocketAddr) -> Option<Reply> {
+async fn connect_via_server(
+    vip_sockets: &ProbeChannels,
+    server: &Server,
+    to: SocketAddr,
+) -> Option<Reply> {
     let attempt = async {
         if server.forwarding == Forwarding::Nat {
             return TcpStream::connect(to).await.map(drop);

@@ -20,7 +20,7 @@ use super::{DataPath, MonitorState, sample};
 /// Time to wait for the reply to a SYN, which allows one retransmission.
 pub(super) const SYN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The wire values of `SynResult.reply`.
+/// The number that encodes each [`Reply`] in the gRPC field `SynResult.reply`.
 const REPLY_CODES: [(u32, Reply); 4] =
     [(0, Reply::Timeout), (1, Reply::Accepted), (2, Reply::Untranslated), (3, Reply::Reset)];
 
@@ -75,7 +75,8 @@ impl DataPath {
             .probe_sources
             .extend(state.members().filter(|it| it.is_director()).flat_map(|it| &it.addresses));
         let sources = monitor_state.probe_sources.clone();
-        let (sample, templates) = spawn_blocking(move || sample::read(&sources)).await.ok()??;
+        let (sample, templates) =
+            spawn_blocking(move || sample::read_connection_sample(&sources)).await.ok()??;
         self.probe_templates.send_replace(templates);
         let probes = due.iter().enumerate().map(|(position, (index, _))| {
             let (source, reply) = replies.get(&position)?;
@@ -101,7 +102,7 @@ impl DataPath {
         let interface_name =
             (!interface.is_empty()).then(|| self.interfaces.local(interface).to_owned());
         let routers =
-            [self.observer.routes.borrow().neighbors(), prober.addresses.clone()].concat();
+            [self.observer.routes.borrow().bgp_neighbors(), prober.addresses.clone()].concat();
         let find_link = move || {
             look_up(
                 &interface_name

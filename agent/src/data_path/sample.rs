@@ -11,12 +11,14 @@ use lvsmesh_kernel::ipvs::{Connection, Connections};
 
 use crate::fleet::local_service_health::ProbeTemplates;
 
-/// Maximum number of entries in a sample. Each read of the file walks the table from its start, so the cost is
-/// superlinear.
+/// Maximum number of entries in a sample of the IPVS connection table. Each read of the file walks the table from its
+/// start, so the cost is superlinear.
 const MAX_ENTRIES: usize = 4096;
 
-/// Samples the table with blocking I/O. Also returns the persistence templates created by probes from `sources`.
-pub(super) fn read(sources: &BTreeSet<IpAddr>) -> Option<(Sample, ProbeTemplates)> {
+/// Samples the IPVS connection table (blocking). Also returns the persistence templates of probes from `sources`.
+pub(super) fn read_connection_sample(
+    sources: &BTreeSet<IpAddr>,
+) -> Option<(Sample, ProbeTemplates)> {
     let (mut table, mut sample, mut templates) =
         (Connections::with_origin().ok()?, Sample::default(), ProbeTemplates::new());
     for (connection, synced) in table.by_ref().take(MAX_ENTRIES) {

@@ -31,9 +31,9 @@ pub(super) struct Consul {
     source: ConsulSource,
     api: wire::Consul,
     /// `X-Consul-Index` of the last response, if any.
-    index: Option<u64>,
+    last_consul_index: Option<u64>,
     /// Result of a blocking query that `snapshot` has not returned yet.
-    pending_targets: Option<Targets>,
+    unreported_targets: Option<Targets>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -98,7 +98,7 @@ impl Consul {
     pub(super) fn new(source: &ConsulSource, secrets: &Secrets) -> Self {
         let ConsulSource { url, token_file, verify, tls, .. } = source;
         let api = wire::Consul::new(url, token_file.as_deref(), (tls, *verify), secrets);
-        Self { source: source.clone(), api, index: None, pending_targets: None }
+        Self { source: source.clone(), api, last_consul_index: None, unreported_targets: None }
     }
 
     /// Fetches all instances and the response's index. With `after_index`, blocks until there is a newer result.
@@ -146,29 +146,31 @@ impl Source for Consul {
     type Error = ConsulError;
 
     async fn wait_until_due(&mut self) {
-        sleep(if self.index.is_some() { MIN_QUERY_INTERVAL } else { RETRY_DELAY }).await;
-        while let Some(last_index) = self.index {
+        sleep(if self.last_consul_index.is_some() { MIN_QUERY_INTERVAL } else { RETRY_DELAY })
+            .await;
+        while let Some(last_index) = self.last_consul_index {
             match self.fetch_instances(Some(last_index)).await {
                 Ok((index, _)) if index == Some(last_index) => {}
                 Ok((index, found)) => {
                     // An index that goes backwards indicates that Consul was reset (Consul documentation, "Blocking
                     // Queries").
-                    self.index = index.filter(|&index| index >= last_index);
-                    self.pending_targets = Some(found);
+                    self.last_consul_index = index.filter(|&index| index >= last_index);
+                    self.unreported_targets = Some(found);
                     return;
                 }
                 // The next snapshot reports the error.
-                Err(_) => self.index = None,
+                Err(_) => self.last_consul_index = None,
             }
         }
     }
 
     async fn snapshot(&mut self) -> Result<Targets, ConsulError> {
-        if let Some(pending) = self.pending_targets.take() {
+        if let Some(pending) = self.unreported_targets.take() {
             return Ok(pending);
         }
         let result = self.fetch_instances(None).await;
-        self.index = result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
+        self.last_consul_index =
+            result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
         result.map(|(_, found)| found)
     }
 }

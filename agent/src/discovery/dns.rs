@@ -26,14 +26,14 @@ pub(super) use name_servers::ResolvConf;
 
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Half of the resolver's limit for one connection.
+/// Maximum DNS queries in flight: half of the resolver library's limit for one connection.
 const MAX_CONCURRENT_QUERIES: usize = 16;
 
 /// Discovery source that polls a DNS name.
 pub(super) struct Dns {
     source: DnsSource,
     pub(super) resolv_conf: ResolvConf,
-    /// If `None`, the next snapshot connects to the name servers.
+    /// Cached resolvers. If `None`, the next snapshot creates them.
     name_servers: Option<NameServers>,
 }
 

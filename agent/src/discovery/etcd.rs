@@ -25,7 +25,7 @@ const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct Etcd {
     client: EtcdClient,
     /// etcd revision of the last response, if any.
-    revision: Option<u64>,
+    last_etcd_revision: Option<u64>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ pub(super) enum ValueError {
 
 impl Etcd {
     pub(super) fn new(source: &EtcdSource, secrets: &Secrets) -> Self {
-        Self { client: EtcdClient::new(source, secrets), revision: None }
+        Self { client: EtcdClient::new(source, secrets), last_etcd_revision: None }
     }
 }
 
@@ -58,7 +58,7 @@ impl Source for Etcd {
     type Error = EtcdError;
 
     async fn wait_until_due(&mut self) {
-        let Some(revision) = self.revision else { return sleep(RETRY_DELAY).await };
+        let Some(revision) = self.last_etcd_revision else { return sleep(RETRY_DELAY).await };
         sleep(MIN_WATCH_INTERVAL).await;
         if let Ok(Err(_)) = timeout(WATCH_TIMEOUT, self.client.watch(revision)).await {
             // The next snapshot reports the error.
@@ -67,9 +67,9 @@ impl Source for Etcd {
     }
 
     async fn snapshot(&mut self) -> Result<Targets, EtcdError> {
-        self.revision = None;
+        self.last_etcd_revision = None;
         let range = self.client.list().await?;
-        self.revision = range.header.revision.parse().ok();
+        self.last_etcd_revision = range.header.revision.parse().ok();
         parse_key_values(&range.kvs).map_err(EtcdError::NoValidValue)
     }
 }
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_holds_one_or_more_groups_and_invalid_values_are_skipped() {
+    fn target_groups_are_parsed_and_invalid_values_are_skipped() {
         let pair = |key: &str, value: &str| Pair {
             key: BASE64.encode(key.as_bytes()),
             value: BASE64.encode(value.as_bytes()),

@@ -24,8 +24,8 @@ const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct File {
     path: PathBuf,
-    interval: Duration,
-    changed: Arc<Notify>,
+    poll_interval: Duration,
+    change_signal: Arc<Notify>,
     watcher: Option<RecommendedWatcher>,
 }
 
@@ -49,8 +49,8 @@ impl File {
     pub(super) fn new(source: &FileSource) -> Self {
         Self {
             path: PathBuf::from(&source.path),
-            interval: source.interval,
-            changed: Arc::new(Notify::new()),
+            poll_interval: source.interval,
+            change_signal: Arc::new(Notify::new()),
             watcher: None,
         }
     }
@@ -62,7 +62,7 @@ impl File {
         if self.watcher.is_some() {
             return;
         }
-        let changed = Arc::clone(&self.changed);
+        let changed = Arc::clone(&self.change_signal);
         let path = self.path.clone();
         let mut last_fingerprint = file_fingerprint(&path);
         let result = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
@@ -100,7 +100,7 @@ impl Source for File {
     async fn wait_until_due(&mut self) {
         self.ensure_watcher();
         // Wake on a change or after the poll interval.
-        if timeout(self.interval, self.changed.notified()).await.is_ok() {
+        if timeout(self.poll_interval, self.change_signal.notified()).await.is_ok() {
             sleep(DEBOUNCE_DELAY).await;
         }
     }
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:80", 1)]);
     }
 
-    /// `web.json -> ..data/web.json`, `..data -> ..1`: kubelet makes `..2` and renames a new link over `..data`.
+    /// Mimics kubelet, which updates a ConfigMap by renaming a new symlink over the directory symlink `..data`.
     #[tokio::test]
     async fn config_map_update_is_detected_before_poll_interval() {
         use std::os::unix::fs::symlink;
@@ -254,7 +254,7 @@ mod tests {
 
         // A change to another file in the directory is ignored.
         std::fs::write(path_of("other.json"), "[]").unwrap();
-        let woken = timeout(Duration::from_millis(300), file.changed.notified()).await;
+        let woken = timeout(Duration::from_millis(300), file.change_signal.notified()).await;
         assert!(woken.is_err(), "another file");
         symlink("..2", path_of("..data_tmp")).unwrap();
         std::fs::rename(path_of("..data_tmp"), path_of("..data")).unwrap();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn missing_file_fails_with_its_path_until_created() {
+    async fn snapshot_error_names_path_while_file_is_missing() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("web.json");
         let mut file = File::new(&FileSource {

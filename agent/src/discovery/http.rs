@@ -20,7 +20,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Enough for half a million real servers.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Discovery source that polls a URL.
 #[derive(Debug)]
 pub(super) struct Http {
     source: HttpSource,

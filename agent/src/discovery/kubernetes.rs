@@ -30,10 +30,10 @@ const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct Kubernetes {
     api: Api,
-    port: Option<String>,
-    /// If `None`, the next snapshot lists the slices.
+    port_name: Option<String>,
+    /// Cached EndpointSlices. If `None`, the next snapshot lists them from the API server.
     slices: Option<Slices>,
-    watch: Option<Lines>,
+    watch_stream: Option<Lines>,
 }
 
 impl Kubernetes {
@@ -47,7 +47,7 @@ impl Kubernetes {
         secrets: &Secrets,
     ) -> Self {
         let api = Api::new(in_cluster, source, secrets);
-        Self { api, port: source.port.clone(), slices: None, watch: None }
+        Self { api, port_name: source.port.clone(), slices: None, watch_stream: None }
     }
 }
 
@@ -100,10 +100,10 @@ impl Source for Kubernetes {
     async fn wait_until_due(&mut self) {
         let Some(slices) = &mut self.slices else { return sleep(RETRY_DELAY).await };
         if let Err(WatchError { reason, is_permanent }) =
-            wait_for_changes(&self.api, slices, &mut self.watch).await
+            wait_for_changes(&self.api, slices, &mut self.watch_stream).await
         {
             tracing::debug!(reason = reason.to_string(), "relisting EndpointSlices");
-            (self.slices, self.watch) = (None, None);
+            (self.slices, self.watch_stream) = (None, None);
             sleep(if is_permanent { RETRY_DELAY } else { DEBOUNCE_DELAY }).await;
         }
     }
@@ -113,6 +113,8 @@ impl Source for Kubernetes {
             Some(slices) => slices,
             None => self.slices.insert(self.api.list().await?),
         };
-        slices.targets(self.port.as_deref()).map_err(|error| self.api.error_with_url(error.into()))
+        slices
+            .targets(self.port_name.as_deref())
+            .map_err(|error| self.api.error_with_url(error.into()))
     }
 }

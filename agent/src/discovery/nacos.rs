@@ -21,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Enough for 100,000 instances.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Paths in the v1 and v3 APIs. Nacos 3 may have the v1 API disabled.
+/// URL paths that list instances, in the v1 and v3 APIs. Nacos 3 may have the v1 API disabled.
 const LIST_PATHS: [&str; 2] = ["/v1/ns/instance/list", "/v3/client/ns/instance/list"];
 const LOGIN_PATHS: [&str; 2] = ["/v1/auth/login", "/v3/auth/user/login"];
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use lvsmesh_core::model::RealServer;
 use tokio::sync::watch;
 
-/// Pushed state by pool name. Cheap to clone.
+/// The real servers that `SyncPool` clients have pushed, by pool name. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct PushQueues(Arc<Mutex<BTreeMap<String, watch::Sender<PushedPool>>>>);
 
@@ -17,7 +17,7 @@ pub struct PushedPool {
     pub client: u64,
     /// Update counter. Incremented for each message and when a client disconnects.
     pub count: u64,
-    /// The last `count` whose update was committed or changed nothing.
+    /// The value of `count` at the last update that was processed: committed to the log, or found to change nothing.
     pub taken: u64,
     /// `None` if no client is connected.
     pub real_servers: Option<Vec<RealServer>>,
@@ -37,19 +37,18 @@ impl PushQueues {
 pub(crate) struct PushClient {
     channel: watch::Sender<PushedPool>,
     client_id: u64,
-    /// The pool's update count when this client connected.
-    pub(crate) initial_count: u64,
+    pub(crate) update_count_at_connect: u64,
 }
 
 impl PushClient {
     /// Registers a client, replacing the pool's previous client.
     pub(crate) fn register(channel: watch::Sender<PushedPool>) -> Self {
-        let (mut client_id, mut initial_count) = (0, 0);
+        let (mut client_id, mut update_count_at_connect) = (0, 0);
         channel.send_modify(|channel| {
             channel.client += 1;
-            (client_id, initial_count) = (channel.client, channel.count);
+            (client_id, update_count_at_connect) = (channel.client, channel.count);
         });
-        Self { channel, client_id, initial_count }
+        Self { channel, client_id, update_count_at_connect }
     }
 
     /// Sets the pool's real servers. Returns `false`, and changes nothing, if a newer client has replaced this one.

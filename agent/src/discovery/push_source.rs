@@ -11,7 +11,7 @@ use super::source::Source;
 pub(super) struct Push {
     channel: watch::Sender<PushedPool>,
     /// The pool's update count at the last snapshot.
-    snapshot_count: u64,
+    last_seen_update_count: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -20,7 +20,7 @@ pub(super) struct NoClient;
 
 impl Push {
     pub(super) fn new(queues: &PushQueues, pool: &str) -> Self {
-        Self { channel: queues.channel_for(pool), snapshot_count: 0 }
+        Self { channel: queues.channel_for(pool), last_seen_update_count: 0 }
     }
 }
 
@@ -30,16 +30,17 @@ impl Source for Push {
     async fn wait_until_due(&mut self) {
         // The caller waits for another snapshot, so it has processed the last one.
         self.channel.send_if_modified(|state| {
-            std::mem::replace(&mut state.taken, self.snapshot_count) != self.snapshot_count
+            std::mem::replace(&mut state.taken, self.last_seen_update_count)
+                != self.last_seen_update_count
         });
         let mut state = self.channel.subscribe();
         // Cannot fail, because `self` holds the sender.
-        let _update = state.wait_for(|state| state.count != self.snapshot_count).await;
+        let _update = state.wait_for(|state| state.count != self.last_seen_update_count).await;
     }
 
     async fn snapshot(&mut self) -> Result<Targets, NoClient> {
         let state = self.channel.borrow().clone();
-        self.snapshot_count = state.count;
+        self.last_seen_update_count = state.count;
         let real_servers = state.real_servers.ok_or(NoClient)?;
         Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }

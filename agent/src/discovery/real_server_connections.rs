@@ -24,8 +24,8 @@ pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
     fn real_servers_in_use(&self) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
 }
 
-/// The leader holds the VIPs, so its IPVS table has all connections except those of routed groups. While it does not
-/// hold them, the result is unknown.
+/// Reads the local IPVS table, which on the holder has all connections except those of routed VIP groups. The result is
+/// unknown while this node does not hold the VIPs.
 impl ConnectionTracker for FleetHandle {
     async fn real_servers_in_use(&self) -> Option<BTreeSet<SocketAddr>> {
         let is_holder = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
@@ -45,7 +45,7 @@ impl ConnectionTracker for FleetHandle {
         });
         Some(
             used.map(|((_, real_server), _)| real_server)
-                .chain(in_use_on_other_directors(self).await?)
+                .chain(servers_in_use_on_other_directors(self).await?)
                 .collect(),
         )
     }
@@ -53,7 +53,7 @@ impl ConnectionTracker for FleetHandle {
 
 /// Returns the real servers that other directors have connections to for routed groups. Skips a drained or unreachable
 /// director if another is ready, because it then has no traffic.
-async fn in_use_on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
+async fn servers_in_use_on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
     const UDP: u32 = 17;
     let state = fleet.applied_state();
     let document = state.document();

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::dns::{DnsError, ResolvConf};
 use super::*;
 use crate::fixtures::{ReservedPort, TestFleet, reference_document};
-use crate::fleet::leader_task::drive_while_leading;
+use crate::fleet::leader_task::run_in_each_leader_term;
 use crate::raft::RaftStatus;
 
 /// Fake Raft log that applies each proposal immediately.
@@ -104,7 +104,7 @@ async fn run_discovery(
         push_queues: PushQueues::default(),
         connection_tracker: NoConnections,
     };
-    drive_while_leading(log, state, raft_status, |proposer, state| {
+    run_in_each_leader_term(log, state, raft_status, |proposer, state| {
         supervise_sources(proposer, state, context.clone())
     })
     .await;
@@ -152,7 +152,7 @@ async fn pool_tracks_file_and_keeps_real_servers_on_errors() {
 }
 
 #[tokio::test]
-async fn pool_switches_source_on_document_change_and_syncs_only_on_leader() {
+async fn pool_follows_changed_source_only_while_node_is_leader() {
     let directory = tempfile::tempdir().unwrap();
     let (first, second) = (directory.path().join("one.json"), directory.path().join("two.json"));
     std::fs::write(&first, r#"[{"targets": ["10.0.0.1:80"]}]"#).unwrap();

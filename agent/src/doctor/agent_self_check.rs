@@ -12,7 +12,7 @@ use lvsmesh_core::doctor::clocks::{Drift, Offset};
 use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
-use lvsmesh_core::document::STRICT_PAIR_WARNING;
+use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Document, Member, NoQuorum};
 use lvsmesh_core::state::State;
@@ -54,7 +54,7 @@ impl Doctor {
         let state = self.fleet.applied_state();
         let lease_status = self.fleet.lease.outlook.borrow().clone();
         let member = state.member(self.fleet.identity.id);
-        let purpose = self.purpose(&state, member, &lease_status);
+        let purpose = self.roles_and_desired_state(&state, member, &lease_status);
         // Look up only IPVS. The reconciler's report already has the kernel's errors for the other modules.
         let ipvs: BTreeSet<String> =
             needed(&purpose).into_iter().filter(|module| module == IPVS).collect();
@@ -63,8 +63,10 @@ impl Doctor {
         let filter_fault =
             lease_status.gate_faults.iter().find(|it| matches!(it, FilterFault::Failed(_)));
         machine.process.ungated = filter_fault.map(ToString::to_string);
-        let (clocks, diverged) =
-            tokio::join!(self.clock_offsets(&state), state_consistency::compare(&self.fleet));
+        let (clocks, diverged) = tokio::join!(
+            self.clock_offsets(&state),
+            state_consistency::compare_with_voters(&self.fleet)
+        );
         machine.clocks = clocks;
         let report = self.report.borrow().clone();
         machine.drift = report.drifted.map(|drifted_at| Drift {
@@ -77,7 +79,8 @@ impl Doctor {
         findings.extend(report.obstacles);
         if purpose.is_director() {
             let state = Arc::clone(&state);
-            let examine = move || super::forwarding::examine(&state, &machine.interfaces);
+            let examine =
+                move || super::forwarding::forwarding_findings(&state, &machine.interfaces);
             findings.extend(tokio::task::spawn_blocking(examine).await.unwrap_or_default());
         }
         let credentials = self.credentials.as_ref();
@@ -94,7 +97,7 @@ impl Doctor {
             let problem = format!("the Raft log cannot be written, so this node does not take part in the fleet: {fault}");
             Finding::fault(Check::Log, problem, "check the disk; the agent recovers automatically")
         }));
-        let tracked = self.observer.failover.borrow().tracked.clone();
+        let tracked = self.observer.failover_state.borrow().tracked_item_failures.clone();
         // Any fault that the status reports must also produce a finding, whatever its cause.
         let role_faults = [
             (
@@ -115,11 +118,15 @@ impl Doctor {
         findings.extend(self.interface_findings(has_fault));
         findings.extend(self.strict_pair_warning(&state));
         findings.extend(self.readiness_findings());
-        findings.extend(self.failover_faults(&lease_status));
-        findings.extend(self.blocked_ports(&state).await);
-        findings.extend(routes::examine(&state, &self.config.name, &self.observer.routes.borrow()));
+        findings.extend(self.failover_findings(&lease_status));
+        findings.extend(self.blocked_port_findings(&state).await);
+        findings.extend(routes::bgp_route_findings(
+            &state,
+            &self.config.name,
+            &self.observer.routes.borrow(),
+        ));
         findings.extend(self.redundancy_findings(&state).await);
-        findings.extend(member.map(missing_addresses).unwrap_or_default());
+        findings.extend(member.map(missing_address_findings).unwrap_or_default());
         findings.extend(diverged);
         doctor::sort(&mut findings);
         findings
@@ -137,14 +144,14 @@ impl Doctor {
             .collect()
     }
 
-    /// Reports failing tracked items and notify scripts, a rejected configuration, a lagging log, unserved addresses
-    /// and unbound listeners.
-    fn failover_faults(&self, lease_status: &LeaseStatus) -> Vec<Finding> {
-        let failover = self.observer.failover.borrow().clone();
+    /// Returns findings for failing tracked items and notify scripts, a rejected configuration, a lagging log, unserved
+    /// addresses and unbound listeners.
+    fn failover_findings(&self, lease_status: &LeaseStatus) -> Vec<Finding> {
+        let failover = self.observer.failover_state.borrow().clone();
         let remedy =
             "repair it, or correct `[track]` in agent.toml; a healthier director takes the VIPs";
         let mut findings: Vec<Finding> = failover
-            .tracked
+            .tracked_item_failures
             .values()
             .flatten()
             .map(|reason| Finding::warning(Check::Tracking, reason, remedy))
@@ -166,7 +173,7 @@ impl Doctor {
         );
         findings
             .extend(config.map(|problem| Finding::warning(Check::Configuration, problem, remedy)));
-        findings.extend(failover.is_lagging.then(|| {
+        findings.extend(failover.is_raft_log_lagging.then(|| {
             Finding::warning(
                 Check::Log,
                 LOG_LAG_WARNING,
@@ -191,7 +198,7 @@ impl Doctor {
     }
 
     /// Reports voters whose machines reply to ping while connections to their agents are neither accepted nor refused.
-    async fn blocked_ports(&self, state: &State) -> Vec<Finding> {
+    async fn blocked_port_findings(&self, state: &State) -> Vec<Finding> {
         let unreachable_voters =
             self.failover_readiness.borrow().links.clone().unwrap_or_default().uncalled;
         let probe_timeout = self.fleet.timeouts.answer;
@@ -231,7 +238,7 @@ impl Doctor {
         }
         let (voters, statuses) = self.fleet.query_voters().await;
         let risks = FailureImpact::new(state, &voters, &statuses);
-        let links = risks.broken_links().into_iter().map(|problem| {
+        let links = risks.broken_link_warnings().into_iter().map(|problem| {
             Finding::warning(
                 Check::Port,
                 problem,
@@ -254,8 +261,11 @@ impl Doctor {
     /// covers.
     pub(crate) fn needed_modules(&self, state: &State) -> BTreeSet<String> {
         let lease_status = self.fleet.lease.outlook.borrow().clone();
-        let mut modules =
-            needed(&self.purpose(state, state.member(self.fleet.identity.id), &lease_status));
+        let mut modules = needed(&self.roles_and_desired_state(
+            state,
+            state.member(self.fleet.identity.id),
+            &lease_status,
+        ));
         modules
             .retain(|name| name.starts_with("ip_vs_") && self.report.borrow().ineligible.is_none());
         modules
@@ -267,12 +277,16 @@ impl Doctor {
         let strict =
             document.fleet.no_quorum == NoQuorum::Strict && document.held().next().is_some();
         (strict && status.voters.len() == 2 && status.is_voter()).then(|| {
-            Finding::warning(Check::Membership, STRICT_PAIR_WARNING.0, STRICT_PAIR_WARNING.1)
+            Finding::warning(
+                Check::Membership,
+                STRICT_TWO_VOTER_WARNING.0,
+                STRICT_TWO_VOTER_WARNING.1,
+            )
         })
     }
 
-    /// Reports VIP groups that this node could not serve. `has_other_fault` hides unclaimable groups, because that
-    /// fault may be their cause.
+    /// Returns findings for VIP groups that this node could not serve. With `has_other_fault`, omits groups whose VIPs
+    /// cannot be claimed, because the other fault may be the cause.
     fn interface_findings(&self, has_other_fault: bool) -> Vec<Finding> {
         let fitness = self.fleet.local.fitness();
         let eligible = self.report.borrow().ineligible.is_none();
@@ -291,7 +305,7 @@ impl Doctor {
         unclaimable.chain(unreachable_gateways).collect()
     }
 
-    fn purpose(
+    fn roles_and_desired_state(
         &self,
         state: &State,
         member: Option<&Member>,
@@ -299,7 +313,7 @@ impl Doctor {
     ) -> Purpose {
         let pools = state.document().pools.iter().filter(|pool| !pool.checks.is_empty());
         let probed = pools.map(|pool| state.real_servers(pool).len()).sum();
-        let neighbors = self.observer.routes.borrow().neighbors();
+        let neighbors = self.observer.routes.borrow().bgp_neighbors();
         Purpose {
             uplinks: neighbors.into_iter().filter_map(next_hop).map(|it| it.interface).collect(),
             roles: member.map(|member| member.roles.clone()).unwrap_or_default(),
@@ -341,7 +355,7 @@ impl Doctor {
 }
 
 /// Reports addresses that are registered for this node but missing on its machine.
-fn missing_addresses(member: &Member) -> Vec<Finding> {
+fn missing_address_findings(member: &Member) -> Vec<Finding> {
     let Ok(listed) = getifaddrs() else { return Vec::new() };
     let to_ip = |address: SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|to_ip| IpAddr::V4(to_ip.ip()));
@@ -376,8 +390,8 @@ fn clock_offset_ms(sent_ms: u64, round_trip: Duration, remote_ms: u64) -> i64 {
     }
 }
 
-/// Returns the routers outside the fleet whose adverts the lease thread receives, with each group's settings from the
-/// document.
+/// Returns the VRRP routers outside the fleet whose adverts this node receives, each with the affected VIP group's
+/// settings.
 fn foreign_routers(document: &Document, lease_status: &LeaseStatus) -> Vec<Foreign> {
     let groups: BTreeMap<&str, _> =
         document.vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();

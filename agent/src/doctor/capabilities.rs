@@ -12,7 +12,7 @@ const CAP_SYS_NICE: u64 = 1 << 23;
 /// The `RLIMIT_NICE` value that allows nice -20. See getrlimit(2).
 const RLIMIT_NICE_HIGHEST: u64 = 40;
 
-pub(super) fn read() -> Process {
+pub(super) fn read_process_privileges() -> Process {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let capabilities = parse_effective_capabilities(&status);
     let hard_limit = |resource| getrlimit(resource).ok().map(|(_, hard_limit)| hard_limit);
@@ -30,7 +30,7 @@ pub(super) fn read() -> Process {
     }
 }
 
-/// Opens a sysctl without writing to it. Unlike the mount's flags, that also shows a denial by AppArmor.
+/// Tests whether a sysctl opens for writing. Unlike the mount's flags, this also detects a denial by AppArmor.
 fn sysctls_are_read_only() -> bool {
     let opened = File::options().write(true).open("/proc/sys/net/ipv4/conf/all/arp_ignore");
     opened.is_err_and(|error| {
@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn capabilities_are_read_from_the_status() {
+    fn effective_capabilities_are_parsed_from_proc_status() {
         assert_eq!(
             parse_effective_capabilities("Name:\tx\nCapEff:\t0000008000003000\n"),
             Some(0x80_0000_3000)
         );
         assert_eq!(parse_effective_capabilities(""), None);
-        let process = read();
+        let process = read_process_privileges();
         assert!(process.capabilities.is_some() && process.files > Some(0), "{process:?}");
     }
 }

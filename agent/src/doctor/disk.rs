@@ -11,8 +11,8 @@ use nix::sys::statvfs::statvfs;
 /// Number of test writes. The median counts, because other programs may be using the disk.
 const FSYNC_SAMPLES: usize = 7;
 
-/// Inspects both directories, or their nearest existing ancestors.
-pub(super) fn read(data_dir: &Path, run_dir: &Path) -> Disk {
+/// Measures the disk of `data_dir` and checks that `run_dir` is in memory, using the nearest existing ancestors.
+pub(super) fn inspect_disk(data_dir: &Path, run_dir: &Path) -> Disk {
     let (data, run) = (nearest_existing_dir(data_dir), nearest_existing_dir(run_dir));
     let free = statvfs(data).ok();
     let free = free.map(|fs| fs.blocks_available() * fs.fragment_size());
@@ -64,12 +64,12 @@ mod tests {
     #[test]
     fn missing_directory_is_measured_at_nearest_ancestor() {
         let parent = tempfile::tempdir().unwrap();
-        let disk = read(&parent.path().join("lib/lvsmesh"), Path::new("/proc/lvsmesh"));
+        let disk = inspect_disk(&parent.path().join("lib/lvsmesh"), Path::new("/proc/lvsmesh"));
         assert_eq!(disk.path, parent.path().display().to_string());
         assert!(disk.free.is_some() && disk.fsync.is_some() && disk.refusal.is_none(), "{disk:?}");
         assert_eq!(disk.run_dir.as_deref(), Some("/proc/lvsmesh"));
         assert_eq!(parent.path().read_dir().unwrap().count(), 0, "nothing is left behind");
-        let read_only = read(Path::new("/proc/lvsmesh"), Path::new("/dev/shm"));
+        let read_only = inspect_disk(Path::new("/proc/lvsmesh"), Path::new("/dev/shm"));
         assert!(read_only.refusal.is_some() && read_only.run_dir.is_none(), "{read_only:?}");
     }
 }

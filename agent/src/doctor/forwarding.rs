@@ -17,7 +17,7 @@ use socket2::SockRef;
 const MAX_FINDINGS: usize = 8;
 
 /// Checks the path to each real server, using blocking I/O.
-pub(super) fn examine(state: &State, interfaces: &[Interface]) -> Vec<Finding> {
+pub(super) fn forwarding_findings(state: &State, interfaces: &[Interface]) -> Vec<Finding> {
     let (mut findings, mut seen, mut tunnels) = (Vec::new(), BTreeSet::new(), Vec::new());
     let listeners = listeners(state);
     for listener in &listeners {

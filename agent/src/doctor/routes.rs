@@ -7,13 +7,13 @@ use lvsmesh_core::state::State;
 
 use crate::fleet::route_announcement_status::OwnRoutes;
 
-pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Finding> {
+pub(super) fn bgp_route_findings(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Finding> {
     let own_routes = state
         .document()
         .routed()
         .filter(|vip| directors(state, vip).any(|it| it.member.name == node && !it.drained));
     let own_routes: Vec<&RouteReport> =
-        own_routes.filter_map(|vip| Some(&routes.groups.get(&vip.name)?.report)).collect();
+        own_routes.filter_map(|vip| Some(&routes.routes_by_group.get(&vip.name)?.report)).collect();
     if own_routes.is_empty() {
         return Vec::new();
     }
@@ -23,7 +23,7 @@ pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Find
     findings.extend(
         routes.warnings().into_iter().map(|problem| Finding::warning(Check::Bgp, problem, remedy)),
     );
-    if routes.sessions.is_none() {
+    if routes.bgp_sessions.is_none() {
         let problem = "the agent cannot tell whether a router receives its routes";
         findings.push(Finding::warning(
             Check::Bgp,
@@ -32,7 +32,7 @@ pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Find
         ));
     }
     for session in routes
-        .sessions
+        .bgp_sessions
         .iter()
         .flatten()
         .flatten()

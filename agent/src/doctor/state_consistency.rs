@@ -13,19 +13,22 @@ use lvsmesh_proto::version;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-/// Compares the state with every other voter's. Skips voters that do not respond, run another build, or are too far
-/// ahead or behind.
-pub(super) async fn compare(fleet: &FleetHandle) -> Option<Finding> {
+/// Compares this node's replicated state with every other voter's. Skips voters that do not respond, run another build,
+/// or are too far ahead or behind.
+pub(super) async fn compare_with_voters(fleet: &FleetHandle) -> Option<Finding> {
     let state = fleet.applied_state();
     let voters = fleet.raft.status.borrow().voters.clone();
     let others = state.members().filter(|it| voters.contains(&it.id) && it.id != fleet.identity.id);
-    let comparisons = others.map(|member| compare_with(fleet, member));
+    let comparisons = others.map(|member| compare_with_member(fleet, member));
     let comparisons = futures_util::future::join_all(comparisons).await;
     state_consistency::judge(&comparisons.into_iter().flatten().collect::<Vec<_>>())
 }
 
 /// Compares the state with `member`'s. Returns `None` if they cannot be compared at the moment.
-pub(crate) async fn compare_with(fleet: &FleetHandle, member: &Member) -> Option<Comparison> {
+pub(crate) async fn compare_with_member(
+    fleet: &FleetHandle,
+    member: &Member,
+) -> Option<Comparison> {
     let states = recent_states(fleet);
     let indexes = states.iter().map(|state| state.applied()).collect();
     let request = HashStateRequest { build: version::build().to_owned(), indexes };

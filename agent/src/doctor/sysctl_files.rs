@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use lvsmesh_common::text;
 use lvsmesh_core::doctor::sysctls::{self, Setting};
 
-/// A file overrides files with the same name in later directories.
+/// The `sysctl.d` directories. A file overrides files with the same name in later directories.
 const DIRECTORIES: [&str; 5] = [
     "/etc/sysctl.d",
     "/run/sysctl.d",
@@ -18,7 +18,7 @@ const DIRECTORIES: [&str; 5] = [
 /// This file is applied last, even if a symlink in one of the directories points to it.
 const SYSCTL_CONF: &str = "/etc/sysctl.conf";
 
-pub(super) fn read() -> Vec<Setting> {
+pub(super) fn read_sysctl_settings() -> Vec<Setting> {
     let mut files = list_conf_files(&DIRECTORIES.map(Path::new));
     let last = Path::new(SYSCTL_CONF);
     files.retain(|file| file.canonicalize().ok() != last.canonicalize().ok());

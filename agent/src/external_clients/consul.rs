@@ -19,8 +19,8 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 pub struct Consul {
     url: String,
     token_file: Option<String>,
-    verify: bool,
-    tls: TlsFiles,
+    verify_certificate: bool,
+    tls_files: TlsFiles,
     secrets: Secrets,
 }
 
@@ -29,14 +29,14 @@ impl Consul {
     pub fn new(
         url: &str,
         token_file: Option<&str>,
-        (tls, verify): (&TlsFiles, bool),
+        (tls, verify_certificate): (&TlsFiles, bool),
         secrets: &Secrets,
     ) -> Self {
         Self {
             url: url.trim_end_matches('/').to_owned(),
             token_file: token_file.map(ToOwned::to_owned),
-            verify,
-            tls: tls.clone(),
+            verify_certificate,
+            tls_files: tls.clone(),
             secrets: secrets.clone(),
         }
     }
@@ -61,7 +61,12 @@ impl Consul {
         let with_server =
             |error| ClientError::Servers(vec![(format!("consul at {}", self.url), error)]);
         let (url, token) = (format!("{}{path}", self.url), self.token_file.as_deref());
-        let request = Request::with_files(url, token, (&self.tls, self.verify), &self.secrets);
+        let request = Request::with_files(
+            url,
+            token,
+            (&self.tls_files, self.verify_certificate),
+            &self.secrets,
+        );
         let mut request = request.map_err(with_server)?;
         request.body = json_body.map(|(method, body)| (method, body.into()));
         let response = timeout(time_limit, request.fetch(MAX_RESPONSE_BYTES)).await;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use lvsmesh_core::model::redacted;
 
-/// The last error of each failing target. Meaningful only on the one node that sends.
+/// The last error of each failing notification target or registry. Filled only on the node that sends to them.
 #[derive(Clone, Debug, Default)]
 pub struct DeliveryFailures(Arc<Mutex<BTreeMap<String, String>>>);
 
@@ -16,7 +16,6 @@ impl DeliveryFailures {
         previous.as_deref() != Some(reason)
     }
 
-    /// Clears the target's failure.
     pub(crate) fn record_success(&self, target: &str) {
         self.lock().remove(target);
     }
@@ -26,12 +25,11 @@ impl DeliveryFailures {
         self.lock().retain(|target, _| keep(target));
     }
 
-    /// Returns the error of each failing target.
     pub(crate) fn errors_by_target(&self) -> BTreeMap<String, String> {
         self.lock().clone()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(crate) fn failing_target_count(&self) -> usize {
         self.lock().len()
     }
 

@@ -41,7 +41,7 @@ impl ClientError {
     }
 }
 
-/// The replicated state stores the failures of sources and targets as text.
+/// Converts to text, because the replicated state stores discovery and delivery errors as strings.
 impl From<ClientError> for String {
     fn from(error: ClientError) -> Self {
         error.to_string()

@@ -46,7 +46,6 @@ pub struct Range {
     pub kvs: Vec<Pair>,
 }
 
-/// etcd response header.
 #[derive(Debug, Deserialize)]
 pub struct Header {
     /// Revision of the whole store, as a decimal string.
@@ -56,9 +55,9 @@ pub struct Header {
 /// A key and its value, both Base64-encoded.
 #[derive(Debug, Deserialize)]
 pub struct Pair {
-    /// Never empty.
+    /// The Base64-encoded key. Never empty.
     pub key: String,
-    /// etcd omits an empty value.
+    /// The Base64-encoded value. etcd omits the field if the value is empty.
     #[serde(default)]
     pub value: String,
 }
@@ -100,7 +99,7 @@ impl EtcdClient {
                 Err(reason) => {
                     failures.insert(
                         self.endpoint_index,
-                        (format!("etcd at {}", self.endpoint()), reason),
+                        (format!("etcd at {}", self.current_endpoint()), reason),
                     );
                     self.endpoint_index = (self.endpoint_index + 1) % self.source.endpoints.len();
                 }
@@ -125,7 +124,7 @@ impl EtcdClient {
         self.send_authenticated("watch", &body, limit).await.map(drop)
     }
 
-    fn endpoint(&self) -> &str {
+    fn current_endpoint(&self) -> &str {
         self.source.endpoints.get(self.endpoint_index).map_or("", String::as_str)
     }
 
@@ -156,7 +155,7 @@ impl EtcdClient {
         body: &Value,
         limit: BodyLimit,
     ) -> Result<Vec<u8>, ClientError> {
-        let url = format!("{}/v3/{path}", self.endpoint().trim_end_matches('/'));
+        let url = format!("{}/v3/{path}", self.current_endpoint().trim_end_matches('/'));
         let tls = (&self.source.tls, self.source.verify);
         let request = Request::with_files(url, None, tls, &self.secrets)?.post(body.to_string());
         Request { authorization: token, ..request }.fetch(limit).await?.into_success_body()

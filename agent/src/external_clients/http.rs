@@ -97,7 +97,7 @@ impl Request {
         let mut url =
             Url::parse(self.url.expose()).map_err(|error| ClientError::invalid("URL", error))?;
         for _ in 0..=MAX_REDIRECTS {
-            let response = self.send_once(&url).await?;
+            let response = self.send_without_redirects(&url).await?;
             let location =
                 response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
             let Some(next) = location.and_then(|to| url.join(to.to_str().ok()?).ok()) else {
@@ -125,7 +125,7 @@ impl Request {
         Err(ClientError::Redirect(format!("after {MAX_REDIRECTS} others")))
     }
 
-    async fn send_once(&self, url: &Url) -> Result<Response, ClientError> {
+    async fn send_without_redirects(&self, url: &Url) -> Result<Response, ClientError> {
         // Without TLS, missing CAs do not matter.
         let tls = if url.scheme() == "https" { &self.tls } else { &Tls::default() };
         let mut client = Client::builder()

@@ -19,7 +19,7 @@ fn secret_file_error(file: &str, reason: impl ToString) -> ClientError {
 }
 
 impl Secrets {
-    /// Allows reading the files under `directory`.
+    /// Creates a reader for the secret files under `directory`.
     #[must_use]
     pub fn below(directory: &Path) -> Self {
         Self(directory.into())

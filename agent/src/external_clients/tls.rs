@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn verification_checks_expiry_name_and_ca() {
+    async fn handshake_fails_for_expired_misnamed_or_untrusted_certificate() {
         let (address, roots) = start_tls_server(2090).await;
         let (expired_address, expired_roots) = start_tls_server(2001).await;
         let name = "www.example.org";

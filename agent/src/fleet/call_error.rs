@@ -192,6 +192,7 @@ pub enum CallError {
     TooNew {
         /// Location of the key or value in the document.
         path: String,
+        /// The unsupported key or value.
         word: String,
         node: String,
         /// The node's version, or why it is unknown.

@@ -18,7 +18,7 @@ const CLONE_WARNING_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of incarnations cached per node: the original and a few rejected ones.
 const MAX_INCARNATIONS: usize = 4;
 
-/// Classification of a caller, based on a query to its node's registered address.
+/// Whether a caller is the real node or a clone of it, found by querying the node's registered address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claimant {
     /// The caller is the agent at the registered address.
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn original_stays_cached_and_other_results_expire() {
+    fn cached_clone_check_expires_unless_caller_is_the_original() {
         let (clones, now) = (CloneDetector::default(), Instant::now());
         assert_eq!(clones.claimant(NODE, 7, now), None);
         clones.record(NODE, 7, Claimant::Original, now);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn restarted_original_evicts_previous_incarnation() {
+    fn previous_incarnation_is_evicted_when_original_node_restarts() {
         let (clones, now) = (CloneDetector::default(), Instant::now());
         clones.record(NODE, 7, Claimant::Original, now);
         clones.record(NODE, 8, Claimant::Original, now);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn many_clones_do_not_evict_the_original() {
+    fn original_node_stays_cached_when_many_clones_call() {
         let (clones, now) = (CloneDetector::default(), Instant::now());
         clones.record(NODE, 7, Claimant::Original, now);
         for incarnation in 10..30 {

@@ -15,7 +15,7 @@ use super::leader_forwarding::CallContext;
 use super::node_status::NodeResponses;
 
 /// Returns the feature level requirement of an `lvsctl` subcommand.
-pub(crate) fn command_requirement(subcommand: &str, feature: Feature) -> Need {
+pub(crate) fn subcommand_level_requirement(subcommand: &str, feature: Feature) -> Need {
     Need { path: "lvsctl".to_owned(), word: subcommand.to_owned(), level: feature.level() }
 }
 
@@ -26,12 +26,12 @@ impl FleetHandle {
     /// # Errors
     ///
     /// [`CallError::TooNew`], which names the first member that is too old or unreachable.
-    pub(crate) async fn check_member_levels(&self, need: &Need) -> Result<(), CallError> {
+    pub(crate) async fn check_member_feature_levels(&self, need: &Need) -> Result<(), CallError> {
         let state = self.applied_state();
         if state.cluster_version() >= need.level {
             return Ok(());
         }
-        check_reported_levels(&state, &self.query_members().await, need)
+        check_reported_feature_levels(&state, &self.query_members().await, need)
     }
 
     /// On the leader: raises the cluster version to the required level if it is lower. Returns the previous version if
@@ -39,7 +39,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// See [`Self::check_member_levels`] and [`super::leader_forwarding::Leader::propose`].
+    /// See [`Self::check_member_feature_levels`] and [`super::leader_forwarding::Leader::propose`].
     pub(crate) async fn raise_cluster_version(
         &self,
         context: &CallContext,
@@ -56,7 +56,7 @@ impl FleetHandle {
         if from >= level {
             return Ok(None);
         }
-        self.check_member_levels(need).await?;
+        self.check_member_feature_levels(need).await?;
         let act =
             audit_entry(context, format!("upgrade finalize: cluster version {from} -> {level}"));
         let command = Some(Box::new(Command::Finalize { level }));
@@ -79,7 +79,7 @@ impl FleetHandle {
         Ok(self
             .raise_cluster_version(context, need)
             .await?
-            .map(|from| raise_warning(need, from, "was raised")))
+            .map(|from| version_bump_warning(need, from, "was raised")))
     }
 
     /// On the leader: checks that a machine with feature level `level` may join. The cluster version cannot be raised
@@ -89,7 +89,7 @@ impl FleetHandle {
     ///
     /// [`CallError::Outdated`] if the machine is too old; [`CallError::NotLeader`] while this node may not have applied
     /// the whole log.
-    pub(crate) async fn check_join_level(
+    pub(crate) async fn check_joiner_feature_level(
         &self,
         name: &str,
         level: u32,
@@ -107,19 +107,19 @@ impl FleetHandle {
 }
 
 /// Returns the dry-run warning for a change that would raise the cluster version.
-pub(crate) fn dry_run_raise_warning(need: &Need, state: &State) -> Option<String> {
+pub(crate) fn dry_run_version_bump_warning(need: &Need, state: &State) -> Option<String> {
     let from = state.cluster_version();
-    (need.level > from).then(|| raise_warning(need, from, "would be raised"))
+    (need.level > from).then(|| version_bump_warning(need, from, "would be raised"))
 }
 
-fn raise_warning(need: &Need, from: u32, verb: &str) -> String {
+fn version_bump_warning(need: &Need, from: u32, verb: &str) -> String {
     let Need { path, word, level } = need;
     format!(
         "the cluster version {verb} from {from} to {level} for `{word}` ({path}); after that, nodes cannot be downgraded below feature level {level}"
     )
 }
 
-fn check_reported_levels(
+fn check_reported_feature_levels(
     state: &State,
     responses: &NodeResponses,
     need: &Need,
@@ -152,7 +152,7 @@ mod tests {
     use crate::fleet::node_status::NodeError;
 
     #[test]
-    fn new_key_is_rejected_if_one_member_is_old_or_unreachable() {
+    fn new_document_feature_is_rejected_if_a_member_is_too_old_or_unreachable() {
         let fleet = TestFleet::new();
         let need = Need { path: "pools[0].slow_start".into(), word: "30s".into(), level: 3 };
         let response_with_level = |level| Ok(SelfResponse { level, ..SelfResponse::default() });
@@ -168,7 +168,7 @@ mod tests {
                 (LVS_2, response_with_level(3)),
                 (WEB_1, web_1_response),
             ]);
-            let refusal = check_reported_levels(&fleet.state, &responses, &need)
+            let refusal = check_reported_feature_levels(&fleet.state, &responses, &need)
                 .err()
                 .map(|it| it.to_string());
             assert_eq!(refusal.is_some(), expected.is_some(), "{case}: {refusal:?}");

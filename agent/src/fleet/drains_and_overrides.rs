@@ -65,7 +65,7 @@ impl FleetHandle {
         command: Command,
     ) -> Result<Option<String>, CallError> {
         let is_local_only = self.serving.is_local_only();
-        if !is_local_only && !self.serving.has_pending() {
+        if !is_local_only && !self.serving.has_uncommitted_changes() {
             return self.propose_audited(context, description, command).await.map(|_| None);
         }
         let command = Command::Asked {
@@ -97,8 +97,8 @@ impl FleetHandle {
         )))
     }
 
-    /// Like [`Self::submit_drain_or_override`], for a command that finds no drain or override to undo. The command is
-    /// omitted from the history, but still supersedes entries in the journal of a partitioned holder.
+    /// Submits an undrain or override removal that has nothing to undo here. It is omitted from the history, but still
+    /// cancels a matching uncommitted change on a partitioned holder.
     pub(crate) async fn submit_noop_undo(
         &self,
         context: &CallContext,
@@ -107,7 +107,7 @@ impl FleetHandle {
     ) -> Result<Option<String>, CallError> {
         if !self.applied_state().allows(Feature::JournalMerge) {
             Ok(None)
-        } else if self.serving.is_local_only() || self.serving.has_pending() {
+        } else if self.serving.is_local_only() || self.serving.has_uncommitted_changes() {
             self.submit_drain_or_override(context, description, command).await
         } else {
             self.leader.propose(command).await.map(|_| None)

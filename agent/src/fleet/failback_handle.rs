@@ -7,24 +7,24 @@ use tokio::sync::watch;
 #[derive(Clone, Debug, Default)]
 pub struct FailbackHandle {
     /// Number of times that an operator has moved the VIPs to this node.
-    manual_failovers: watch::Sender<u64>,
+    manual_failover_count: watch::Sender<u64>,
     status: watch::Sender<Option<FailbackStatus>>,
 }
 
 impl FailbackHandle {
     /// Records that an operator wants this node to hold the VIPs.
     pub fn record_manual_failover(&self) {
-        self.manual_failovers.send_modify(|count| *count += 1);
+        self.manual_failover_count.send_modify(|count| *count += 1);
     }
 
-    /// Returns what the next failback is waiting for. Always `None` on a node that is not the holder.
+    /// Returns the condition that the next failback is waiting for. Always `None` on a node that is not the holder.
     #[must_use]
     pub fn status(&self) -> Option<FailbackStatus> {
         self.status.borrow().clone()
     }
 
     pub(crate) fn subscribe_manual_failovers(&self) -> watch::Receiver<u64> {
-        self.manual_failovers.subscribe()
+        self.manual_failover_count.subscribe()
     }
 
     pub(crate) fn set_status(&self, status: Option<FailbackStatus>) {

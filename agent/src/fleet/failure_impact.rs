@@ -39,7 +39,7 @@ impl<'a> FailureImpact<'a> {
     }
 
     /// Returns one message for each broken link between voters.
-    pub(crate) fn broken_links(&self) -> Vec<String> {
+    pub(crate) fn broken_link_warnings(&self) -> Vec<String> {
         let member = |id: &NodeId| self.state.member(*id);
         let mut lines = Vec::new();
         for (reporter, node) in

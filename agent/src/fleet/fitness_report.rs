@@ -9,15 +9,15 @@ use lvsmesh_proto::internal::v1::{FitnessReport, Links};
 
 use super::fleet_view::{hold_state, node_ids};
 
-/// With these limits a report fits into the smallest IPv6 MTU.
+/// Maximum number of VIP groups in a report. With [`MAX_REASON_LEN`], it keeps a report within the minimum IPv6 MTU.
 const MAX_GROUPS: usize = 640;
 const MAX_REASON_LEN: usize = 160;
 
-const UNCLAIMABLE: u8 = 1;
-const INCOMPLETE: u8 = 2;
-const CONNECTED: u8 = 4;
-const DISCONNECTED: u8 = 8;
-const UNADVERTISED: u8 = 16;
+const FLAG_GROUP_UNCLAIMABLE: u8 = 1;
+const FLAG_ADDRESSES_REJECTED: u8 = 2;
+const FLAG_UPLINK_UP: u8 = 4;
+const FLAG_UPLINK_DOWN: u8 = 8;
+const FLAG_ADVERTS_MISSING: u8 = 16;
 
 fn truncate_reason(reason: &str) -> String {
     reason
@@ -37,10 +37,12 @@ pub(crate) fn encode(
     let Fitness { unclaimable, incomplete, connected, programs, score, real_servers, log, drained } =
         &node.fitness;
     let flags = |group: &String| {
-        (UNCLAIMABLE * u8::from(unclaimable.contains_key(group)))
-            | (INCOMPLETE * u8::from(incomplete.contains_key(group)))
-            | (UNADVERTISED * u8::from(node.unadvertised.contains(group)))
-            | connected.get(group).map_or(0, |up| if *up { CONNECTED } else { DISCONNECTED })
+        (FLAG_GROUP_UNCLAIMABLE * u8::from(unclaimable.contains_key(group)))
+            | (FLAG_ADDRESSES_REJECTED * u8::from(incomplete.contains_key(group)))
+            | (FLAG_ADVERTS_MISSING * u8::from(node.unadvertised.contains(group)))
+            | connected
+                .get(group)
+                .map_or(0, |up| if *up { FLAG_UPLINK_UP } else { FLAG_UPLINK_DOWN })
     };
     let mut compact_fitness = Fitness {
         programs: programs.clone(),
@@ -106,17 +108,17 @@ pub(crate) fn decode(report: &FitnessReport, groups: &[String], own: &Fitness) -
             group_flags.get(index).map_or(default, |flags| flags & flag != 0)
         };
         let fault = || (group.clone(), String::new());
-        fitness
-            .unclaimable
-            .extend(has_flag(UNCLAIMABLE, own.unclaimable.contains_key(group)).then(fault));
-        fitness
-            .incomplete
-            .extend(has_flag(INCOMPLETE, own.incomplete.contains_key(group)).then(fault));
-        fitness.connected.extend(
-            has_flag(CONNECTED | DISCONNECTED, false)
-                .then(|| (group.clone(), has_flag(CONNECTED, false))),
+        fitness.unclaimable.extend(
+            has_flag(FLAG_GROUP_UNCLAIMABLE, own.unclaimable.contains_key(group)).then(fault),
         );
-        node.unadvertised.extend(has_flag(UNADVERTISED, false).then(|| group.clone()));
+        fitness.incomplete.extend(
+            has_flag(FLAG_ADDRESSES_REJECTED, own.incomplete.contains_key(group)).then(fault),
+        );
+        fitness.connected.extend(
+            has_flag(FLAG_UPLINK_UP | FLAG_UPLINK_DOWN, false)
+                .then(|| (group.clone(), has_flag(FLAG_UPLINK_UP, false))),
+        );
+        node.unadvertised.extend(has_flag(FLAG_ADVERTS_MISSING, false).then(|| group.clone()));
     }
     node
 }

@@ -15,7 +15,7 @@ use super::local_service_health::unattached_groups;
 use super::node_status::{NodeResponses, reported_holder, successful_responses};
 use super::route_announcement_status::{director_routes, forwarding_directors};
 
-/// Collects the inputs of the service verdicts. `has_quorum` is whether a majority of the voters follows a leader.
+/// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
 pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum: bool) -> Facts {
     let has_unreachable_director = || {
         state.members().any(|it| it.is_director() && !matches!(responses.get(&it.id), Some(Ok(_))))

@@ -72,7 +72,7 @@ pub(crate) fn from_responses(
 }
 
 /// Returns evidence that an unreachable voter's agent is still running, if there is any.
-pub(crate) fn sign_of_life(
+pub(crate) fn liveness_evidence(
     view: &FleetView,
     responses: &NodeResponses,
     id: NodeId,

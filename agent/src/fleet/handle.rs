@@ -23,7 +23,7 @@ use crate::transport::channels::Channels;
 pub trait LocalStatus: Debug + Send + Sync {
     /// Returns the response to another node's status request.
     fn status(&self) -> SelfResponse;
-    /// Returns the fitness by which this director is ranked.
+    /// Returns this director's faults and score, by which it is ranked as a candidate to hold the VIPs.
     fn fitness(&self) -> Fitness;
 }
 

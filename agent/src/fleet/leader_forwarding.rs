@@ -63,12 +63,12 @@ pub struct CallContext {
     pub role: OperatorRole,
     /// The caller's IP address, or `None` on the agent's local socket.
     pub from: Option<IpAddr>,
-    /// If set, the call may affect only objects that belong to the node with this name.
+    /// If set, the name of the only node whose objects the call may affect.
     pub only: Option<String>,
     /// Whether another agent forwarded the call.
     pub forwarded: bool,
-    /// Whether the call is idempotent, and is therefore retried after a broken connection. Other calls are then
-    /// reported as unconfirmed.
+    /// Whether the call is idempotent, and may therefore be retried after a broken connection. Otherwise a broken
+    /// connection is reported as an unknown outcome.
     pub repeatable: bool,
     /// Feature level of the caller's client.
     pub level: u32,
@@ -117,15 +117,15 @@ impl CallContext {
         }
     }
 
-    pub(crate) fn repeatable<T>(request: &Request<T>) -> Self {
-        Self::repeatable_with_author(request, "")
+    pub(crate) fn for_idempotent_call<T>(request: &Request<T>) -> Self {
+        Self::for_idempotent_call_by(request, "")
     }
 
-    pub(crate) fn repeatable_with_author<T>(request: &Request<T>, claimed_author: &str) -> Self {
+    pub(crate) fn for_idempotent_call_by<T>(request: &Request<T>, claimed_author: &str) -> Self {
         Self::from_call(request, claimed_author, true)
     }
 
-    pub(crate) fn unrepeatable<T>(request: &Request<T>) -> Self {
+    pub(crate) fn for_non_idempotent_call<T>(request: &Request<T>) -> Self {
         Self::from_call(request, "", false)
     }
 
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_forwarded_role_is_admin_and_unknown_role_is_viewer() {
+    fn forwarded_role_defaults_to_admin_if_missing_and_to_viewer_if_unknown() {
         let forwarded_role = |pairs: &[(&'static str, &'static str)]| {
             let pairs = pairs.iter().map(|(name, value)| {
                 (http::HeaderName::from_static(name), http::HeaderValue::from_static(value))
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn remote_status_maps_to_unconfirmed_retryable_or_remote_error() {
+    fn grpc_status_of_forwarded_call_maps_to_matching_call_error() {
         let broken = || Status::unavailable("connection closed");
         assert!(matches!(map_remote_status(broken()), CallError::Unconfirmed { quorum: true }));
         let unconfirmed = CallError::Unconfirmed { quorum: true };

@@ -9,9 +9,9 @@ use tokio_util::sync::CancellationToken;
 use super::served_state::ServedState;
 use crate::raft::{Applied, RaftHandle, RaftStatus};
 
-/// Destination of a controller's commands.
+/// Submits a controller's commands to the Raft log or to the holder's local journal.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
-    /// Returns once the command is applied on this node, or is no longer expected to be.
+    /// Proposes `command`, and waits until it is applied on this node or has failed.
     fn propose(&self, command: Command) -> impl Future<Output = Result<(), String>> + Send;
 }
 
@@ -59,14 +59,14 @@ pub(crate) async fn run_while<F: Future<Output = ()>>(
     shutdown.run_until_cancelled(work).await;
 }
 
-/// Runs `controller` while this node is the leader (see [`drive_while_leading`]), until `shutdown` is cancelled.
+/// Runs `controller` while this node is the Raft leader, until `shutdown` is cancelled.
 pub(crate) async fn run_while_leader<F: Future<Output = ()>>(
     raft: RaftHandle,
     shutdown: CancellationToken,
     controller: impl Fn(RaftHandle, watch::Receiver<Applied>) -> F,
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
-    shutdown.run_until_cancelled(drive_while_leading(raft, state, status, controller)).await;
+    shutdown.run_until_cancelled(run_in_each_leader_term(raft, state, status, controller)).await;
 }
 
 /// Waits until this node is no longer the leader, or Raft has stopped. Releases the borrow of the status before
@@ -77,7 +77,7 @@ async fn wait_for_leadership_loss(status: &mut watch::Receiver<RaftStatus>) {
 
 /// Starts `controller` whenever this node is the leader and has committed an entry of its term, and drops it on loss of
 /// leadership. Returns when the controller returns or Raft has stopped.
-pub(crate) async fn drive_while_leading<P: Proposer, F: Future<Output = ()>>(
+pub(crate) async fn run_in_each_leader_term<P: Proposer, F: Future<Output = ()>>(
     proposer: P,
     state: watch::Receiver<Applied>,
     mut status: watch::Receiver<RaftStatus>,

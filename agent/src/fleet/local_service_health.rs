@@ -60,17 +60,17 @@ impl CheckProgress {
     }
 }
 
-/// Snapshot of the failover controller's last step.
+/// The director ranking controller's latest view of the fleet and of this node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailoverState {
     pub(crate) own_id: NodeId,
     pub(crate) view: FleetView,
-    pub(crate) is_lagging: bool,
+    pub(crate) is_raft_log_lagging: bool,
     /// This node's tracked items by name, each with the reason if it fails.
-    pub(crate) tracked: BTreeMap<String, Option<String>>,
+    pub(crate) tracked_item_failures: BTreeMap<String, Option<String>>,
 }
 
-/// By service and real server: when the persistence templates of probes expire.
+/// Expiry times of the IPVS persistence templates that this agent's probes created, by service and real server.
 pub(crate) type ProbeTemplates = BTreeMap<(ServiceKey, IpAddr), Vec<Instant>>;
 
 /// Read access to the observations that this node's tasks publish.
@@ -80,12 +80,12 @@ pub struct Observer {
     lease_status: watch::Receiver<LeaseStatus>,
     report: watch::Receiver<NodeReport>,
     /// By VIP group: whether the gateway or an arbiter responds on the group's interface.
-    pub(crate) connected: watch::Receiver<BTreeMap<String, bool>>,
+    pub(crate) uplink_reachability: watch::Receiver<BTreeMap<String, bool>>,
     /// Whether an interface with an unresponsive gateway receives no frames at all.
     pub(crate) receives_nothing: watch::Receiver<bool>,
-    /// The VIP groups whose interfaces have received frames, and since when.
+    /// The VIP groups whose interfaces have received frames since the given time.
     pub(crate) receiving_groups: watch::Receiver<(BTreeSet<String>, Mono)>,
-    pub(crate) failover: watch::Receiver<FailoverState>,
+    pub(crate) failover_state: watch::Receiver<FailoverState>,
     pub(crate) check_progress: watch::Receiver<CheckProgress>,
     pub(crate) routes: watch::Receiver<OwnRoutes>,
     pub(crate) faults: NodeFaults,
@@ -100,7 +100,7 @@ pub struct Observer {
 #[derive(Debug, Default)]
 pub(crate) struct ObserverSenders {
     pub(crate) uplinks: UplinkSenders,
-    pub(crate) failover: watch::Sender<FailoverState>,
+    pub(crate) failover_state: watch::Sender<FailoverState>,
     pub(crate) check_progress: watch::Sender<CheckProgress>,
     pub(crate) routes: watch::Sender<OwnRoutes>,
     pub(crate) faults: FaultSenders,
@@ -113,7 +113,7 @@ pub(crate) struct ObserverSenders {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UplinkSenders {
-    pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
+    pub(crate) uplink_reachability: watch::Sender<BTreeMap<String, bool>>,
     pub(crate) receives_nothing: watch::Sender<bool>,
     pub(crate) receiving_groups: watch::Sender<(BTreeSet<String>, Mono)>,
 }
@@ -129,10 +129,10 @@ impl Observer {
             tenure,
             lease_status,
             report,
-            connected: senders.uplinks.connected.subscribe(),
+            uplink_reachability: senders.uplinks.uplink_reachability.subscribe(),
             receives_nothing: senders.uplinks.receives_nothing.subscribe(),
             receiving_groups: senders.uplinks.receiving_groups.subscribe(),
-            failover: senders.failover.subscribe(),
+            failover_state: senders.failover_state.subscribe(),
             check_progress: senders.check_progress.subscribe(),
             routes: senders.routes.subscribe(),
             faults: senders.faults.subscribe(),
@@ -143,8 +143,8 @@ impl Observer {
     }
 
     /// Whether another director reaches the gateway of `group`.
-    pub(crate) fn is_connected_elsewhere(&self, group: &str) -> bool {
-        let FailoverState { own_id, view, .. } = &*self.failover.borrow();
+    pub(crate) fn other_director_reaches_gateway(&self, group: &str) -> bool {
+        let FailoverState { own_id, view, .. } = &*self.failover_state.borrow();
         view.nodes
             .iter()
             .any(|(id, node)| id != own_id && node.fitness.connected.get(group) == Some(&true))
@@ -173,8 +173,8 @@ impl Observer {
         faults
     }
 
-    /// Collects the inputs of the service verdicts. They are complete on the holder and the leader; other nodes have
-    /// only the recorded events.
+    /// Collects the inputs for rating each service's health. They are complete on the holder and the leader; other
+    /// nodes have only the recorded events.
     pub(crate) fn verdict_facts(&self, state: &State) -> Facts {
         let mut facts = Facts {
             unchecked: self.check_progress.borrow().unchecked.clone(),
@@ -193,7 +193,7 @@ impl Observer {
             return facts;
         }
         let mut holder = {
-            let FailoverState { own_id, view, .. } = &*self.failover.borrow();
+            let FailoverState { own_id, view, .. } = &*self.failover_state.borrow();
             Holder::of(
                 view,
                 *own_id,
@@ -213,7 +213,7 @@ impl Observer {
         );
         let notify = self.notify_results.borrow().clone();
         (holder.unconfirmed, holder.failing) =
-            (notify.unconfirmed, holder.failing.or(notify.failed_repeat));
+            (notify.awaiting_first_success, holder.failing.or(notify.rerun_error));
         holder.incomplete.extend(lease_status.unserved_addresses);
         holder.unclaimable.clone_from(&self.report.borrow().unclaimable);
         holder.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();

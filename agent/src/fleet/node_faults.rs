@@ -6,10 +6,10 @@ use tokio::sync::watch;
 
 #[derive(Clone, Debug)]
 pub(crate) struct NodeFaults {
-    /// Why this node, as the sole voter, does not campaign.
+    /// Why this node, the only voter, still lacks the other directors' consent to campaign. One message per director.
     pub(crate) awaiting_consent: watch::Receiver<Vec<String>>,
     /// On the leader, by node name: how the node's replica differs from the leader's, and the remedy.
-    pub(crate) diverged: watch::Receiver<BTreeMap<String, String>>,
+    pub(crate) diverged_nodes: watch::Receiver<BTreeMap<String, String>>,
     /// The unconfirmed revision whose routes and rules this director has reverted.
     pub(crate) reverted_revision: watch::Receiver<Option<u64>>,
     /// By key in `agent.toml`: why an optional listener is not bound. These are only warnings.
@@ -21,7 +21,7 @@ pub(crate) struct NodeFaults {
 #[derive(Debug, Default)]
 pub(crate) struct FaultSenders {
     pub(crate) awaiting_consent: watch::Sender<Vec<String>>,
-    pub(crate) diverged: watch::Sender<BTreeMap<String, String>>,
+    pub(crate) diverged_nodes: watch::Sender<BTreeMap<String, String>>,
     pub(crate) reverted_revision: watch::Sender<Option<u64>>,
     pub(crate) listener_errors: watch::Sender<BTreeMap<&'static str, String>>,
     pub(crate) config_warning: watch::Sender<Option<String>>,
@@ -31,7 +31,7 @@ impl FaultSenders {
     pub(super) fn subscribe(&self) -> NodeFaults {
         NodeFaults {
             awaiting_consent: self.awaiting_consent.subscribe(),
-            diverged: self.diverged.subscribe(),
+            diverged_nodes: self.diverged_nodes.subscribe(),
             reverted_revision: self.reverted_revision.subscribe(),
             listener_errors: self.listener_errors.subscribe(),
             config_warning: self.config_warning.subscribe(),
@@ -39,7 +39,7 @@ impl FaultSenders {
     }
 }
 
-/// Returns the fault message for a pair whose only voter has lost entries that the other director has.
+/// Returns the fault message for a `node` whose Raft log is older than `other`'s, probably after a disk restore.
 pub(crate) fn restored_disk_message(node: &str, other: &str) -> String {
     format!(
         "the Raft log of {node} is older than that of {other}, so its disk was probably restored; if no leader is \
@@ -50,7 +50,7 @@ pub(crate) fn restored_disk_message(node: &str, other: &str) -> String {
 impl NodeFaults {
     pub(crate) fn messages(&self) -> Vec<String> {
         let diverged = self
-            .diverged
+            .diverged_nodes
             .borrow()
             .clone()
             .into_iter()

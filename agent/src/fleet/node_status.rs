@@ -97,7 +97,7 @@ impl FleetHandle {
             responses.values_mut().flatten().filter_map(|response| response.opinion.as_mut())
         {
             let mut health_view = HealthView::from(wire.clone());
-            health_view.subtract_uncommitted(&local_commands);
+            health_view.subtract_uncommitted_changes(&local_commands);
             *wire = (&health_view).into();
         }
         responses

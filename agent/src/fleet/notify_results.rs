@@ -8,12 +8,12 @@ const MIN_REPORT_DURATION: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NotifyResults {
-    /// By key in `agent.toml` and by subject: why the last run failed.
-    pub(crate) failing: BTreeMap<(String, String), String>,
-    /// By VIP group: the `ensure` script that has not succeeded since the group was claimed.
-    pub(crate) unconfirmed: BTreeMap<String, String>,
-    /// The error of an `ensure` script that succeeded earlier and now fails.
-    pub(crate) failed_repeat: Option<String>,
+    /// The error of each notify script whose last run failed, by its key in `agent.toml` and the object it ran for.
+    pub(crate) current_failures: BTreeMap<(String, String), String>,
+    /// By VIP group: why its periodic (`ensure`) notify script has not succeeded since the group was claimed.
+    pub(crate) awaiting_first_success: BTreeMap<String, String>,
+    /// The error of a periodic (`ensure`) notify script that succeeded earlier and now fails.
+    pub(crate) rerun_error: Option<String>,
     /// Number of failed runs since the agent started.
     pub(crate) failure_count: usize,
     last_failure: Option<(Instant, String)>,
@@ -27,7 +27,10 @@ impl NotifyResults {
 
     /// Returns one failure for each script key in `agent.toml`.
     pub(crate) fn failures_by_script(&self) -> BTreeMap<&str, String> {
-        self.failing.iter().map(|((key, _), reason)| (key.as_str(), reason.clone())).collect()
+        self.current_failures
+            .iter()
+            .map(|((key, _), reason)| (key.as_str(), reason.clone()))
+            .collect()
     }
 
     pub(crate) fn current_or_recent_failure(&self) -> Option<String> {
@@ -35,6 +38,6 @@ impl NotifyResults {
             .last_failure
             .as_ref()
             .filter(|(failed_at, _)| failed_at.elapsed() < MIN_REPORT_DURATION);
-        self.failing.values().next().or(recent.map(|(_, reason)| reason)).cloned()
+        self.current_failures.values().next().or(recent.map(|(_, reason)| reason)).cloned()
     }
 }

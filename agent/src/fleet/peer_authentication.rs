@@ -54,7 +54,7 @@ impl FleetHandle {
         let claimant = match clones.claimant(id, incarnation, Instant::now()) {
             Some(claimant) => claimant,
             None => {
-                let claimant = self.classify_claimant(member, incarnation).await;
+                let claimant = self.check_if_caller_is_clone(member, incarnation).await;
                 clones.record(id, incarnation, claimant, Instant::now());
                 claimant
             }
@@ -65,7 +65,7 @@ impl FleetHandle {
         })
     }
 
-    async fn classify_claimant(&self, member: &Member, incarnation: u64) -> Claimant {
+    async fn check_if_caller_is_clone(&self, member: &Member, incarnation: u64) -> Claimant {
         let found = if member.id == self.identity.id {
             Some(self.incarnation)
         } else {

@@ -67,7 +67,7 @@ impl NonMember {
         Self { kind: NonMemberKind::Copy, reason }
     }
 
-    /// Returns the reason for a node from an earlier epoch than the fleet's `current` one.
+    /// Returns the reason for a node that a fleet recovery left out, so that its `epoch` is older than `current`.
     #[must_use]
     pub fn superseded(id: NodeId, fleet: &str, epoch: u64, current: u64) -> Self {
         let reason = format!(
@@ -187,7 +187,7 @@ pub async fn run(check: MembershipCheck, shutdown: CancellationToken) {
             && previous_count
                 .replace(leader_message_count)
                 .is_none_or(|before| before == leader_message_count);
-        if let Some(non_member) = find_removal_in_own_log(&check) {
+        if let Some(non_member) = detect_own_removal_in_log(&check) {
             check.membership.mark_non_member(&non_member);
         } else if rejected_by_peer || (is_leader_silent && !is_leader_with_quorum(&check)) {
             tokio::select! {
@@ -213,7 +213,7 @@ pub fn is_gone(state: &State, status: &RaftStatus, id: NodeId) -> bool {
     id < state.next_id() && state.member(id).is_none() && !in_raft_config
 }
 
-fn find_removal_in_own_log(check: &MembershipCheck) -> Option<NonMember> {
+fn detect_own_removal_in_log(check: &MembershipCheck) -> Option<NonMember> {
     let id = check.identity.id;
     let state = check.raft.state.borrow().state.clone();
     is_gone(&state, &check.raft.status.borrow(), id)
@@ -235,13 +235,13 @@ async fn query_membership(check: &MembershipCheck) -> Option<NonMember> {
     let mut tasks = JoinSet::new();
     for member in directors {
         let check = check.clone();
-        tasks.spawn(async move { greet(&check, &member).await });
+        tasks.spawn(async move { query_membership_from_peer(&check, &member).await });
     }
     if let Some(member) = state.member(own_id).cloned() {
         let check = check.clone();
         tasks.spawn(async move {
             let MembershipCheck { identity, channels, patience, .. } = &check;
-            check_for_original(channels, identity, check.incarnation, &member, *patience).await
+            detect_being_a_clone(channels, identity, check.incarnation, &member, *patience).await
         });
     }
     let mut rejection: Option<NonMember> = None;
@@ -258,7 +258,7 @@ async fn query_membership(check: &MembershipCheck) -> Option<NonMember> {
     rejection
 }
 
-async fn greet(check: &MembershipCheck, member: &Member) -> Option<NonMember> {
+async fn query_membership_from_peer(check: &MembershipCheck, member: &Member) -> Option<NonMember> {
     let identity = &check.identity;
     let request = GreetRequest {
         fleet: identity.fleet.clone(),
@@ -296,7 +296,7 @@ pub async fn precheck(
     if advertised == member.grpc && is_local_address(member.grpc) {
         return None;
     }
-    check_for_original(channels, identity, incarnation, member, request_timeout).await
+    detect_being_a_clone(channels, identity, incarnation, member, request_timeout).await
 }
 
 /// Whether this machine has the IP address, tested by binding a socket to it.
@@ -305,7 +305,7 @@ fn is_local_address(address: SocketAddr) -> bool {
 }
 
 /// Returns a [`NonMember`] if another incarnation of this node responds at its registered address.
-async fn check_for_original(
+async fn detect_being_a_clone(
     channels: &Channels,
     identity: &Identity,
     incarnation: u64,

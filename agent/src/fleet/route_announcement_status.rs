@@ -13,47 +13,45 @@ use super::node_status::NodeResponses;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OwnRoutes {
-    /// This director's routes, by VIP group.
-    pub(crate) groups: BTreeMap<String, OwnRoute>,
+    pub(crate) routes_by_group: BTreeMap<String, OwnRoute>,
     /// By VIP group: the packet rate, or why it is unknown.
     pub(crate) packet_rates: BTreeMap<String, Result<PacketRate, String>>,
     /// The routing daemon's BGP sessions, or why they cannot be read. `None` if no daemon is queried.
-    pub(crate) sessions: Option<Result<Vec<Session>, String>>,
+    pub(crate) bgp_sessions: Option<Result<Vec<Session>, String>>,
 }
 
 /// This director's route to one VIP group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OwnRoute {
     pub(crate) report: RouteReport,
-    /// The addresses that are announced.
-    pub(crate) addresses: BTreeSet<IpAddr>,
-    pub(crate) rank: OrderRank,
-    /// Whether the group was idle when the announcement was decided, so that a drain completes only after the route's
-    /// withdrawal.
-    pub(crate) idle: bool,
+    pub(crate) announced_addresses: BTreeSet<IpAddr>,
+    pub(crate) order_rank: OrderRank,
+    /// Whether the group received no packets when its announcement was last decided. Sampled then, so that a drain
+    /// completes only after the route is withdrawn.
+    pub(crate) was_idle: bool,
 }
 
 impl OwnRoutes {
     /// Returns how authoritative this director's order of real servers is for `group`.
     pub(crate) fn order_rank(&self, group: &str) -> OrderRank {
-        self.groups.get(group).map(|it| it.rank).unwrap_or_default()
+        self.routes_by_group.get(group).map(|it| it.order_rank).unwrap_or_default()
     }
 
     /// Returns the addresses of the BGP neighbors that the routing daemon reports.
-    pub(crate) fn neighbors(&self) -> Vec<IpAddr> {
-        self.sessions.iter().flatten().flatten().filter_map(|it| it.neighbor).collect()
+    pub(crate) fn bgp_neighbors(&self) -> Vec<IpAddr> {
+        self.bgp_sessions.iter().flatten().flatten().filter_map(|it| it.neighbor).collect()
     }
 
     /// Converts the routes to their form in this node's status, by VIP group.
     pub(crate) fn to_proto(&self) -> impl Iterator<Item = (String, v1::DirectorRoute)> {
-        self.groups.iter().map(|(group, OwnRoute { report, addresses, idle, .. })| {
-            let sessions = self.sessions.iter().flatten().flatten().map(|it| v1::BgpSession {
+        self.routes_by_group.iter().map(|(group, OwnRoute { report, announced_addresses, was_idle, .. })| {
+            let sessions = self.bgp_sessions.iter().flatten().flatten().map(|it| v1::BgpSession {
                 name: it.name.clone(),
                 state: it.state.clone(),
                 bfd: it.bfd.name().to_owned(),
-                exports: !it.exports.is_disjoint(addresses),
+                exports: !it.exports.is_disjoint(announced_addresses),
             });
-            let sessions_unknown = match &self.sessions {
+            let sessions_unknown = match &self.bgp_sessions {
                 None => "no routing daemon is configured in agent.toml (`routing.bird` or `routing.frr`)"
                     .to_owned(),
                 Some(result) => result.as_ref().err().cloned().unwrap_or_default(),
@@ -70,7 +68,7 @@ impl OwnRoutes {
                 sessions_unknown,
                 packets_per_second: rate.per_second,
                 packets_unknown,
-                idle: *idle && rate.idle && report.route.announcement != Announcement::Ready,
+                idle: *was_idle && rate.idle && report.route.announcement != Announcement::Ready,
                 ..v1::DirectorRoute::default()
             };
             (group.clone(), route)
@@ -79,7 +77,7 @@ impl OwnRoutes {
 
     /// Returns one warning for each BGP session that is down, or the reason why the sessions are unknown.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        match &self.sessions {
+        match &self.bgp_sessions {
             None => Vec::new(),
             Some(Err(reason)) => vec![format!("its BGP sessions are unknown: {reason}")],
             Some(Ok(sessions)) => {

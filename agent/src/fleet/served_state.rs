@@ -31,8 +31,8 @@ const MAX_LISTED_CHANGES: usize = 8;
 pub struct ServedState {
     raft: RaftHandle,
     tenure: watch::Receiver<Tenure>,
-    local: Arc<Mutex<LocalChanges>>,
-    view: watch::Sender<Applied>,
+    local_changes: Arc<Mutex<LocalChanges>>,
+    served_state_tx: watch::Sender<Applied>,
     /// Whether this director announces routed VIP groups and has lost contact with the Raft log, so that it uses its
     /// own health check results.
     detached: watch::Sender<bool>,
@@ -41,31 +41,31 @@ pub struct ServedState {
 #[derive(Debug)]
 struct LocalChanges {
     journal: Journal,
-    /// The replicated state that the view was built from.
-    source: Arc<State>,
-    /// `source`, marked as detached if this node is detached.
-    base: Applied,
-    /// When the journal was last empty, or became shorter.
-    last_progress_at: Instant,
+    /// The replicated state from which the served state was last built.
+    replicated_state: Arc<State>,
+    /// The state that the journal is applied to: `replicated_state`, marked as detached if this node is detached.
+    base_state: Applied,
+    /// When the journal of uncommitted changes was last empty or became shorter. Used to detect a stalled Raft log.
+    journal_progressed_at: Instant,
 }
 
 impl ServedState {
     /// Creates a served state with an empty journal.
     #[must_use]
     pub fn new(raft: RaftHandle, tenure: watch::Receiver<Tenure>) -> Self {
-        let base = raft.state.borrow().clone();
-        let view = watch::Sender::new(base.clone());
+        let base_state = raft.state.borrow().clone();
+        let served_state_tx = watch::Sender::new(base_state.clone());
         let local = LocalChanges {
             journal: Journal::new(RandomState::new().hash_one(unix_ms())),
-            source: Arc::clone(&base.state),
-            base,
-            last_progress_at: Instant::now(),
+            replicated_state: Arc::clone(&base_state.state),
+            base_state,
+            journal_progressed_at: Instant::now(),
         };
         Self {
             raft,
             tenure,
-            local: Arc::new(Mutex::new(local)),
-            view,
+            local_changes: Arc::new(Mutex::new(local)),
+            served_state_tx,
             detached: watch::Sender::default(),
         }
     }
@@ -73,14 +73,13 @@ impl ServedState {
     /// Subscribes to changes of the served state.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Applied> {
-        self.view.subscribe()
+        self.served_state_tx.subscribe()
     }
 
-    /// Returns the current served state.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
         self.refresh();
-        Arc::clone(&self.view.borrow().state)
+        Arc::clone(&self.served_state_tx.borrow().state)
     }
 
     /// Whether this node holds the VIPs, or is about to.
@@ -100,13 +99,13 @@ impl ServedState {
         {
             let local = &mut *self.lock();
             if !detached {
-                local.journal.forget_unconfirmed_failures(&local.source);
+                local.journal.forget_unconfirmed_failures(&local.replicated_state);
             }
-            self.rebase(local);
+            self.rebuild_served_state(local);
         }
     }
 
-    /// Whether this node applies commands that the log cannot commit: it is the holder, or is detached.
+    /// Whether this node may apply uncommitted commands: as the holder, or as a routed director cut off from Raft.
     pub(crate) fn may_apply_locally(&self) -> bool {
         self.is_holder() || self.is_detached()
     }
@@ -135,7 +134,8 @@ impl ServedState {
     pub(crate) fn is_local_only(&self) -> bool {
         let is_stalled = {
             let local = self.lock();
-            local.journal.first().is_some() && local.last_progress_at.elapsed() >= STALL_TIMEOUT
+            local.journal.first().is_some()
+                && local.journal_progressed_at.elapsed() >= STALL_TIMEOUT
         };
         self.is_holder() && (is_stalled || !self.can_commit())
     }
@@ -163,7 +163,7 @@ impl ServedState {
     /// If the log does not commit the command and this node may not apply it locally.
     pub(crate) async fn submit(&self, command: Command) -> Result<(), ProposeError> {
         // Propose directly only if the journal is empty, to preserve the order of commands.
-        if !self.has_pending() && (self.can_commit() || !self.may_apply_locally()) {
+        if !self.has_uncommitted_changes() && (self.can_commit() || !self.may_apply_locally()) {
             let overdue = async {
                 sleep(COMMIT_TIMEOUT).await;
                 self.wait_until(Self::may_apply_locally, true).await;
@@ -184,27 +184,26 @@ impl ServedState {
     pub(crate) fn apply_locally(&self, command: Command) -> Result<u64, ProposeError> {
         self.refresh();
         let mut local = self.lock();
-        let LocalChanges { journal, base, last_progress_at, .. } = &mut *local;
-        let cluster_version = base.state.cluster_version();
+        let LocalChanges { journal, base_state, journal_progressed_at, .. } = &mut *local;
+        let cluster_version = base_state.state.cluster_version();
         if !command.is_allowed_at(cluster_version) {
             return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
         }
         if journal.first().is_none() {
-            *last_progress_at = Instant::now();
+            *journal_progressed_at = Instant::now();
         }
-        let mut view = State::clone(&self.view.borrow().state);
+        let mut view = State::clone(&self.served_state_tx.borrow().state);
         let number = journal.next_number();
-        journal.push(&base.state, &mut view, unix_ms(), command);
-        self.view.send_replace(Applied { state: Arc::new(view), ..Applied::default() });
+        journal.push(&base_state.state, &mut view, unix_ms(), command);
+        self.served_state_tx.send_replace(Applied { state: Arc::new(view), ..Applied::default() });
         Ok(number)
     }
 
-    pub(crate) fn has_pending(&self) -> bool {
+    pub(crate) fn has_uncommitted_changes(&self) -> bool {
         self.lock().journal.first().is_some()
     }
 
-    /// Returns the oldest uncommitted command.
-    pub(crate) fn oldest_pending(&self) -> Option<Pending> {
+    pub(crate) fn oldest_uncommitted_change(&self) -> Option<Pending> {
         self.refresh();
         self.lock().journal.first().cloned()
     }
@@ -215,10 +214,10 @@ impl ServedState {
         self.lock().journal.merge()
     }
 
-    /// Waits until the commands up to `number` have left the journal.
+    /// Waits until the local journal's commands up to sequence number `number` are committed or discarded.
     pub(crate) async fn wait_for_merge(&self, number: u64) {
         let mut view = self.subscribe();
-        while self.oldest_pending().is_some_and(|first| first.number <= number)
+        while self.oldest_uncommitted_change().is_some_and(|first| first.number <= number)
             && view.changed().await.is_ok()
         {}
     }
@@ -227,7 +226,9 @@ impl ServedState {
     pub(crate) fn net_changes(&self) -> Vec<Command> {
         let local = self.lock();
         match local.journal.first() {
-            Some(_) => local.journal.net_effect(&local.base.state, &self.view.borrow().state),
+            Some(_) => local
+                .journal
+                .net_effect_commands(&local.base_state.state, &self.served_state_tx.borrow().state),
             None => Vec::new(),
         }
     }
@@ -236,33 +237,33 @@ impl ServedState {
     pub(crate) fn modify_journal(&self, change: impl FnOnce(&mut Journal)) {
         let mut local = self.lock();
         change(&mut local.journal);
-        local.last_progress_at = Instant::now();
-        self.rebase(&mut local);
+        local.journal_progressed_at = Instant::now();
+        self.rebuild_served_state(&mut local);
     }
 
     /// Updates the served state to the newest applied state.
     pub(crate) fn refresh(&self) {
         let mut local = self.lock();
-        if !Arc::ptr_eq(&local.source, &self.raft.state.borrow().state) {
-            self.rebase(&mut local);
+        if !Arc::ptr_eq(&local.replicated_state, &self.raft.state.borrow().state) {
+            self.rebuild_served_state(&mut local);
         }
     }
 
-    fn rebase(&self, local: &mut LocalChanges) {
-        local.base = self.raft.state.borrow().clone();
-        local.source = Arc::clone(&local.base.state);
+    fn rebuild_served_state(&self, local: &mut LocalChanges) {
+        local.base_state = self.raft.state.borrow().clone();
+        local.replicated_state = Arc::clone(&local.base_state.state);
         if self.is_detached() {
-            Arc::make_mut(&mut local.base.state).detach();
+            Arc::make_mut(&mut local.base_state.state).detach();
         }
-        let mut view = local.base.clone();
+        let mut view = local.base_state.clone();
         if local.journal.first().is_some() {
             view.state = Arc::new(local.journal.view(&view.state));
         }
-        self.view.send_replace(view);
+        self.served_state_tx.send_replace(view);
     }
 
     fn lock(&self) -> MutexGuard<'_, LocalChanges> {
-        self.local.lock().unwrap_or_else(PoisonError::into_inner)
+        self.local_changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

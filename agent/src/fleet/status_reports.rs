@@ -21,7 +21,7 @@ use super::leader_task;
 use super::node_status::{NodeResponses, check_responder};
 use super::status_report_store::StatusReports;
 
-/// Changes within this time share one report.
+/// Time for which status changes are collected into one report.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// Interval at which a node polls for changes that trigger no notification, such as a program that stopped listening.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -30,7 +30,7 @@ const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before retrying a node whose release does not support status reports.
 const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Removes a node's report when its subscription ends, for whatever reason.
+/// Guard that removes a node's stored status report when the leader's subscription to that node ends.
 struct Subscription<'a>(&'a StatusReports, NodeId);
 
 impl Drop for Subscription<'_> {
@@ -129,11 +129,13 @@ pub(crate) fn stream_own_status<T: Send + Sync>(
 
 /// Collects reports whenever this node is the leader, until `shutdown` is cancelled.
 pub(crate) async fn run_collector(fleet: FleetHandle, shutdown: CancellationToken) {
-    leader_task::run_while_leader(fleet.raft.clone(), shutdown, |_, _| subscribe_to_all(&fleet))
-        .await;
+    leader_task::run_while_leader(fleet.raft.clone(), shutdown, |_, _| {
+        maintain_status_subscriptions(&fleet)
+    })
+    .await;
 }
 
-async fn subscribe_to_all(fleet: &FleetHandle) {
+async fn maintain_status_subscriptions(fleet: &FleetHandle) {
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<NodeId, AbortHandle> = BTreeMap::new();
     let mut ticks = interval(RESUBSCRIBE_INTERVAL);
@@ -145,14 +147,16 @@ async fn subscribe_to_all(fleet: &FleetHandle) {
         for member in fleet.partition_members().0 {
             let id = member.id;
             let task = previous.remove(&id).filter(|task| !task.is_finished());
-            running
-                .insert(id, task.unwrap_or_else(|| tasks.spawn(subscribe(fleet.clone(), member))));
+            running.insert(
+                id,
+                task.unwrap_or_else(|| tasks.spawn(receive_status_reports(fleet.clone(), member))),
+            );
         }
         previous.values().for_each(AbortHandle::abort);
     }
 }
 
-async fn subscribe(fleet: FleetHandle, member: Member) {
+async fn receive_status_reports(fleet: FleetHandle, member: Member) {
     let receive = async {
         let _subscription = Subscription(&fleet.reports, member.id);
         let mut peer = fleet.channels.peer_client(&member);

@@ -21,8 +21,8 @@ use super::remote_probe::RemoteProbe;
 use super::second_opinion::HedgedProbe;
 use crate::transport::channels::Channels;
 
-/// Probes may use `1 / FD_LIMIT_DIVISOR` of the file descriptor limit. The rest is for other agents, clients and the
-/// kernel.
+/// Probes may use `1 / FD_LIMIT_DIVISOR` of the file descriptor limit. The rest is for gRPC connections and sockets to
+/// the kernel.
 const FD_LIMIT_DIVISOR: u64 = 2;
 
 /// Probes due within one window start together at its end. At a thousand probes per second, a wakeup for each would
@@ -62,7 +62,7 @@ pub(super) struct Checks {
     /// The reason why the last probe could not run, by prober: an agent's address, or `None` for this machine.
     pub(super) prober_errors: BTreeMap<Option<SocketAddr>, String>,
     pub(super) progress: Progress,
-    /// Whether the results apply to other directors too.
+    /// Whether this node's results decide health for the whole fleet, not only for this director.
     pub(super) is_authoritative: bool,
     /// Dynamic weight changes that have not been proposed yet.
     pub(super) pending_weights: BTreeMap<(String, SocketAddr), DynamicWeight>,
@@ -92,8 +92,7 @@ impl Checks {
         Mono(nanos(self.started_at.elapsed()))
     }
 
-    /// Returns when the next batch of probes starts.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(super) fn next_batch_at(&self) -> Option<Instant> {
         self.scheduler.deadline().map(|due| self.batch_start(due))
     }
 
@@ -102,7 +101,7 @@ impl Checks {
         self.started_at + Duration::from_nanos(due.0.next_multiple_of(nanos(BATCH_WINDOW)))
     }
 
-    pub(super) fn update(&mut self, state: &Arc<State>) {
+    pub(super) fn sync_with_state(&mut self, state: &Arc<State>) {
         let now = self.now();
         self.scheduler.update(state, now);
         let member = state.member(self.resources.own);
@@ -119,7 +118,7 @@ impl Checks {
         self.progress.set_revision(state.revision());
     }
 
-    /// Returns the second opinion that must confirm a failure of this probe, if one is required.
+    /// Returns the probe by other directors that must confirm a failure of `query`, if one is required.
     pub(super) fn second_opinion(&self, query: &Query) -> Option<HedgedProbe> {
         let request = self
             .is_authoritative
@@ -128,7 +127,7 @@ impl Checks {
     }
 
     /// Builds the probes that are due, at most `limit`.
-    pub(super) fn start(&mut self, limit: usize) -> Vec<(Query, Probe)> {
+    pub(super) fn take_due_probes(&mut self, limit: usize) -> Vec<(Query, Probe)> {
         let queries = self.scheduler.start(self.now(), limit).into_iter();
         let probe = |query: Query| {
             let kind = match query.agent {
@@ -148,7 +147,7 @@ impl Checks {
     }
 
     /// Records a probe's outcome and returns the resulting health changes.
-    pub(super) fn record(&mut self, query: &Query, outcome: ProbeResult) -> Vec<Change> {
+    pub(super) fn record_result(&mut self, query: &Query, outcome: ProbeResult) -> Vec<Change> {
         let now = self.now();
         let prober = query.agent.map(|agent| agent.at);
         let result = match outcome {
@@ -156,7 +155,7 @@ impl Checks {
             ProbeResult::Weighted(weight) => Ok(Some(weight)),
             ProbeResult::Failed(fault) => Err(fault),
             ProbeResult::NotRun(reason) => {
-                self.progress.record(query, Some(&reason));
+                self.progress.record_run_error(query, Some(&reason));
                 if self.prober_errors.get(&prober) != Some(&reason) {
                     match prober {
                         None => tracing::error!(
@@ -175,7 +174,7 @@ impl Checks {
                 return Vec::new();
             }
         };
-        self.progress.record(query, None);
+        self.progress.record_run_error(query, None);
         if let Some(reason) = self.prober_errors.remove(&prober) {
             match prober {
                 None => tracing::info!(reason, "health checks are running again"),

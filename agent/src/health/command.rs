@@ -20,14 +20,14 @@ use crate::scripts::{Ended, Request, Runner};
 /// The programs, scripts and secret files that this machine's `agent.toml` allows checks to use.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedPrograms {
-    programs: BTreeMap<String, Arc<[String]>>,
+    argv_by_name: BTreeMap<String, Arc<[String]>>,
     /// The UID and GID that programs run as. `None` if the agent is not root, so that they run as the agent's user.
-    user: Option<Result<(u32, u32), String>>,
+    run_as: Option<Result<(u32, u32), String>>,
     secrets: Option<Secrets>,
     /// The script runner for each name in `checks.script`.
-    scripts: BTreeMap<String, Runner>,
-    /// The replacement from the last configuration reload, which health checks use if present.
-    reloaded: watch::Sender<Option<Arc<Self>>>,
+    script_runners: BTreeMap<String, Runner>,
+    /// The allowlist from the last configuration reload. If set, health checks use it instead of this one.
+    reloaded_allowlist: watch::Sender<Option<Arc<Self>>>,
 }
 
 impl AllowedPrograms {
@@ -44,7 +44,7 @@ impl AllowedPrograms {
             .scripts
             .keys()
             .map(|name| (name.clone(), Runner::in_run_dir(&config.run_dir)));
-        Self { scripts: scripts.collect(), ..Self::new(&config.checks, &config.secrets) }
+        Self { script_runners: scripts.collect(), ..Self::new(&config.checks, &config.secrets) }
     }
 
     /// Builds the allowlist from one section of `agent.toml`. `section` names it in error messages.
@@ -57,31 +57,31 @@ impl AllowedPrograms {
         let programs = checks.commands.iter();
         let programs = programs.map(|(name, argv)| (name.clone(), argv.as_slice().into()));
         Self {
-            programs: programs.collect(),
-            user: geteuid().is_root().then(lookup_ids),
+            argv_by_name: programs.collect(),
+            run_as: geteuid().is_root().then(lookup_ids),
             ..Self::default()
         }
     }
 
     /// Switches health checks to the programs in `config`.
     pub(crate) fn reload(&self, config: &Config) {
-        self.reloaded.send_replace(Some(Arc::new(Self::with_scripts(config))));
+        self.reloaded_allowlist.send_replace(Some(Arc::new(Self::with_scripts(config))));
     }
 
     /// Returns why the program `name` cannot start, as far as that can be determined without starting it.
     pub(crate) fn startup_error(&self, name: &str) -> Option<String> {
-        if self.scripts.contains_key(name) {
+        if self.script_runners.contains_key(name) {
             // The script runner verifies its scripts itself.
             return None;
         }
-        let Some(program) = self.programs.get(name).and_then(|argv| argv.first()) else {
+        let Some(program) = self.argv_by_name.get(name).and_then(|argv| argv.first()) else {
             return Some(format!("`checks.commands` in agent.toml has no `{name}`"));
         };
         let metadata = match std::fs::metadata(program) {
             Ok(metadata) => metadata,
             Err(error) => return Some(format!("check command `{name}`: {program}: {error}")),
         };
-        let execute_bits = match &self.user {
+        let execute_bits = match &self.run_as {
             Some(Err(reason)) => return Some(reason.clone()),
             None | Some(Ok((0, _))) => 0o111,
             Some(Ok((user, _))) if *user == metadata.uid() => 0o100,
@@ -108,9 +108,9 @@ impl AllowedPrograms {
     /// Runs the program or script `name` for a real server. With `dynamic`, an exit status of 2 or more gives the
     /// weight `status - 2`.
     pub(super) async fn probe(&self, name: &str, target: SocketAddr, dynamic: bool) -> ProbeResult {
-        let reloaded = self.reloaded.borrow().clone();
+        let reloaded = self.reloaded_allowlist.borrow().clone();
         let current = reloaded.as_deref().unwrap_or(self);
-        if let Some(runner) = current.scripts.get(name) {
+        if let Some(runner) = current.script_runners.get(name) {
             let request = Request::Check { name: name.to_owned(), real_server: target };
             return exit_to_result(
                 name,
@@ -123,11 +123,11 @@ impl AllowedPrograms {
 
     /// Runs the program `name` with `arguments` appended, and interprets its exit status.
     pub(super) async fn run(&self, name: &str, arguments: &[String], dynamic: bool) -> ProbeResult {
-        let Some(program) = self.programs.get(name) else {
+        let Some(program) = self.argv_by_name.get(name) else {
             return ProbeResult::NotRun(format!("`checks.commands` in agent.toml has no `{name}`"));
         };
         let mut command = build_command(program, arguments);
-        match &self.user {
+        match &self.run_as {
             Some(Ok((user, group))) => {
                 command.uid(*user).gid(*group);
             }

@@ -93,11 +93,11 @@ pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Prob
         Ok(Box::new(stream) as _)
     }
     .await;
-    connected.map_err(|error| connect_failure(target.address, &error))
+    connected.map_err(|error| classify_connect_error(target.address, &error))
 }
 
 /// Converts a failure to connect to `address` into a probe result.
-pub(super) fn connect_failure(address: SocketAddr, error: &io::Error) -> ProbeResult {
+pub(super) fn classify_connect_error(address: SocketAddr, error: &io::Error) -> ProbeResult {
     classify_error(&format!("connecting to {address}"), error)
 }
 
@@ -139,7 +139,7 @@ pub(super) async fn connect_udp(target: &Target) -> Result<UdpSocket, ProbeResul
         .connect(target)
         .await
         .and_then(|()| tcp_self_connect::reject_self_connect(&socket, target));
-    connected.map_err(|error| connect_failure(target, &error))?;
+    connected.map_err(|error| classify_connect_error(target, &error))?;
     Ok(socket)
 }
 

@@ -11,43 +11,44 @@ use crate::fleet::local_service_health::CheckProgress;
 /// Keeps a [`CheckProgress`] up to date, and clears it when this node stops checking.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The reason why each of these probes cannot run.
-    unrunnable: BTreeMap<Query, String>,
+    /// The probes that cannot run, each with the reason.
+    unrunnable_probes: BTreeMap<Query, String>,
     /// The document revision that the checks come from.
     revision: u64,
     /// Whether the published progress may be out of date.
-    stale: bool,
+    needs_publish: bool,
     sender: watch::Sender<CheckProgress>,
 }
 
 impl Progress {
     pub(super) fn with_sender(sender: watch::Sender<CheckProgress>) -> Self {
-        Self { unrunnable: BTreeMap::new(), revision: 0, stale: true, sender }
+        Self { unrunnable_probes: BTreeMap::new(), revision: 0, needs_publish: true, sender }
     }
 
     /// Records that a probe ran (`None`), or the reason why it could not.
-    pub(super) fn record(&mut self, query: &Query, reason: Option<&str>) {
+    pub(super) fn record_run_error(&mut self, query: &Query, reason: Option<&str>) {
         let previous = match reason {
-            Some(reason) => self.unrunnable.insert(query.clone(), reason.to_owned()),
-            None => self.unrunnable.remove(query),
+            Some(reason) => self.unrunnable_probes.insert(query.clone(), reason.to_owned()),
+            None => self.unrunnable_probes.remove(query),
         };
-        self.stale |= previous.as_deref() != reason;
+        self.needs_publish |= previous.as_deref() != reason;
     }
 
     /// Sets the revision after a state change, and marks the progress as stale.
     pub(super) const fn set_revision(&mut self, revision: u64) {
-        (self.revision, self.stale) = (revision, true);
+        (self.revision, self.needs_publish) = (revision, true);
     }
 
     pub(super) const fn is_stale(&self) -> bool {
-        self.stale
+        self.needs_publish
     }
 
     pub(super) fn publish(&mut self, scheduler: &ProbeScheduler) {
-        self.unrunnable.retain(|query, _| scheduler.subscribers(query).next().is_some());
+        self.unrunnable_probes
+            .retain(|query, _| scheduler.servers_using_query(query).next().is_some());
         let mut pools = BTreeMap::<&str, (BTreeSet<SocketAddr>, &String)>::new();
-        for (query, reason) in &self.unrunnable {
-            for (pool, address) in scheduler.subscribers(query) {
+        for (query, reason) in &self.unrunnable_probes {
+            for (pool, address) in scheduler.servers_using_query(query) {
                 pools.entry(pool).or_insert((BTreeSet::new(), reason)).0.insert(address);
             }
         }
@@ -55,7 +56,7 @@ impl Progress {
             (pool.to_owned(), (servers.len(), first_reason.clone()))
         });
         let undecided = scheduler.undecided();
-        self.stale = !undecided.is_empty();
+        self.needs_publish = !undecided.is_empty();
         self.sender.send_replace(CheckProgress {
             revision: Some(self.revision),
             undecided,

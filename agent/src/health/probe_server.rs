@@ -30,7 +30,7 @@ pub async fn handle_probe_request(
         .member(fleet.identity.id)
         .map_or(&[][..], |local_addresses| &local_addresses.addresses);
     if !local_addresses.contains(&real_server.address) {
-        return Err(invalid_pool(format!(
+        return Err(invalid_pool_error(format!(
             "{} is not an address of this node",
             real_server.address
         )));
@@ -96,17 +96,18 @@ fn parse_request(fleet: &str, request: ProbeRequest) -> Result<(Check, RealServe
         pools: request.pool.into_iter().collect(),
         ..v1::Document::default()
     };
-    let document = Document::try_from(document).map_err(|error| invalid_pool(error.to_string()))?;
+    let document =
+        Document::try_from(document).map_err(|error| invalid_pool_error(error.to_string()))?;
     let pool = document.pools.first().map(|pool| (pool.checks.as_slice(), &pool.source));
     match pool {
         Some(([check], PoolSource::Listed(listed))) if let [real_server] = listed.as_slice() => {
             Ok((check.clone(), *real_server))
         }
-        _ => Err(invalid_pool("expected one health check and one real server".to_owned())),
+        _ => Err(invalid_pool_error("expected one health check and one real server".to_owned())),
     }
 }
 
-fn invalid_pool(reason: String) -> CallError {
+fn invalid_pool_error(reason: String) -> CallError {
     CallError::Field { field: "pool", reason }
 }
 

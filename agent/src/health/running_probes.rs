@@ -18,24 +18,29 @@ pub(super) struct InFlight {
     /// still pending then become tasks.
     tcp_connects: Vec<(Query, Probe, TcpConnect)>,
     /// When to poll `tcp_connects`. `None` if there are none.
-    poll_at: Option<Instant>,
+    poll_connects_at: Option<Instant>,
 }
 
 impl InFlight {
     pub(super) fn new(max_in_flight: usize) -> Self {
-        Self { max_in_flight, tasks: JoinSet::new(), tcp_connects: Vec::new(), poll_at: None }
+        Self {
+            max_in_flight,
+            tasks: JoinSet::new(),
+            tcp_connects: Vec::new(),
+            poll_connects_at: None,
+        }
     }
 
     /// Waits until a probe is due or finishes, handles that event, and returns the health changes. Cancel-safe.
-    pub(super) async fn step(&mut self, checks: &mut Checks) -> Vec<Change> {
+    pub(super) async fn process_next_event(&mut self, checks: &mut Checks) -> Vec<Change> {
         let wake_at = self
-            .poll_at
-            .or_else(|| checks.deadline().filter(|_| self.tasks.len() < self.max_in_flight));
+            .poll_connects_at
+            .or_else(|| checks.next_batch_at().filter(|_| self.tasks.len() < self.max_in_flight));
         let mut changes = Vec::new();
         tokio::select! {
             biased;
             Some(joined) = self.tasks.join_next() => match joined {
-                Ok((query, result)) => changes = checks.record(&query, result),
+                Ok((query, result)) => changes = checks.record_result(&query, result),
                 Err(error) => tracing::error!(%error, "a health check task panicked"),
             },
             () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
@@ -58,15 +63,15 @@ impl InFlight {
         {
             match polled {
                 Some(result) => changes.extend(self.record_inline_result(checks, query, result)),
-                None => self.spawn(checks, query, finish_tcp_probe(probe, tcp_connect)),
+                None => self.spawn_probe_task(checks, query, finish_tcp_probe(probe, tcp_connect)),
             }
         }
     }
 
     fn start_due_probes(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
-        for (query, probe) in checks.start(self.max_in_flight - self.tasks.len()) {
+        for (query, probe) in checks.take_due_probes(self.max_in_flight - self.tasks.len()) {
             if !probe.is_plain_tcp() {
-                self.spawn(checks, query, run_probe(probe));
+                self.spawn_probe_task(checks, query, run_probe(probe));
                 continue;
             }
             match TcpConnect::start(&probe.target) {
@@ -74,7 +79,8 @@ impl InFlight {
                 Err(result) => changes.extend(self.record_inline_result(checks, query, result)),
             }
         }
-        self.poll_at = (!self.tcp_connects.is_empty()).then(|| checks.batch_start(checks.now()));
+        self.poll_connects_at =
+            (!self.tcp_connects.is_empty()).then(|| checks.batch_start(checks.now()));
     }
 
     /// Records a result obtained without a task. A failure that needs a second opinion spawns a task instead.
@@ -85,13 +91,13 @@ impl InFlight {
         result: ProbeResult,
     ) -> Vec<Change> {
         if matches!(result, ProbeResult::Failed(_)) && checks.second_opinion(&query).is_some() {
-            self.spawn(checks, query, std::future::ready(result));
+            self.spawn_probe_task(checks, query, std::future::ready(result));
             return Vec::new();
         }
-        checks.record(&query, result)
+        checks.record_result(&query, result)
     }
 
-    fn spawn(
+    fn spawn_probe_task(
         &mut self,
         checks: &Checks,
         query: Query,

@@ -15,13 +15,13 @@ use tokio_util::sync::CancellationToken;
 const FILE_NAME: &str = "local-failures.json";
 
 /// The file's format: the failure reason of each real server, by pool.
-type Stored = BTreeMap<String, BTreeMap<SocketAddr, String>>;
+type SavedFailures = BTreeMap<String, BTreeMap<SocketAddr, String>>;
 
 /// Loads the failures that the previous run saved. A missing or damaged file counts as empty, because the health checks
 /// detect the failures again.
 pub(crate) fn load(run_dir: &Path) -> LocalFailures {
     let bytes = std::fs::read(run_dir.join(FILE_NAME)).unwrap_or_default();
-    let stored: Stored = serde_json::from_slice(&bytes).unwrap_or_default();
+    let stored: SavedFailures = serde_json::from_slice(&bytes).unwrap_or_default();
     stored
         .into_iter()
         .map(|(pool, failed)| {
@@ -30,7 +30,7 @@ pub(crate) fn load(run_dir: &Path) -> LocalFailures {
         .collect()
 }
 
-/// Saves every change, until `shutdown` is cancelled.
+/// Saves this director's health check failures whenever they change, until `shutdown` is cancelled.
 pub(crate) async fn run(
     run_dir: PathBuf,
     mut results: watch::Receiver<RoutedResults>,
@@ -49,7 +49,7 @@ pub(crate) async fn run(
 }
 
 async fn save(run_dir: &Path, failures: &LocalFailures) -> io::Result<()> {
-    let stored: Stored = failures
+    let stored: SavedFailures = failures
         .iter()
         .map(|(pool, failed)| {
             (
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn saved_failures_are_loaded_and_a_damaged_file_is_ignored() {
+    async fn saved_failures_are_loaded_unless_file_is_damaged() {
         let directory = tempfile::tempdir().unwrap();
         let failed = [("[2001:db8::1]:80".parse().unwrap(), "got \"no\"\n".into())];
         let failures = LocalFailures::from([("web".to_owned(), failed.into())]);

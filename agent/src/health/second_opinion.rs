@@ -73,7 +73,7 @@ impl HedgedProbe {
         };
         let remote_probes =
             async { first_success(directors.iter().map(query_director).collect()).await };
-        hedge(local_probe, remote_probes, self.timing).await
+        run_hedged(local_probe, remote_probes, self.timing).await
     }
 }
 
@@ -89,7 +89,7 @@ async fn first_success(
     }
 }
 
-async fn hedge(
+async fn run_hedged(
     local_probe: impl Future<Output = ProbeResult>,
     remote_probes: impl Future<Output = Option<ProbeResult>>,
     Timing { head_start, response_timeout }: Timing,
@@ -148,7 +148,10 @@ mod tests {
             (vec![Some(failed("other")), Some(not_run), None], failed("own")),
         ] {
             let remote_probes = first_success(responses.into_iter().map(ready).collect());
-            assert_eq!(hedge(ready(failed("own")), remote_probes, LONG_TIMING).await, expected);
+            assert_eq!(
+                run_hedged(ready(failed("own")), remote_probes, LONG_TIMING).await,
+                expected
+            );
         }
     }
 
@@ -156,17 +159,18 @@ mod tests {
     async fn local_success_does_not_query_other_directors() {
         let others = async { unreachable!("another director was asked") };
         assert_eq!(
-            hedge(ready(ProbeResult::Healthy), others, LONG_TIMING).await,
+            run_hedged(ready(ProbeResult::Healthy), others, LONG_TIMING).await,
             ProbeResult::Healthy
         );
     }
 
     #[tokio::test]
-    async fn second_opinion_waits_for_udp_probe_that_passes_on_timeout() {
+    async fn remote_udp_success_counts_when_it_arrives_after_check_timeout() {
         let check = Check { timeout: Duration::from_millis(200), ..Check::new(CheckKind::Udp) };
         let responds_at = Instant::now() + check.timeout * 2;
         let remote_probes = sleep_until(responds_at).map(|()| Some(ProbeResult::Healthy));
-        let result = hedge(ready(failed("own")), remote_probes, Timing::for_check(&check)).await;
+        let result =
+            run_hedged(ready(failed("own")), remote_probes, Timing::for_check(&check)).await;
         assert_eq!(result, ProbeResult::Healthy);
     }
 
@@ -174,7 +178,7 @@ mod tests {
     async fn unresponsive_director_does_not_block_result() {
         let responses = [pending().boxed(), ready(Some(ProbeResult::Healthy)).boxed()];
         let remote_probes = first_success(responses.into_iter().collect());
-        assert_eq!(hedge(pending(), remote_probes, SHORT_TIMING).await, ProbeResult::Healthy);
-        assert_eq!(hedge(ready(failed("own")), pending(), SHORT_TIMING).await, failed("own"));
+        assert_eq!(run_hedged(pending(), remote_probes, SHORT_TIMING).await, ProbeResult::Healthy);
+        assert_eq!(run_hedged(ready(failed("own")), pending(), SHORT_TIMING).await, failed("own"));
     }
 }

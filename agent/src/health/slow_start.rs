@@ -16,11 +16,16 @@ use crate::raft::Applied;
 
 /// Runs slow start while this node is the leader or the holder, until `shutdown` is cancelled.
 pub async fn run(served_state: ServedState, shutdown: CancellationToken) {
-    leader_task::run_while(ServedState::runs_health_checks, served_state, shutdown, propose_steps)
-        .await;
+    leader_task::run_while(
+        ServedState::runs_health_checks,
+        served_state,
+        shutdown,
+        propose_weight_steps,
+    )
+    .await;
 }
 
-async fn propose_steps<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
+async fn propose_weight_steps<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
     let (started_at, mut slow_start) = (Instant::now(), SlowStart::default());
     let now = || Mono(nanos(started_at.elapsed()));
     state.mark_changed();

@@ -33,14 +33,14 @@ pub async fn run(
 ) {
     let task = async {
         loop {
-            wait_until_needed(&served_state, resources.own, true).await;
+            wait_for_probing_need(&served_state, resources.own, true).await;
             let checks = Checks::new(
                 resources.clone(),
                 ProbeScheduler::for_standby(resources.max_in_flight()),
             );
             tokio::select! {
                 biased;
-                () = wait_until_needed(&served_state, resources.own, false) => {}
+                () = wait_for_probing_need(&served_state, resources.own, false) => {}
                 () = probe_and_publish(served_state.subscribe(), checks, resources.max_in_flight(), &health_view, &routed_results) => return,
             }
             health_view.send_replace(HealthView::default());
@@ -50,8 +50,8 @@ pub async fn run(
     shutdown.run_until_cancelled(task).await;
 }
 
-/// Waits until the need for standby probing equals `wanted`.
-async fn wait_until_needed(served_state: &ServedState, node_id: NodeId, wanted: bool) {
+/// Waits until this node needs standby probing if `wanted` is true, or no longer needs it if `wanted` is false.
+async fn wait_for_probing_need(served_state: &ServedState, node_id: NodeId, wanted: bool) {
     let mut state = served_state.subscribe();
     loop {
         let current = Arc::clone(&state.borrow_and_update().state);
@@ -88,7 +88,7 @@ async fn probe_and_publish(
                     return;
                 }
                 let state = state.borrow_and_update().state.clone();
-                checks.update(&state);
+                checks.sync_with_state(&state);
             }
             _ = ticker.tick() => {
                 let view = tracker.update(&checks.scheduler, checks.now());
@@ -96,7 +96,7 @@ async fn probe_and_publish(
                 let previous_failures = Arc::clone(&routed_results.borrow().failures);
                 send_if_changed(routed_results, tracker.routed(&checks.scheduler, &previous_failures, checks.now()));
             }
-            _changes = probes.step(&mut checks) => {}
+            _changes = probes.process_next_event(&mut checks) => {}
         }
     }
 }

@@ -12,7 +12,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 
-use super::connect::{ProbeResult, Target, connect_failure, error_text};
+use super::connect::{ProbeResult, Target, classify_connect_error, error_text};
 use super::tcp_self_connect;
 
 /// A non-blocking TCP connect in progress. Dropping it closes the connection with a FIN, because servers log resets.
@@ -41,7 +41,7 @@ impl TcpConnect {
         };
         open_socket()
             .map(|socket| Self { socket, address })
-            .map_err(|error| connect_failure(address, &error))
+            .map_err(|error| classify_connect_error(address, &error))
     }
 
     /// Polls all connects with one system call, and returns their results in order. `None` marks a handshake in
@@ -85,7 +85,7 @@ fn handshake_result(socket: &Socket, address: SocketAddr) -> ProbeResult {
         Ok(Some(error)) if matches!(error.kind(), ConnectionReset | BrokenPipe) => {
             ProbeResult::Healthy
         }
-        Ok(Some(error)) => connect_failure(address, &error),
+        Ok(Some(error)) => classify_connect_error(address, &error),
         Err(error) => ProbeResult::NotRun(error_text(&error)),
     }
 }
@@ -109,19 +109,21 @@ mod tests {
         (socket, address.into())
     }
 
-    fn wait_for(socket: &Socket, events: PollFlags) {
+    fn wait_for_socket_events(socket: &Socket, events: PollFlags) {
         assert_eq!(poll(&mut [PollFd::new(socket.as_fd(), events)], 20_000_u16), Ok(1));
     }
 
     #[tokio::test]
-    async fn each_connect_gets_its_own_result_and_slow_one_is_awaited() {
+    async fn batched_connects_report_success_refusal_and_late_success_separately() {
         let (open, closed, full) =
             (bind_loopback(Some(9)), bind_loopback(None), bind_loopback(Some(0)));
         let _first = TcpStream::connect(full.1.address).unwrap();
-        wait_for(&full.0, PollFlags::POLLIN);
+        wait_for_socket_events(&full.0, PollFlags::POLLIN);
         let connects =
             [&open, &closed, &full].map(|(_, target)| TcpConnect::start(target).unwrap());
-        connects[..2].iter().for_each(|connect| wait_for(&connect.socket, PollFlags::POLLOUT));
+        connects[..2]
+            .iter()
+            .for_each(|connect| wait_for_socket_events(&connect.socket, PollFlags::POLLOUT));
         let refused =
             ProbeResult::Failed(format!("connecting to {}: Connection refused", closed.1.address));
         assert_eq!(
@@ -140,7 +142,7 @@ mod tests {
     async fn probe_closes_connection_with_fin() {
         let (listener, target) = bind_loopback(Some(9));
         assert_eq!(TcpConnect::start(&target).unwrap().finish().await, ProbeResult::Healthy);
-        wait_for(&listener, PollFlags::POLLIN);
+        wait_for_socket_events(&listener, PollFlags::POLLIN);
         assert_eq!(listener.accept().unwrap().0.read(&mut [0]).unwrap(), 0);
     }
 
@@ -149,7 +151,7 @@ mod tests {
         let (listener, target) = bind_loopback(Some(9));
         let connect = TcpConnect::start(&target).unwrap();
         listener.accept().unwrap().0.set_linger(Some(Duration::ZERO)).unwrap();
-        wait_for(&connect.socket, PollFlags::POLLHUP);
+        wait_for_socket_events(&connect.socket, PollFlags::POLLHUP);
         assert_eq!(TcpConnect::poll_all([&connect].into_iter()), [Some(ProbeResult::Healthy)]);
     }
 }

@@ -12,7 +12,7 @@ use super::probe::{Probe, ProbeKind, run_probe};
 use super::*;
 use crate::fixtures::ReservedPort;
 use crate::fixtures::{LVS_1, TestFleet, reference_document};
-use crate::fleet::leader_task::drive_while_leading;
+use crate::fleet::leader_task::run_in_each_leader_term;
 use crate::raft::RaftStatus;
 use crate::transport::channels::Channels;
 use crate::transport::dial::Connector;
@@ -98,7 +98,7 @@ async fn real_server_goes_down_and_recovers() {
     let address = port.address();
     let log = FakeLog::new(document_with_tcp_check(address));
     let (_status, status_rx) = watch::channel(raft_status(true));
-    let task = tokio::spawn(drive_while_leading(
+    let task = tokio::spawn(run_in_each_leader_term(
         log.clone(),
         log.state.subscribe(),
         status_rx,
@@ -118,7 +118,7 @@ async fn follower_does_not_probe_and_deposed_leader_stops() {
     let address = listener.local_addr().unwrap();
     let log = FakeLog::new(document_with_tcp_check(address));
     let (status, status_rx) = watch::channel(raft_status(false));
-    let task = tokio::spawn(drive_while_leading(
+    let task = tokio::spawn(run_in_each_leader_term(
         log.clone(),
         log.state.subscribe(),
         status_rx,
@@ -152,7 +152,7 @@ async fn new_leader_keeps_replicated_fault_until_probe_passes() {
     let applied_index = || log.fleet.lock().unwrap().state.applied();
     let before = applied_index();
     let (_status, status_rx) = watch::channel(raft_status(true));
-    let task = tokio::spawn(drive_while_leading(
+    let task = tokio::spawn(run_in_each_leader_term(
         log.clone(),
         log.state.subscribe(),
         status_rx,
@@ -174,7 +174,7 @@ async fn rejected_health_change_is_proposed_again() {
     let log = FakeLog::new(document_with_tcp_check(address));
     *log.rejects_proposals.lock().unwrap() = true;
     let (_status, status_rx) = watch::channel(raft_status(true));
-    let task = tokio::spawn(drive_while_leading(
+    let task = tokio::spawn(run_in_each_leader_term(
         log.clone(),
         log.state.subscribe(),
         status_rx,
@@ -217,36 +217,36 @@ async fn check_restarts_only_when_its_settings_change() {
     let address = SocketAddr::from(([192, 0, 2, 1], 80));
     let mut fleet = TestFleet::with_document(document_with_tcp_check(address));
     let mut checks = leader_checks();
-    checks.update(&fleet.applied().state);
-    let mut started = checks.start(9);
+    checks.sync_with_state(&fleet.applied().state);
+    let mut started = checks.take_due_probes(9);
     assert_eq!(started.len(), 1);
     let (first, _) = started.remove(0);
-    checks.record(&first, ProbeResult::Healthy);
-    let due = checks.deadline().unwrap();
+    checks.record_result(&first, ProbeResult::Healthy);
+    let due = checks.next_batch_at().unwrap();
 
     let mut same_check = document_with_tcp_check(address);
     same_check.pools[0].min_healthy = 1;
     fleet.apply_document(same_check);
-    checks.update(&fleet.applied().state);
-    assert_eq!(checks.deadline(), Some(due), "nothing about the check changed");
+    checks.sync_with_state(&fleet.applied().state);
+    assert_eq!(checks.next_batch_at(), Some(due), "nothing about the check changed");
 
     let mut changed_check = document_with_tcp_check(address);
     changed_check.pools[0].checks[0].port = Some(81);
     fleet.apply_document(changed_check);
-    checks.update(&fleet.applied().state);
-    let started = checks.start(9);
+    checks.sync_with_state(&fleet.applied().state);
+    let started = checks.take_due_probes(9);
     assert_eq!(started[0].1.target.address.port(), 81);
-    assert_eq!(checks.deadline(), None, "one probe at a time");
+    assert_eq!(checks.next_batch_at(), None, "one probe at a time");
 
     let mut no_checks = document_with_tcp_check(address);
     no_checks.pools[0].checks.clear();
     fleet.apply_document(no_checks);
-    checks.update(&fleet.applied().state);
-    checks.record(&first, ProbeResult::Failed("late".into()));
+    checks.sync_with_state(&fleet.applied().state);
+    checks.record_result(&first, ProbeResult::Failed("late".into()));
     assert!(
         checks.probe_kinds.is_empty()
             && !checks.scheduler.has_pending_changes()
-            && checks.deadline().is_none()
+            && checks.next_batch_at().is_none()
     );
 }
 
@@ -266,7 +266,7 @@ async fn hundred_pools_share_one_probe_per_interval() {
     let log = FakeLog::new(document);
     let (_status, status_rx) = watch::channel(raft_status(true));
     let started_at = Instant::now();
-    let task = tokio::spawn(drive_while_leading(
+    let task = tokio::spawn(run_in_each_leader_term(
         log.clone(),
         log.state.subscribe(),
         status_rx,
@@ -302,7 +302,7 @@ async fn unanswered_probes_do_not_starve_other_probes() {
     let log = FakeLog::new(document);
     let (_status, status_rx) = watch::channel(raft_status(true));
     let run_one_at_a_time = |log, state| run_checks(log, state, leader_checks(), 1);
-    let task = tokio::spawn(drive_while_leading(
+    let task = tokio::spawn(run_in_each_leader_term(
         log.clone(),
         log.state.subscribe(),
         status_rx,
@@ -317,16 +317,18 @@ async fn unanswered_probes_do_not_starve_other_probes() {
 async fn local_error_does_not_mark_real_server_down() {
     let address = SocketAddr::from(([192, 0, 2, 3], 80));
     let mut checks = leader_checks();
-    checks.update(&TestFleet::with_document(document_with_tcp_check(address)).applied().state);
-    let mut query = checks.start(9).remove(0).0;
+    checks.sync_with_state(
+        &TestFleet::with_document(document_with_tcp_check(address)).applied().state,
+    );
+    let mut query = checks.take_due_probes(9).remove(0).0;
     for _ in 0..9 {
-        checks.record(&query, ProbeResult::NotRun("Too many open files".into()));
-        sleep_until(checks.deadline().expect("it is tried again")).await;
-        query = checks.start(9).remove(0).0;
+        checks.record_result(&query, ProbeResult::NotRun("Too many open files".into()));
+        sleep_until(checks.next_batch_at().expect("it is tried again")).await;
+        query = checks.take_due_probes(9).remove(0).0;
     }
     assert!(!checks.scheduler.has_pending_changes());
     assert_eq!(checks.prober_errors[&None], "Too many open files");
-    checks.record(&query, ProbeResult::Healthy);
+    checks.record_result(&query, ProbeResult::Healthy);
     assert!(checks.prober_errors.is_empty());
 }
 

@@ -57,13 +57,16 @@ pub(crate) async fn monitor_items(
             running.entry(name.clone()).or_insert_with(|| {
                 let monitor = ItemMonitor {
                     runner: Runner::in_run_dir(&config.run_dir),
-                    allowed: AllowedPrograms::from_section("track", &config.track.programs),
+                    allowed_programs: AllowedPrograms::from_section(
+                        "track",
+                        &config.track.programs,
+                    ),
                     tracked: &tracked,
                     links: &links,
                     name: name.clone(),
                     tracker: tracker.clone(),
                     runner_unreachable_since: None,
-                    pids: Vec::new(),
+                    matching_pids: Vec::new(),
                     weighted_value: 0,
                 };
                 let (future, handle) = abortable(monitor.run());
@@ -94,14 +97,14 @@ pub(crate) async fn monitor_items(
 
 struct ItemMonitor<'a> {
     runner: Runner,
-    allowed: AllowedPrograms,
+    allowed_programs: AllowedPrograms,
     tracked: &'a watch::Sender<Tracked>,
     links: &'a watch::Receiver<Links>,
     name: String,
     tracker: Tracker,
     runner_unreachable_since: Option<Instant>,
     /// The processes that matched in the last check.
-    pids: Vec<u32>,
+    matching_pids: Vec<u32>,
     /// A tracked file's value times its weight.
     weighted_value: i32,
 }
@@ -113,7 +116,7 @@ impl ItemMonitor<'_> {
             model::Check { retries: fall - 1, rise, ..model::Check::new(CheckKind::Command) };
         let unprobed = Unhealthy::Unprobed.to_string();
         let is_starting = self.tracked.borrow().0.get(&self.name).is_some_and(Reading::is_pending);
-        let mut result = self.probe().await;
+        let mut result = self.check_with_timeout().await;
         // After a reload, the previous reading applied until now, and the first result takes effect immediately.
         let initial_fault = if is_starting { Some(&unprobed) } else { result.as_ref().err() };
         let mut check =
@@ -122,16 +125,16 @@ impl ItemMonitor<'_> {
             check.start();
             check.record(result, raw_now());
             if check.fault() != Some(&unprobed) {
-                self.publish(check.fault());
+                self.publish_reading(check.fault());
             }
             sleep(interval).await;
-            result = self.probe().await;
+            result = self.check_with_timeout().await;
         }
     }
 
     /// Checks the item with a timeout. An unreachable script runner gets one interval plus the timeout to restart
     /// before that counts as a failure.
-    async fn probe(&mut self) -> Result<(), String> {
+    async fn check_with_timeout(&mut self) -> Result<(), String> {
         let Tracker { interval, timeout: probe_timeout, .. } = self.tracker;
         loop {
             let unreachable_since = self.runner_unreachable_since.take();
@@ -150,7 +153,7 @@ impl ItemMonitor<'_> {
         }
     }
 
-    fn publish(&self, fault: Option<&str>) {
+    fn publish_reading(&self, fault: Option<&str>) {
         let (name, reading) = (&self.name, self.to_reading(fault));
         if self.tracked.borrow().0.get(name) == Some(&reading) {
             return;
@@ -206,7 +209,7 @@ impl ItemMonitor<'_> {
             ProbeResult::Failed(cause) | ProbeResult::NotRun(cause) => Err(cause),
         };
         match &self.tracker.target {
-            Target::Command => to_result(self.allowed.run(name, &[], false).await),
+            Target::Command => to_result(self.allowed_programs.run(name, &[], false).await),
             Target::Script(_) => {
                 let exit = self.runner.run_track_script(name).await;
                 self.runner_unreachable_since =
@@ -214,11 +217,13 @@ impl ItemMonitor<'_> {
                 to_result(exit_to_result(name, exit.map_err(|error| error.to_string()), false))
             }
             Target::Process(wanted) => {
-                let (process, known_pids) = (wanted.clone(), std::mem::take(&mut self.pids));
-                self.pids = spawn_blocking(move || process::find_matching(&process, known_pids))
-                    .await
-                    .unwrap_or_default();
-                let count = u32::try_from(self.pids.len()).unwrap_or(u32::MAX);
+                let (process, known_pids) =
+                    (wanted.clone(), std::mem::take(&mut self.matching_pids));
+                self.matching_pids =
+                    spawn_blocking(move || process::find_matching(&process, known_pids))
+                        .await
+                        .unwrap_or_default();
+                let count = u32::try_from(self.matching_pids.len()).unwrap_or(u32::MAX);
                 wanted.quorum.contains(&count).then_some(()).ok_or_else(|| {
                     format!("`{name}`: {count} `{}` processes are running", wanted.name)
                 })

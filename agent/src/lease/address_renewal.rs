@@ -19,7 +19,7 @@ use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 /// removes its predecessor's filters.
 const FENCED_LIFETIME: Duration = Duration::from_secs(10);
 
-struct Renewal {
+struct AddressRenewal {
     /// `None` once the address is released. Locked during a renewal, so that no renewal can follow the removal.
     address: Mutex<Option<PreparedAddress>>,
     is_queued: AtomicBool,
@@ -29,8 +29,8 @@ struct Renewal {
 
 pub(crate) struct AddressManager {
     socket: RouteSocket,
-    claimed: BTreeMap<(u32, IpAddr), Arc<Renewal>>,
-    renewal_queue: Sender<Arc<Renewal>>,
+    renewals_by_ifindex_and_address: BTreeMap<(u32, IpAddr), Arc<AddressRenewal>>,
+    renewal_queue: Sender<Arc<AddressRenewal>>,
 }
 
 fn to_raw_errno(result: Result<(), Errno>) -> i32 {
@@ -41,7 +41,7 @@ impl AddressManager {
     /// Opens the netlink sockets and starts the renewal thread, which exits when the manager is dropped.
     pub(super) fn open() -> io::Result<Self> {
         let ((renewal_queue, renewals), mut socket) =
-            (channel::<Arc<Renewal>>(), RouteSocket::open()?);
+            (channel::<Arc<AddressRenewal>>(), RouteSocket::open()?);
         std::thread::Builder::new().name("renewal".to_owned()).spawn(move || {
             super::realtime::raise_thread_priority();
             for renewal in renewals {
@@ -55,17 +55,22 @@ impl AddressManager {
                 }
             }
         })?;
-        Ok(Self { socket: RouteSocket::open()?, claimed: BTreeMap::new(), renewal_queue })
+        Ok(Self {
+            socket: RouteSocket::open()?,
+            renewals_by_ifindex_and_address: BTreeMap::new(),
+            renewal_queue,
+        })
     }
 
-    /// Adds or renews an address. Renewing a `fenced` address does not block, and returns the previous result.
+    /// Adds or renews a VIP. If the egress filter protects it (`fenced`), renews it in the background and returns the
+    /// previous renewal's result.
     pub(super) fn claim(
         &mut self,
         address: &mut PreparedAddress,
         fenced: bool,
     ) -> Result<(), Errno> {
         let key = (address.ifindex(), address.address());
-        if let Some(renewal) = self.claimed.get(&key).filter(|_| fenced)
+        if let Some(renewal) = self.renewals_by_ifindex_and_address.get(&key).filter(|_| fenced)
             && (renewal.is_queued.swap(true, Ordering::Relaxed)
                 || self.renewal_queue.send(Arc::clone(renewal)).is_ok())
         {
@@ -75,9 +80,9 @@ impl AddressManager {
             };
         }
         let result = self.socket.claim(address);
-        self.claimed.entry(key).or_insert_with(|| {
+        self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {
             let address = Mutex::new(Some(PreparedAddress::new(key.0, key.1, FENCED_LIFETIME)));
-            Arc::new(Renewal {
+            Arc::new(AddressRenewal {
                 address,
                 is_queued: false.into(),
                 last_errno: to_raw_errno(result).into(),
@@ -87,7 +92,9 @@ impl AddressManager {
     }
 
     pub(super) fn release(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
-        if let Some(renewal) = self.claimed.remove(&(address.ifindex(), address.address())) {
+        if let Some(renewal) =
+            self.renewals_by_ifindex_and_address.remove(&(address.ifindex(), address.address()))
+        {
             *renewal.address.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
         self.socket.release(address)

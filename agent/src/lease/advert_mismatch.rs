@@ -65,7 +65,7 @@ const MAX_MISMATCHES: usize = 16;
 /// The recent advert mismatches of one VIP group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mismatches {
-    records: BTreeMap<(IpAddr, Reason), MismatchRecord>,
+    by_sender_and_reason: BTreeMap<(IpAddr, Reason), MismatchRecord>,
 }
 
 #[derive(Clone, Debug)]
@@ -84,15 +84,16 @@ impl Mismatches {
         reason: Reason,
         description: &str,
     ) -> bool {
-        self.records.retain(|_, record| now.since(record.last_seen_at) < MISMATCH_RETENTION);
-        if let Some(existing) = self.records.get_mut(&(source, reason)) {
+        self.by_sender_and_reason
+            .retain(|_, record| now.since(record.last_seen_at) < MISMATCH_RETENTION);
+        if let Some(existing) = self.by_sender_and_reason.get_mut(&(source, reason)) {
             existing.last_seen_at = now;
             return false;
         }
-        if self.records.len() >= MAX_MISMATCHES {
+        if self.by_sender_and_reason.len() >= MAX_MISMATCHES {
             return false;
         }
-        self.records.insert(
+        self.by_sender_and_reason.insert(
             (source, reason),
             MismatchRecord { description: description.to_owned(), last_seen_at: now },
         );
@@ -101,14 +102,14 @@ impl Mismatches {
 
     /// Returns the description of a mismatch in the adverts from `source`.
     pub(super) fn description_for(&self, source: IpAddr) -> Option<&str> {
-        let entry = self.records.iter().find(|((other, _), _)| *other == source);
+        let entry = self.by_sender_and_reason.iter().find(|((other, _), _)| *other == source);
         entry.map(|(_, record)| record.description.as_str())
     }
 
     /// Returns one warning for each recent mismatch.
     pub(super) fn warnings(&self, now: Mono, group: &str) -> impl Iterator<Item = String> {
         let recent = self
-            .records
+            .by_sender_and_reason
             .iter()
             .filter(move |(_, record)| now.since(record.last_seen_at) < MISMATCH_RETENTION);
         recent.map(move |((source, reason), record)| {

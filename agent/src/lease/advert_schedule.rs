@@ -31,22 +31,21 @@ pub(super) const ADDRESS_LIFETIME: Duration = Duration::from_secs(2);
 /// The actions that are due. Perform them in field order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DueActions {
-    pub(super) refresh: bool,
-    pub(super) advert: bool,
-    pub(super) announcement: bool,
+    pub(super) refresh_addresses: bool,
+    pub(super) send_advert: bool,
+    pub(super) send_announcement: bool,
 }
 
 /// The send schedule of one claimed VIP group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
-    /// The time from which [`ANNOUNCEMENT_OFFSETS`] count.
-    started_at: Mono,
+    announcements_started_at: Mono,
     announcement_count: u8,
-    refresh_at: Mono,
-    advert_at: Mono,
-    announce_at: Mono,
+    next_address_refresh_at: Mono,
+    next_advert_at: Mono,
+    next_announcement_at: Mono,
     advert_interval: Duration,
-    garp: Garp,
+    garp_settings: Garp,
     /// Whether the VIPs are on the interface, so that their lifetime must be renewed.
     needs_address_refresh: bool,
 }
@@ -56,40 +55,41 @@ impl Schedule {
     pub(super) fn new(
         now: Mono,
         advert_interval: Duration,
-        garp: Garp,
+        garp_settings: Garp,
         needs_address_refresh: bool,
     ) -> Self {
         Self {
-            started_at: now,
+            announcements_started_at: now,
             announcement_count: 0,
-            refresh_at: if needs_address_refresh { now } else { Mono(u64::MAX) },
-            advert_at: now,
-            announce_at: now,
+            next_address_refresh_at: if needs_address_refresh { now } else { Mono(u64::MAX) },
+            next_advert_at: now,
+            next_announcement_at: now,
             advert_interval,
-            garp,
+            garp_settings,
             needs_address_refresh,
         }
     }
 
     /// Makes all actions due and restarts the announcements, after a foreign claim or a lost address or link.
     pub(super) fn restart(&mut self, now: Mono) {
-        *self = Self::new(now, self.advert_interval, self.garp, self.needs_address_refresh);
+        *self =
+            Self::new(now, self.advert_interval, self.garp_settings, self.needs_address_refresh);
     }
 
     /// Makes the next advert due now, without announcements.
     pub(super) const fn advertise_now(&mut self, now: Mono) {
-        self.advert_at = now;
+        self.next_advert_at = now;
     }
 
-    /// Returns when the next action is due. While `announcing`, the next announcement waits for the current one.
+    /// Returns when the next action is due. Ignores announcements while one is still being sent (`announcing`).
     pub(super) fn deadline(&self, announcing: bool) -> Mono {
-        let next = self.refresh_at.min(self.advert_at);
-        if announcing { next } else { next.min(self.announce_at) }
+        let next = self.next_address_refresh_at.min(self.next_advert_at);
+        if announcing { next } else { next.min(self.next_announcement_at) }
     }
 
     /// Returns when the next announcement of the initial burst is due, or `None` if the burst is over.
     pub(super) fn next_burst_announcement_at(&self) -> Option<Mono> {
-        if self.announcement_count >= self.garp.repeat {
+        if self.announcement_count >= self.garp_settings.repeat {
             return None;
         }
         let index = usize::from(self.announcement_count);
@@ -98,32 +98,32 @@ impl Schedule {
             ANNOUNCEMENT_OFFSETS[ANNOUNCEMENT_OFFSETS.len() - 1]
                 + EXTRA_ANNOUNCEMENT_INTERVAL * u32::try_from(extra_count).unwrap_or(u32::MAX)
         });
-        Some(self.started_at.after(offset))
+        Some(self.announcements_started_at.after(offset))
     }
 
     /// Returns the actions that are due, and schedules their next occurrence. Missed adverts are skipped.
-    pub(super) fn take_due(&mut self, now: Mono, announcing: bool) -> DueActions {
+    pub(super) fn take_due_actions(&mut self, now: Mono, announcing: bool) -> DueActions {
         let due = DueActions {
-            refresh: self.refresh_at <= now,
-            advert: self.advert_at <= now,
-            announcement: self.announce_at <= now && !announcing,
+            refresh_addresses: self.next_address_refresh_at <= now,
+            send_advert: self.next_advert_at <= now,
+            send_announcement: self.next_announcement_at <= now && !announcing,
         };
-        if due.refresh {
-            self.refresh_at = now.after(ADDRESS_REFRESH_INTERVAL);
+        if due.refresh_addresses {
+            self.next_address_refresh_at = now.after(ADDRESS_REFRESH_INTERVAL);
         }
-        if due.advert {
+        if due.send_advert {
             // Count from the due time so that delays do not accumulate, unless the advert is late by a whole interval.
-            let next = self.advert_at.after(self.advert_interval);
-            self.advert_at = if next > now { next } else { now.after(self.advert_interval) };
+            let next = self.next_advert_at.after(self.advert_interval);
+            self.next_advert_at = if next > now { next } else { now.after(self.advert_interval) };
         }
-        if due.announcement {
+        if due.send_announcement {
             while self.next_burst_announcement_at().is_some_and(|at| at <= now) {
                 self.announcement_count = self.announcement_count.saturating_add(1);
             }
-            self.announce_at = match self.next_burst_announcement_at() {
+            self.next_announcement_at = match self.next_burst_announcement_at() {
                 Some(at) => at,
-                None if self.garp.refresh.is_zero() => Mono(u64::MAX),
-                None => now.after(self.garp.refresh),
+                None if self.garp_settings.refresh.is_zero() => Mono(u64::MAX),
+                None => now.after(self.garp_settings.refresh),
             };
         }
         due
@@ -136,7 +136,7 @@ mod tests {
 
     const T0: Mono = Mono(1_000_000_000);
 
-    fn at(ms: u64) -> Mono {
+    fn time_at_ms(ms: u64) -> Mono {
         T0.after(Duration::from_millis(ms))
     }
 
@@ -150,10 +150,10 @@ mod tests {
         let mut times = vec![];
         loop {
             let now = schedule.deadline(false);
-            if now > at(until) {
+            if now > time_at_ms(until) {
                 return times;
             }
-            let due = schedule.take_due(now, false);
+            let due = schedule.take_due_actions(now, false);
             assert_ne!(
                 due,
                 DueActions::default(),
@@ -167,30 +167,31 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_makes_everything_due_at_once() {
+    fn new_schedule_makes_refresh_advert_and_announcement_due_immediately() {
         let mut schedule = default_schedule();
         assert_eq!(
-            schedule.take_due(T0, false),
-            DueActions { refresh: true, advert: true, announcement: true }
+            schedule.take_due_actions(T0, false),
+            DueActions { refresh_addresses: true, send_advert: true, send_announcement: true }
         );
-        assert_eq!(schedule.take_due(T0, false), DueActions::default());
+        assert_eq!(schedule.take_due_actions(T0, false), DueActions::default());
     }
 
     #[test]
     fn address_is_not_refreshed_in_responder_mode() {
         let mut schedule = Schedule::new(T0, Duration::from_secs(1), Garp::default(), false);
-        let due = DueActions { refresh: false, advert: true, announcement: true };
-        assert_eq!(schedule.take_due(T0, false), due);
-        schedule.restart(at(10));
-        assert_eq!(schedule.take_due(at(10), false), due);
-        assert!(!schedule.take_due(at(100_000), false).refresh);
+        let due =
+            DueActions { refresh_addresses: false, send_advert: true, send_announcement: true };
+        assert_eq!(schedule.take_due_actions(T0, false), due);
+        schedule.restart(time_at_ms(10));
+        assert_eq!(schedule.take_due_actions(time_at_ms(10), false), due);
+        assert!(!schedule.take_due_actions(time_at_ms(100_000), false).refresh_addresses);
         assert!(schedule.deadline(false) < Mono(u64::MAX));
     }
 
     #[test]
-    fn announcements_are_dense_first_and_rare_later() {
+    fn announcement_interval_grows_after_a_claim() {
         assert_eq!(
-            due_times(70_000, Garp::default(), |due| due.announcement),
+            due_times(70_000, Garp::default(), |due| due.send_announcement),
             [0, 20, 60, 150, 300, 700, 1200, 2500, 5000, 35_000, 65_000]
         );
     }
@@ -202,30 +203,30 @@ mod tests {
             refresh: Duration::from_secs(refresh),
             ..Garp::default()
         };
-        assert_eq!(due_times(70_000, garp(2, 0), |due| due.announcement), [0, 20]);
+        assert_eq!(due_times(70_000, garp(2, 0), |due| due.send_announcement), [0, 20]);
         assert_eq!(
-            due_times(30_000, garp(1, 10), |due| due.announcement),
+            due_times(30_000, garp(1, 10), |due| due.send_announcement),
             [0, 10_000, 20_000, 30_000]
         );
-        let many = due_times(70_000, garp(11, 0), |due| due.announcement);
+        let many = due_times(70_000, garp(11, 0), |due| due.send_announcement);
         assert_eq!(many[8..], [5000, 6000, 7000]);
     }
 
     #[test]
     fn announcement_waits_until_the_previous_one_finishes() {
         let mut schedule = default_schedule();
-        assert!(schedule.take_due(T0, false).announcement);
-        assert_eq!(schedule.deadline(false), at(20));
-        assert_eq!(schedule.deadline(true), at(500), "the next refresh");
-        assert!(!schedule.take_due(at(30), true).announcement);
-        assert!(schedule.take_due(at(40), false).announcement);
+        assert!(schedule.take_due_actions(T0, false).send_announcement);
+        assert_eq!(schedule.deadline(false), time_at_ms(20));
+        assert_eq!(schedule.deadline(true), time_at_ms(500), "the next refresh");
+        assert!(!schedule.take_due_actions(time_at_ms(30), true).send_announcement);
+        assert!(schedule.take_due_actions(time_at_ms(40), false).send_announcement);
     }
 
     #[test]
-    fn adverts_and_refreshes_keep_their_interval() {
-        assert_eq!(due_times(3_000, Garp::default(), |due| due.advert), [0, 1000, 2000, 3000]);
+    fn adverts_and_address_refreshes_are_due_at_fixed_intervals() {
+        assert_eq!(due_times(3_000, Garp::default(), |due| due.send_advert), [0, 1000, 2000, 3000]);
         assert_eq!(
-            due_times(2_000, Garp::default(), |due| due.refresh),
+            due_times(2_000, Garp::default(), |due| due.refresh_addresses),
             [0, 500, 1000, 1500, 2000]
         );
     }
@@ -233,35 +234,35 @@ mod tests {
     #[test]
     fn actions_missed_during_a_stall_are_sent_only_once() {
         let mut schedule = default_schedule();
-        schedule.take_due(T0, false);
+        schedule.take_due_actions(T0, false);
         assert_eq!(
-            schedule.take_due(at(4_200), false),
-            DueActions { refresh: true, advert: true, announcement: true }
+            schedule.take_due_actions(time_at_ms(4_200), false),
+            DueActions { refresh_addresses: true, send_advert: true, send_announcement: true }
         );
-        assert_eq!(schedule.take_due(at(4_201), false), DueActions::default());
-        assert_eq!(schedule.deadline(false), at(4_700), "the next refresh");
-        assert!(!schedule.take_due(at(5_199), false).advert);
-        assert!(schedule.take_due(at(5_200), false).advert);
+        assert_eq!(schedule.take_due_actions(time_at_ms(4_201), false), DueActions::default());
+        assert_eq!(schedule.deadline(false), time_at_ms(4_700), "the next refresh");
+        assert!(!schedule.take_due_actions(time_at_ms(5_199), false).send_advert);
+        assert!(schedule.take_due_actions(time_at_ms(5_200), false).send_advert);
     }
 
     #[test]
-    fn advert_delays_do_not_accumulate() {
+    fn late_advert_does_not_delay_the_following_adverts() {
         let mut schedule = default_schedule();
-        schedule.take_due(T0, false);
-        assert!(schedule.take_due(at(1_030), false).advert);
-        assert!(!schedule.take_due(at(1_999), false).advert);
-        assert!(schedule.take_due(at(2_000), false).advert);
+        schedule.take_due_actions(T0, false);
+        assert!(schedule.take_due_actions(time_at_ms(1_030), false).send_advert);
+        assert!(!schedule.take_due_actions(time_at_ms(1_999), false).send_advert);
+        assert!(schedule.take_due_actions(time_at_ms(2_000), false).send_advert);
     }
 
     #[test]
     fn restart_makes_all_actions_due_again() {
         let mut schedule = default_schedule();
-        schedule.take_due(at(10_000), false);
-        schedule.restart(at(10_100));
+        schedule.take_due_actions(time_at_ms(10_000), false);
+        schedule.restart(time_at_ms(10_100));
         assert_eq!(
-            schedule.take_due(at(10_100), false),
-            DueActions { refresh: true, advert: true, announcement: true }
+            schedule.take_due_actions(time_at_ms(10_100), false),
+            DueActions { refresh_addresses: true, send_advert: true, send_announcement: true }
         );
-        assert_eq!(schedule.deadline(false), at(10_120));
+        assert_eq!(schedule.deadline(false), time_at_ms(10_120));
     }
 }

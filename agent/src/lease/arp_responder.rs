@@ -29,8 +29,8 @@ pub(super) enum Reply {
 /// The ARP and NDP request sockets of one group, one for each address family of its VIPs.
 #[derive(Debug)]
 pub(super) struct Responder {
-    arp: Option<NeighbourRequestSocket>,
-    ndp: Option<NeighbourRequestSocket>,
+    arp_socket: Option<NeighbourRequestSocket>,
+    ndp_socket: Option<NeighbourRequestSocket>,
     /// Whether the interface forwards IPv6, which sets the router flag in neighbour advertisements.
     is_router: bool,
     /// The group's VIPs. The socket filter may also pass requests for other addresses.
@@ -57,11 +57,11 @@ impl Responder {
         let arp = (!v4.is_empty()).then(|| NeighbourRequestSocket::arp(interface.index, &v4));
         let ndp = (!v6.is_empty())
             .then(|| NeighbourRequestSocket::ndp(interface.index, &v6, &multicast_groups));
-        let (arp, ndp) = (arp.transpose()?, ndp.transpose()?);
+        let (arp_socket, ndp_socket) = (arp.transpose()?, ndp.transpose()?);
         let vips = vip.addresses.iter().copied().collect();
         Ok(Some(Self {
-            arp,
-            ndp,
+            arp_socket,
+            ndp_socket,
             is_router: interface.is_router,
             vips,
             virtual_mac: vip.virtual_mac(),
@@ -69,7 +69,7 @@ impl Responder {
     }
 
     fn request_sockets(&self) -> impl Iterator<Item = &NeighbourRequestSocket> {
-        self.arp.iter().chain(&self.ndp)
+        self.arp_socket.iter().chain(&self.ndp_socket)
     }
 
     pub(super) fn socket_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -95,7 +95,7 @@ impl Responder {
         let mut buffer = [0; MAX_REQUEST_LEN];
         while let Some(remaining) = budget.checked_sub(1) {
             *budget = remaining;
-            if let Some(socket) = &self.arp
+            if let Some(socket) = &self.arp_socket
                 && let Some(frame) = socket.receive(&mut buffer)?
             {
                 let request = arp::Packet::decode(frame).ok();
@@ -107,7 +107,7 @@ impl Responder {
                 }
                 continue;
             }
-            let Some(socket) = &self.ndp else { return Ok(None) };
+            let Some(socket) = &self.ndp_socket else { return Ok(None) };
             let Some(frame) = socket.receive(&mut buffer)? else { return Ok(None) };
             let request = ndp::Solicitation::decode(frame).ok();
             let request = request.filter(|request| is_served(request.target.into()));
@@ -123,8 +123,8 @@ impl Responder {
 
     pub(super) fn send(&self, reply: &Reply) -> Result<(), Errno> {
         let (socket, frame) = match reply {
-            Reply::Arp(frame) => (&self.arp, frame.as_slice()),
-            Reply::Ndp(frame) => (&self.ndp, frame.as_slice()),
+            Reply::Arp(frame) => (&self.arp_socket, frame.as_slice()),
+            Reply::Ndp(frame) => (&self.ndp_socket, frame.as_slice()),
         };
         socket.as_ref().map_or(Ok(()), |socket| socket.send(frame))
     }

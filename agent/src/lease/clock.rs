@@ -31,7 +31,8 @@ impl Clock {
         raw_now()
     }
 
-    /// Whether the machine was suspended since the last [`take_jump`](Self::take_jump). Does not reset the detection.
+    /// Whether the machine was suspended since the last [`Self::take_clock_discontinuity`], without resetting that
+    /// state.
     pub(super) fn was_suspended(&self) -> bool {
         suspend_time_bounds().map_or(true, |(lower_bound, _)| {
             lower_bound > self.max_suspend_time + SUSPEND_THRESHOLD
@@ -39,7 +40,7 @@ impl Clock {
     }
 
     /// Returns whether the machine was suspended or the clock went backwards since the last call.
-    pub(super) fn take_jump(&mut self) -> bool {
+    pub(super) fn take_clock_discontinuity(&mut self) -> bool {
         let now = self.now();
         let went_backwards = now < self.last_reading;
         self.last_reading = now;
@@ -70,7 +71,7 @@ mod tests {
         let mut last = clock.now();
         for _ in 0..10_000 {
             assert!(!clock.was_suspended());
-            assert!(!clock.take_jump());
+            assert!(!clock.take_clock_discontinuity());
             let now = clock.now();
             assert!(now >= last);
             last = now;
@@ -81,7 +82,7 @@ mod tests {
     fn backward_jump_is_reported_once() {
         let mut clock = Clock::new().unwrap();
         clock.last_reading = clock.now().after(Duration::from_secs(3600));
-        assert!(clock.take_jump());
-        assert!(!clock.take_jump());
+        assert!(clock.take_clock_discontinuity());
+        assert!(!clock.take_clock_discontinuity());
     }
 }

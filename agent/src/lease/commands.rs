@@ -60,11 +60,11 @@ pub enum LeaseCommand {
     Probe,
     /// Send an encoded fitness report to this voter.
     Report(NodeId, Vec<u8>),
-    /// The takeover policy that the failover controller has chosen.
+    /// New advert priority penalty and takeover rules from the failover controller.
     Posture(Posture),
-    /// The interfaces of these VIP groups have received frames since this time.
+    /// The interfaces of the named VIP groups have received frames since the given time.
     Received(BTreeSet<String>, Mono),
-    /// Another director held VIPs at the same time as this node.
+    /// Reports a split brain: another director held VIPs at the same time as this node.
     OtherMaster,
     /// Release the VIPs and stop the thread.
     Stop,
@@ -75,7 +75,7 @@ pub enum LeaseCommand {
 #[derive(Clone, Debug)]
 pub struct LeaseInputs {
     queue: mpsc::Sender<LeaseCommand>,
-    wake: Arc<EventFd>,
+    wakeup_fd: Arc<EventFd>,
 }
 
 /// The receiving end of the lease thread's command queue.
@@ -95,7 +95,7 @@ pub fn queue() -> std::io::Result<(LeaseInputs, LeaseReceiver)> {
     let (sender, receiver) = mpsc::channel();
     let wake = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?);
     Ok((
-        LeaseInputs { queue: sender, wake: Arc::clone(&wake) },
+        LeaseInputs { queue: sender, wakeup_fd: Arc::clone(&wake) },
         LeaseReceiver { queue: receiver, wake },
     ))
 }
@@ -110,7 +110,7 @@ impl LeaseInputs {
     pub fn send_command(&self, order: LeaseCommand) {
         if self.queue.send(order).is_ok() {
             // Fails only on counter overflow (2^64 - 2 unread wake-ups), and then the thread is already awake.
-            let _ = self.wake.write(1);
+            let _ = self.wakeup_fd.write(1);
         }
     }
 }

@@ -39,7 +39,7 @@ pub struct Counters {
     pub takeovers: Counter,
     /// Times that this node released VIPs.
     pub releases: Counter,
-    /// Times that the lease expired and was renewed before another node had one.
+    /// Times that this node's lease expired and was then renewed, with no other holder in between.
     pub lapses: Counter,
     /// Iterations of the thread's loop; at least one a second.
     pub turns: Counter,
@@ -47,22 +47,21 @@ pub struct Counters {
     pub promises_voided: Counter,
     /// Promises cancelled by the guard of a dead agent; a subset of `promises_voided`.
     pub promises_voided_by_guards: Counter,
-    /// Emissions suppressed by the lease check immediately before sending.
+    /// Adverts, announcements and other sends that were skipped because the lease was no longer valid.
     pub withheld: Counter,
     /// Packets that the egress filter dropped after the lease expired.
     pub stopped: Total,
-    /// Emissions that failed with a kernel error.
+    /// Sends of adverts or announcements, and address refreshes, that failed with a kernel error.
     pub emission_errors: Counter,
     /// Times that the thread lost its real-time priority because it exceeded its CPU time limit.
     pub demotions: Counter,
-    /// Expiry time of the current lease.
-    pub(super) lease_until: TimeGauge,
+    pub(super) lease_expires_at: TimeGauge,
     /// The currently requested promise duration.
     pub promise: Length,
     /// Wake-up latency of the thread: how long after its deadline it ran.
     pub lag: Peak,
     pub(crate) probe_senders: ProbeSenders,
-    pub(crate) reports: super::report_inbox::ReportInbox,
+    pub(crate) report_inbox: super::report_inbox::ReportInbox,
 }
 
 impl Counters {
@@ -98,7 +97,6 @@ impl Total {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// Returns the most recently copied value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -126,7 +124,6 @@ impl Length {
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Increments the counter by one.
     pub fn add(&self) {
         // Relaxed ordering suffices, because the counters are independent.
         self.0.fetch_add(1, Ordering::Relaxed);

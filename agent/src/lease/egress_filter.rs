@@ -24,11 +24,11 @@ use super::realtime;
 use super::status::FilterFault;
 use crate::crash_guard::Guard;
 
-/// A group's state in the egress filter: its deadline slot, and the addresses and VRID that the slot covers.
+/// A VIP group's registration in the egress filter: its deadline slot, and the addresses and VRID that use that slot.
 #[derive(Debug)]
-pub(super) struct ArmedFilter {
-    slot: Slot,
-    entries: BTreeSet<Guarded>,
+pub(super) struct FilterRegistration {
+    deadline_slot: Slot,
+    guarded_entries: BTreeSet<Guarded>,
 }
 
 /// A job for the thread that attaches the filter.
@@ -47,14 +47,14 @@ pub(super) struct FilterManager {
     filter: Result<EgressFilter, FilterFault>,
     worker: Option<(Sender<FilterJob>, JoinHandle<()>)>,
     /// Indexes of the interfaces that should have the filter.
-    desired: BTreeSet<u32>,
-    attached: BTreeSet<u32>,
+    desired_ifindexes: BTreeSet<u32>,
+    attached_ifindexes: BTreeSet<u32>,
     /// By interface index: why the filter could not be attached.
     attach_errors: BTreeMap<u32, String>,
-    /// By interface index: why a claimed group could not be armed.
-    arm_errors: BTreeMap<u32, String>,
+    /// By interface index: why a claimed group could not be registered in the filter.
+    registration_errors: BTreeMap<u32, String>,
     /// The deadline slot of each filter entry. An entry can move from one group's slot to another's.
-    entry_slots: BTreeMap<Guarded, Slot>,
+    slots_by_entry: BTreeMap<Guarded, Slot>,
     stale_filters_detached: bool,
 }
 
@@ -82,11 +82,11 @@ impl FilterManager {
         Self {
             filter,
             worker,
-            entry_slots: BTreeMap::new(),
-            arm_errors: BTreeMap::new(),
+            slots_by_entry: BTreeMap::new(),
+            registration_errors: BTreeMap::new(),
             stale_filters_detached: false,
-            desired: BTreeSet::new(),
-            attached: BTreeSet::new(),
+            desired_ifindexes: BTreeSet::new(),
+            attached_ifindexes: BTreeSet::new(),
             attach_errors: BTreeMap::new(),
         }
     }
@@ -101,38 +101,38 @@ impl FilterManager {
 
     /// Requests the filter for an interface, unless it was requested before.
     pub(super) fn request_attach(&mut self, ifindex: u32) {
-        if self.desired.insert(ifindex) {
-            self.send_job(self.job_for(ifindex));
+        if self.desired_ifindexes.insert(ifindex) {
+            self.send_job(self.job_for_interface(ifindex));
         }
     }
 
     /// Attaches the filter to an interface again, in case another program removed it.
     pub(super) fn reattach(&self, ifindex: u32) {
-        if self.desired.contains(&ifindex) {
-            self.send_job(self.job_for(ifindex));
+        if self.desired_ifindexes.contains(&ifindex) {
+            self.send_job(self.job_for_interface(ifindex));
         }
     }
 
     /// Returns the job for an interface: attach the filter, or detach a stale one if no filter is loaded.
-    fn job_for(&self, ifindex: u32) -> FilterJob {
+    fn job_for_interface(&self, ifindex: u32) -> FilterJob {
         if self.filter.is_ok() { FilterJob::Attach(ifindex) } else { FilterJob::Detach(ifindex) }
     }
 
-    /// Records the result of attaching the filter. Report a success to the guard with [`Self::confirm_to_guard`], after
-    /// arming the interface's claimed groups.
+    /// Records the result of attaching the filter. After a success, register the interface's claimed groups in the
+    /// filter and then call [`Self::report_protection_to_guard`].
     pub(super) fn handle_attach_result(
         &mut self,
         ifindex: u32,
         outcome: Result<(), String>,
         guard: Option<&Guard>,
     ) {
-        if !self.desired.contains(&ifindex) {
+        if !self.desired_ifindexes.contains(&ifindex) {
             return;
         }
         match outcome {
             Ok(()) => {
                 self.attach_errors.remove(&ifindex);
-                if self.attached.insert(ifindex) {
+                if self.attached_ifindexes.insert(ifindex) {
                     tracing::info!(
                         ifindex,
                         "attached the eBPF egress filter: it blocks VIP announcements on this interface once the lease expires"
@@ -140,9 +140,9 @@ impl FilterManager {
                 }
             }
             Err(fault) => {
-                self.attached.remove(&ifindex);
+                self.attached_ifindexes.remove(&ifindex);
                 if let Some(guard) = guard {
-                    guard.unregister_filter(ifindex);
+                    guard.unregister_filtered_interface(ifindex);
                 }
                 if self.attach_errors.get(&ifindex) != Some(&fault) {
                     tracing::warn!(ifindex, fault, "the eBPF egress filter is not active");
@@ -152,57 +152,57 @@ impl FilterManager {
         }
     }
 
-    /// Reports to the guard that the filter fences this interface even without the agent, unless it has a fault.
-    pub(super) fn confirm_to_guard(&self, ifindex: u32, guard: Option<&Guard>) {
+    /// Reports to the guard that the egress filter protects this interface, unless the filter has a fault there.
+    pub(super) fn report_protection_to_guard(&self, ifindex: u32, guard: Option<&Guard>) {
         if let Some(guard) = guard
-            && self.fault(ifindex).is_none()
+            && self.interface_fault(ifindex).is_none()
         {
-            guard.register_filter(ifindex);
+            guard.register_filtered_interface(ifindex);
         }
     }
 
-    /// Records that a claimed group on this interface could not be armed.
-    fn record_arm_error(&mut self, ifindex: u32, fault: String, guard: Option<&Guard>) {
+    /// Records that a claimed group on this interface could not be registered in the filter.
+    fn record_registration_error(&mut self, ifindex: u32, fault: String, guard: Option<&Guard>) {
         if let Some(guard) = guard {
-            guard.unregister_filter(ifindex);
+            guard.unregister_filtered_interface(ifindex);
         }
-        if self.arm_errors.get(&ifindex) != Some(&fault) {
+        if self.registration_errors.get(&ifindex) != Some(&fault) {
             tracing::warn!(
                 ifindex,
                 fault,
                 "a VIP group is not protected by the eBPF egress filter"
             );
         }
-        self.arm_errors.insert(ifindex, fault);
+        self.registration_errors.insert(ifindex, fault);
     }
 
     /// Detaches the filter from interfaces not in `used`, and reattaches it to the others in case it was removed.
     pub(super) fn sync_interfaces(&mut self, used: &BTreeSet<u32>, guard: Option<&Guard>) {
-        for unused in self.desired.difference(used).copied().collect::<Vec<_>>() {
-            self.desired.remove(&unused);
-            self.attached.remove(&unused);
+        for unused in self.desired_ifindexes.difference(used).copied().collect::<Vec<_>>() {
+            self.desired_ifindexes.remove(&unused);
+            self.attached_ifindexes.remove(&unused);
             self.attach_errors.remove(&unused);
             if let Some(guard) = guard {
-                guard.unregister_filter(unused);
+                guard.unregister_filtered_interface(unused);
             }
             self.send_job(FilterJob::Detach(unused));
         }
         for &ifindex in used {
-            self.desired.insert(ifindex);
-            self.send_job(self.job_for(ifindex));
+            self.desired_ifindexes.insert(ifindex);
+            self.send_job(self.job_for_interface(ifindex));
         }
     }
 
     /// Detaches an earlier run's filters from interfaces without a group. Only the first call has an effect.
-    pub(super) fn detach_stale_once(&mut self) {
+    pub(super) fn detach_stale_filters_once(&mut self) {
         if !std::mem::replace(&mut self.stale_filters_detached, true) {
-            self.send_job(FilterJob::DetachStale(self.desired.clone()));
+            self.send_job(FilterJob::DetachStale(self.desired_ifindexes.clone()));
         }
     }
 
-    /// Forgets why groups could not be armed. Call it when the groups change, because the map may have room again.
-    pub(super) fn clear_arm_errors(&mut self) {
-        self.arm_errors.clear();
+    /// Clears the errors from registering groups. Call it when the groups change, because the map may have room again.
+    pub(super) fn clear_registration_errors(&mut self) {
+        self.registration_errors.clear();
     }
 
     /// Detaches the filter from all interfaces, and waits for the worker thread to finish.
@@ -217,26 +217,29 @@ impl FilterManager {
     }
 
     /// Returns why the filter does not protect an interface, or `None` if it does.
-    pub(super) fn fault(&self, ifindex: u32) -> Option<FilterFault> {
+    pub(super) fn interface_fault(&self, ifindex: u32) -> Option<FilterFault> {
         let Ok(_) = &self.filter else { return self.filter.as_ref().err().cloned() };
-        let error = self.attach_errors.get(&ifindex).or_else(|| self.arm_errors.get(&ifindex));
+        let error =
+            self.attach_errors.get(&ifindex).or_else(|| self.registration_errors.get(&ifindex));
         let error = error.cloned().map(FilterFault::Failed);
-        error.or_else(|| (!self.attached.contains(&ifindex)).then_some(FilterFault::Attaching))
+        error.or_else(|| {
+            (!self.attached_ifindexes.contains(&ifindex)).then_some(FilterFault::Attaching)
+        })
     }
 
-    /// Arms a group with `entries`, replacing its `previous` ones. `until` is the deadline, or `None` if it has passed.
-    /// Returns `None` if the filter is not attached or has no room.
-    pub(super) fn arm(
+    /// Registers a group's `entries` in the filter, replacing its `previous` ones. Their packets pass until `until`,
+    /// which is `None` if it has passed. Returns `None` if the filter is not attached or has no room.
+    pub(super) fn register_group(
         &mut self,
-        previous: Option<ArmedFilter>,
+        previous: Option<FilterRegistration>,
         until: Option<Mono>,
         ifindex: u32,
         entries: BTreeSet<Guarded>,
         guard: Option<&Guard>,
-    ) -> Option<ArmedFilter> {
-        if !self.attached.contains(&ifindex) {
+    ) -> Option<FilterRegistration> {
+        if !self.attached_ifindexes.contains(&ifindex) {
             if let Some(previous) = previous {
-                self.disarm(previous);
+                self.unregister_group(previous);
             }
             return None;
         }
@@ -244,9 +247,11 @@ impl FilterManager {
         let mut armed = match previous {
             Some(previous) => previous,
             None => match filter.allocate_slot() {
-                Some(slot) => ArmedFilter { slot, entries: BTreeSet::new() },
+                Some(deadline_slot) => {
+                    FilterRegistration { deadline_slot, guarded_entries: BTreeSet::new() }
+                }
                 None => {
-                    self.record_arm_error(
+                    self.record_registration_error(
                         ifindex,
                         "all 256 slots of the eBPF filter are in use".to_owned(),
                         guard,
@@ -256,21 +261,21 @@ impl FilterManager {
             },
         };
         if let Some(until) = until {
-            filter.open_until(&armed.slot, until);
+            filter.open_until(&armed.deadline_slot, until);
         }
-        let removed: Vec<_> = armed.entries.difference(&entries).copied().collect();
-        armed.entries = entries;
+        let removed: Vec<_> = armed.guarded_entries.difference(&entries).copied().collect();
+        armed.guarded_entries = entries;
         let mut fault = None;
-        for entry in &armed.entries {
-            match filter.guard(&armed.slot, *entry) {
-                Ok(()) => drop(self.entry_slots.insert(*entry, armed.slot)),
+        for entry in &armed.guarded_entries {
+            match filter.guard(&armed.deadline_slot, *entry) {
+                Ok(()) => drop(self.slots_by_entry.insert(*entry, armed.deadline_slot)),
                 Err(errno) => fault = Some(errno),
             }
         }
-        self.remove_entries(armed.slot, removed);
+        self.remove_entries(armed.deadline_slot, removed);
         let Some(errno) = fault else { return Some(armed) };
-        self.disarm(armed);
-        self.record_arm_error(
+        self.unregister_group(armed);
+        self.record_registration_error(
             ifindex,
             format!("cannot add an address to the eBPF filter: {errno}"),
             guard,
@@ -278,53 +283,53 @@ impl FilterManager {
         None
     }
 
-    /// Removes those of `entries` that still belong to `slot`.
+    /// Removes `entries` from the filter, except any that have moved from `slot` to another group's slot.
     fn remove_entries(&mut self, slot: Slot, entries: impl IntoIterator<Item = Guarded>) {
         let Ok(filter) = &self.filter else { return };
         for entry in entries {
-            if self.entry_slots.get(&entry) != Some(&slot) {
+            if self.slots_by_entry.get(&entry) != Some(&slot) {
                 continue;
             }
-            self.entry_slots.remove(&entry);
+            self.slots_by_entry.remove(&entry);
             if let Err(error) = filter.release(entry) {
                 tracing::warn!(thing = %entry, %error, "cannot remove an address from the eBPF filter");
             }
         }
     }
 
-    /// Returns the filter state for a group that replaces another: its `own` if it has one, else the `predecessor`'s.
-    /// The unused one is disarmed.
-    pub(super) fn inherit(
+    /// Returns the registration for a group that replaces another: its `own` if it has one, else the `predecessor`'s.
+    /// The unused registration is removed from the filter.
+    pub(super) fn inherit_registration(
         &mut self,
-        own: Option<ArmedFilter>,
-        predecessor: Option<ArmedFilter>,
-    ) -> Option<ArmedFilter> {
+        own: Option<FilterRegistration>,
+        predecessor: Option<FilterRegistration>,
+    ) -> Option<FilterRegistration> {
         let Some(kept) = own else { return predecessor };
         if let Some(unused) = predecessor {
-            self.disarm(unused);
+            self.unregister_group(unused);
         }
         Some(kept)
     }
 
     /// Lets a group's announcements pass until `until`.
-    pub(super) fn set_deadline(&self, armed: &ArmedFilter, until: Mono) {
+    pub(super) fn set_deadline(&self, armed: &FilterRegistration, until: Mono) {
         if let Ok(filter) = &self.filter {
-            filter.open_until(&armed.slot, until);
+            filter.open_until(&armed.deadline_slot, until);
         }
     }
 
     /// Drops a group's announcements from now on.
-    pub(super) fn expire_deadline(&self, armed: &ArmedFilter) {
+    pub(super) fn expire_deadline(&self, armed: &FilterRegistration) {
         if let Ok(filter) = &self.filter {
-            filter.close(&armed.slot);
+            filter.close(&armed.deadline_slot);
         }
     }
 
     /// Removes a group from the filter. Call it only when the group is released and has nothing left in the kernel.
-    pub(super) fn disarm(&mut self, armed: ArmedFilter) {
-        self.remove_entries(armed.slot, armed.entries);
+    pub(super) fn unregister_group(&mut self, armed: FilterRegistration) {
+        self.remove_entries(armed.deadline_slot, armed.guarded_entries);
         if let Ok(filter) = &mut self.filter {
-            filter.free_slot(armed.slot);
+            filter.free_slot(armed.deadline_slot);
         }
     }
 
@@ -340,10 +345,10 @@ impl FilterManager {
 /// The last error, if a filter cannot be removed.
 pub fn remove_egress_filters() -> std::io::Result<()> {
     let mut routes = RouteSocket::open()?;
-    detach_except(&mut routes, &BTreeSet::new()).map_err(Into::into)
+    detach_filters_except(&mut routes, &BTreeSet::new()).map_err(Into::into)
 }
 
-fn detach_except(routes: &mut RouteSocket, keep: &BTreeSet<u32>) -> Result<(), Errno> {
+fn detach_filters_except(routes: &mut RouteSocket, keep: &BTreeSet<u32>) -> Result<(), Errno> {
     let links = nix::net::if_::if_nameindex()?;
     let mut outcome = Ok(());
     // An error on one interface does not skip the others.
@@ -378,7 +383,7 @@ fn spawn_worker(
                 }
                 FilterJob::Detach(ifindex) => detach(&mut routes, ifindex),
                 FilterJob::DetachStale(used) => {
-                    if let Err(error) = detach_except(&mut routes, &used) {
+                    if let Err(error) = detach_filters_except(&mut routes, &used) {
                         tracing::warn!(%error, "cannot detach the eBPF filter of a previous run");
                     }
                 }

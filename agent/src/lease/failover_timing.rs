@@ -28,7 +28,7 @@ pub struct Takeover {
 #[derive(Debug, Default)]
 pub(super) struct TakeoverRecorder {
     takeover: Option<Takeover>,
-    announcing: bool,
+    is_announcing: bool,
 }
 
 impl TakeoverRecorder {
@@ -43,7 +43,7 @@ impl TakeoverRecorder {
             claimed: now,
             announced: now,
         };
-        *self = Self { takeover: Some(takeover), announcing: false };
+        *self = Self { takeover: Some(takeover), is_announcing: false };
     }
 
     pub(super) fn record_relinquish(&mut self, now: Mono) {
@@ -61,17 +61,17 @@ impl TakeoverRecorder {
     pub(super) fn record_claim(&mut self, now: Mono) {
         if let Some(takeover) = &mut self.takeover {
             takeover.claimed = now;
-            self.announcing = true;
+            self.is_announcing = true;
         }
     }
 
-    /// Whether the VIPs are claimed and only [`Self::finish`] remains to be called.
+    /// Whether the VIPs are claimed and the recording waits for the last gratuitous ARP or neighbour advertisement.
     pub(super) const fn is_announcing(&self) -> bool {
-        self.announcing
+        self.is_announcing
     }
 
     /// Ends the recording after the last announcement, and returns the failover's timestamps.
-    pub(super) fn finish(&mut self, last_announced_at: Option<Mono>) -> Option<Takeover> {
+    pub(super) fn finish_recording(&mut self, last_announced_at: Option<Mono>) -> Option<Takeover> {
         let takeover = std::mem::take(self).takeover?;
         let announced = last_announced_at
             .map_or(takeover.claimed, |last_announced_at| last_announced_at.max(takeover.claimed));

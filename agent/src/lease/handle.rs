@@ -31,6 +31,6 @@ impl LeaseHandle {
     /// Returns the time left on the lease, or zero without one. For display only: it can change at any time.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.counters.lease_until.get().remaining(raw_now())
+        self.counters.lease_expires_at.get().remaining(raw_now())
     }
 }

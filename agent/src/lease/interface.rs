@@ -20,8 +20,8 @@ pub(super) struct Interface {
     pub(super) mac: Mac,
     /// Source address of adverts: the interface's first IPv4 address that is not a VIP. For IPv6 adverts it is the
     /// first link-local address, or with unicast peers the first that is not link-local.
-    pub(super) source: IpAddr,
-    /// Netmask of `source`. `None` if the interface is unnumbered and `source` belongs to another interface.
+    pub(super) advert_source: IpAddr,
+    /// Netmask of `advert_source`. `None` if the interface is unnumbered and that address is another interface's.
     pub(super) netmask: Option<IpAddr>,
     /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
     pub(super) is_router: bool,
@@ -33,7 +33,7 @@ pub(super) struct Interface {
 impl Interface {
     /// Whether `address` is in the subnet of the adverts' source address.
     pub(super) fn is_in_subnet(&self, address: IpAddr) -> bool {
-        match (self.source, self.netmask, address) {
+        match (self.advert_source, self.netmask, address) {
             (IpAddr::V4(source), Some(IpAddr::V4(mask)), IpAddr::V4(address)) => {
                 source & mask == address & mask
             }
@@ -91,7 +91,7 @@ pub(super) fn resolve_interface(
     let source = source.map(|own| (own.addr(), Some(own.netmask())));
     let source = source.or_else(|| {
         (vip.unnumbered && !over_ipv6)
-            .then(|| borrow_source_address(all_vips))?
+            .then(|| source_for_unnumbered_interface(all_vips))?
             .map(|own| (own, None))
     });
     let mac = mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
@@ -100,7 +100,7 @@ pub(super) fn resolve_interface(
         (true, true) => "link-local IPv6",
         (true, false) => "IPv6",
     };
-    let (source, netmask) = source.ok_or_else(|| {
+    let (advert_source, netmask) = source.ok_or_else(|| {
         format!("vips/{group}: interface {name} has no {kind} address of its own")
     })?;
     let is_router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards_ipv6(name);
@@ -109,11 +109,11 @@ pub(super) fn resolve_interface(
         Policy::Sticky | Policy::Vrrp if vip.arbiters.is_empty() => gateways(name),
         Policy::Sticky | Policy::Vrrp => vip.arbiters.clone(),
     };
-    Ok(Interface { index, mac, source, netmask, is_router, arbiters })
+    Ok(Interface { index, mac, advert_source, netmask, is_router, arbiters })
 }
 
 /// Returns this machine's first usable IPv4 address, as the advert source for an unnumbered interface.
-fn borrow_source_address(vips: &BTreeSet<IpAddr>) -> Option<IpAddr> {
+fn source_for_unnumbered_interface(vips: &BTreeSet<IpAddr>) -> Option<IpAddr> {
     let all = nix::ifaddrs::getifaddrs().ok()?;
     all.filter_map(|it| Some(IpAddr::V4(it.address?.as_sockaddr_in()?.ip())))
         .find(|own| !own.is_loopback() && *own != DUMMY && !vips.contains(own))

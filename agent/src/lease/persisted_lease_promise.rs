@@ -21,9 +21,9 @@ const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PromiseState {
     /// Expiry of the last promise to another node or of this node's last lease, whichever is later.
-    pub(super) until: Mono,
+    pub(super) bound_until: Mono,
     /// Whether VIPs may be on their interfaces.
-    pub(super) holding: bool,
+    pub(super) may_hold_vips: bool,
 }
 
 /// The open promise record file.
@@ -31,7 +31,7 @@ pub(super) struct PromiseState {
 pub(super) struct PromiseRecord {
     file: File,
     boot_id: String,
-    last_written: Option<PromiseState>,
+    last_written_state: Option<PromiseState>,
 }
 
 impl PromiseRecord {
@@ -52,19 +52,19 @@ impl PromiseRecord {
         // A file that is not valid UTF-8 counts as no record.
         let readable = io::Read::read_to_string(&mut &file, &mut text).is_ok();
         let state = if readable { parse_record(&text, &boot_id) } else { None };
-        Ok((Self { file, boot_id, last_written: state }, state))
+        Ok((Self { file, boot_id, last_written_state: state }, state))
     }
 
     /// Writes `state` if it has changed. This is a single fixed-length write to a tmpfs, and takes microseconds.
     pub(super) fn store(&mut self, state: PromiseState) -> io::Result<()> {
-        if self.last_written != Some(state) {
-            self.last_written = None;
+        if self.last_written_state != Some(state) {
+            self.last_written_state = None;
             match self.file.write_all_at(format_record(&self.boot_id, state).as_bytes(), 0) {
                 // An empty record is safe: the next run waits for the longest promise.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => self.file.set_len(0)?,
                 written => written?,
             }
-            self.last_written = Some(state);
+            self.last_written_state = Some(state);
         }
         Ok(())
     }
@@ -72,7 +72,7 @@ impl PromiseRecord {
 
 /// Formats the record as `BOOT UNTIL HOLDING CHECKSUM`. The length is constant within one boot.
 fn format_record(boot_id: &str, state: PromiseState) -> String {
-    let body = format!("{boot_id} {:020} {}", state.until.0, u8::from(state.holding));
+    let body = format!("{boot_id} {:020} {}", state.bound_until.0, u8::from(state.may_hold_vips));
     format!("{body} {:016x}\n", fleet_hash(&body))
 }
 
@@ -80,9 +80,9 @@ fn parse_record(text: &str, boot_id: &str) -> Option<PromiseState> {
     let (body, _) = text.strip_suffix('\n')?.rsplit_once(' ')?;
     let mut fields = body.split(' ');
     let _boot = fields.next()?;
-    let until = Mono(fields.next()?.parse().ok()?);
-    let holding = fields.next()? == "1";
-    let state = PromiseState { until, holding };
+    let bound_until = Mono(fields.next()?.parse().ok()?);
+    let may_hold_vips = fields.next()? == "1";
+    let state = PromiseState { bound_until, may_hold_vips };
     // Formatting it again rejects another boot ID, a damaged line and a wrong checksum.
     (format_record(boot_id, state) == text).then_some(state)
 }
@@ -91,7 +91,8 @@ fn parse_record(text: &str, boot_id: &str) -> Option<PromiseState> {
 mod tests {
     use super::*;
 
-    const SAMPLE_STATE: PromiseState = PromiseState { until: Mono(123_456_789), holding: true };
+    const SAMPLE_STATE: PromiseState =
+        PromiseState { bound_until: Mono(123_456_789), may_hold_vips: true };
 
     fn open(directory: &Path, boot_id: &str) -> (PromiseRecord, Option<PromiseState>) {
         PromiseRecord::open_with_boot_id(directory, boot_id.to_owned()).unwrap()
@@ -102,7 +103,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (mut record, before) = open(directory.path(), "a");
         assert_eq!(before, None);
-        record.store(PromiseState { until: Mono(u64::MAX), holding: false }).unwrap();
+        record.store(PromiseState { bound_until: Mono(u64::MAX), may_hold_vips: false }).unwrap();
         record.store(SAMPLE_STATE).unwrap();
         assert_eq!(open(directory.path(), "a").1, Some(SAMPLE_STATE));
     }

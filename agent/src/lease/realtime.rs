@@ -37,7 +37,7 @@ pub(super) fn raise_thread_priority() {
 }
 
 /// Requests real-time priority for the calling thread, and locks the process's memory against swapping.
-pub(super) fn request_realtime(handle: &RealTimeHandle) {
+pub(super) fn request_realtime_priority(handle: &RealTimeHandle) {
     match set_real_time_priority(REALTIME_PRIORITY, SOFT_CPU_LIMIT, HARD_CPU_LIMIT) {
         // Cannot fail: only this thread sets the handle, and only once.
         Ok(thread) => drop(handle.set(thread)),
@@ -113,7 +113,7 @@ mod tests {
         let run = tokio::spawn(demotion.run(favoured.clone(), Arc::clone(&counters), stopped));
         let (thread_handle, thread_counters) = (favoured.clone(), Arc::clone(&counters));
         let spinner = std::thread::spawn(move || {
-            request_realtime(&thread_handle);
+            request_realtime_priority(&thread_handle);
             // Without permission for real-time priority, no SIGXCPU would ever end the loop.
             let favoured = thread_handle.get().is_some();
             while favoured && thread_counters.demotions.get() == 0 {

@@ -30,7 +30,7 @@ pub(super) enum AdvertSocket {
 
 impl AdvertSocket {
     fn open(vip: &Vip, interface: &Interface) -> Result<Self, KernelError> {
-        Ok(match interface.source {
+        Ok(match interface.advert_source {
             IpAddr::V4(source) => {
                 Self::V4(VrrpSocket::open(&vip.interface, interface.index, Some(source))?)
             }
@@ -84,7 +84,7 @@ pub(super) enum NeighbourEvent {
 #[derive(Clone, Debug)]
 struct AddressedAdvert {
     /// The unicast destination, or `None` for multicast.
-    to: Option<IpAddr>,
+    destination: Option<IpAddr>,
     advert: Vec<u8>,
     priority_zero_advert: Vec<u8>,
     /// The advert as an Ethernet frame from the virtual MAC. Only for multicast adverts, if the group has one.
@@ -102,12 +102,12 @@ pub(super) struct Segment {
     pub(super) responder: Option<Responder>,
     adverts: Vec<AddressedAdvert>,
     /// The priority that `adverts` are encoded with. Without a lease it differs from the group's configured priority.
-    priority: u8,
+    advert_priority: u8,
     virtual_mac: Option<Mac>,
     frame_sender: FrameSender,
-    link_arp: LinkTarget,
-    link_v4: LinkTarget,
-    link_v6: LinkTarget,
+    arp_link_target: LinkTarget,
+    ipv4_link_target: LinkTarget,
+    ipv6_link_target: LinkTarget,
     pub(super) advert_socket: AdvertSocket,
     /// Receives ARP from the group's IPv4 VIPs and arbiters. Also used to read the interface's MAC address.
     arp_listener: FrameListener,
@@ -133,9 +133,12 @@ impl Segment {
             format!("vips/{}: {} cannot be used: {}", vip.name, vip.interface, chain(error))
         };
         let frame_sender = FrameSender::open().map_err(|error| describe_error(&error))?;
-        let link_arp = LinkTarget::new(interface.index).map_err(|error| describe_error(&error))?;
-        let link_v4 = LinkTarget::ipv4(interface.index).map_err(|error| describe_error(&error))?;
-        let link_v6 = LinkTarget::ipv6(interface.index).map_err(|error| describe_error(&error))?;
+        let arp_link_target =
+            LinkTarget::new(interface.index).map_err(|error| describe_error(&error))?;
+        let ipv4_link_target =
+            LinkTarget::ipv4(interface.index).map_err(|error| describe_error(&error))?;
+        let ipv6_link_target =
+            LinkTarget::ipv6(interface.index).map_err(|error| describe_error(&error))?;
         let advert_socket =
             AdvertSocket::open(vip, &interface).map_err(|error| describe_error(&error))?;
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
@@ -163,13 +166,13 @@ impl Segment {
             addresses: vip.addresses.iter().map(prepare).collect(),
             responder,
             adverts: Vec::new(),
-            priority: vip.vrrp.priority,
+            advert_priority: vip.vrrp.priority,
             virtual_mac: vip.virtual_mac(),
             interface,
             frame_sender,
-            link_arp,
-            link_v4,
-            link_v6,
+            arp_link_target,
+            ipv4_link_target,
+            ipv6_link_target,
             advert_socket,
             arp_listener,
             ndp_listener,
@@ -180,15 +183,15 @@ impl Segment {
 
     /// Encodes the adverts for their current destinations.
     pub(super) fn encode_adverts(&mut self, vip: &Vip, directors: &[BTreeSet<IpAddr>]) {
-        let advert = Advert { priority: self.priority, ..Advert::from_vip(vip) };
-        let source = self.interface.source;
+        let advert = Advert { priority: self.advert_priority, ..Advert::from_vip(vip) };
+        let source = self.interface.advert_source;
         let advert_for = |to: Option<IpAddr>| {
             let destination = to.unwrap_or_else(|| group(source));
             let encode = |advert: &Advert| advert.encode(source, destination, vip.vrrp.checksum);
             let mac = vip.virtual_mac().filter(|_| to.is_none());
             let virtual_mac_frame = mac.map(|mac| frame(mac, source, &encode(&advert)));
             AddressedAdvert {
-                to,
+                destination: to,
                 advert: encode(&advert),
                 priority_zero_advert: encode(&advert.goodbye()),
                 virtual_mac_frame,
@@ -204,15 +207,15 @@ impl Segment {
     }
 
     /// Re-encodes the adverts with `priority`. Returns whether the priority changed.
-    pub(super) fn set_priority(&mut self, vip: &Vip, priority: u8) -> bool {
-        if self.priority == priority {
+    pub(super) fn set_advert_priority(&mut self, vip: &Vip, priority: u8) -> bool {
+        if self.advert_priority == priority {
             return false;
         }
-        self.priority = priority;
+        self.advert_priority = priority;
         let (advert, source) =
-            (Advert { priority, ..Advert::from_vip(vip) }, self.interface.source);
+            (Advert { priority, ..Advert::from_vip(vip) }, self.interface.advert_source);
         for addressed in &mut self.adverts {
-            let destination = addressed.to.unwrap_or_else(|| group(source));
+            let destination = addressed.destination.unwrap_or_else(|| group(source));
             addressed.advert = advert.encode(source, destination, vip.vrrp.checksum);
             if let (Some(old), Some(mac)) = (&mut addressed.virtual_mac_frame, self.virtual_mac) {
                 *old = frame(mac, source, &addressed.advert);
@@ -226,7 +229,7 @@ impl Segment {
     }
 
     /// Returns the addresses that a claim adds to the interface, which must be registered with the guard.
-    pub(super) fn interface_vips(&self) -> impl Iterator<Item = crash_guard::Vip> {
+    pub(super) fn vips_added_to_interface(&self) -> impl Iterator<Item = crash_guard::Vip> {
         let attached = if self.responder.is_none() { self.addresses.as_slice() } else { &[] };
         attached.iter().map(|prepared| crash_guard::Vip {
             ifindex: prepared.ifindex(),
@@ -239,7 +242,7 @@ impl Segment {
         let router = Guarded::Router {
             ifindex: self.interface.index,
             vrid: vip.vrrp.vrid,
-            ipv6: self.interface.source.is_ipv6(),
+            ipv6: self.interface.advert_source.is_ipv6(),
         };
         let ifindex = self.interface.index;
         let address = |address: &IpAddr| Guarded::Address { address: *address, ifindex };
@@ -258,8 +261,8 @@ impl Segment {
             group: vip.name.clone(),
             interface: vip.interface.clone(),
             ifindex: self.interface.index,
-            source: self.interface.source,
-            to: addressed.to,
+            source: self.interface.advert_source,
+            to: addressed.destination,
             advert: addressed.priority_zero_advert.clone(),
         };
         self.adverts.iter().map(to_guard_advert).collect()
@@ -270,22 +273,24 @@ impl Segment {
         let Some(prepared) = self.addresses.get(index) else { return Ok(()) };
         let mac = self.virtual_mac.unwrap_or_else(|| self.current_mac());
         match prepared.address() {
-            IpAddr::V4(vip) => self.frame_sender.send(&self.link_arp, &arp::gratuitous(mac, vip)),
+            IpAddr::V4(vip) => {
+                self.frame_sender.send(&self.arp_link_target, &arp::gratuitous(mac, vip))
+            }
             IpAddr::V6(vip) => {
                 let frame = ndp::unsolicited(mac, vip, self.interface.is_router);
-                self.frame_sender.send(&self.link_v6, &frame)
+                self.frame_sender.send(&self.ipv6_link_target, &frame)
             }
         }
     }
 
     /// Sends an ARP or NDP probe for `address`. A probe does not claim any address for this machine.
-    pub(super) fn send_probe(&self, address: IpAddr) -> Result<(), Errno> {
+    pub(super) fn send_address_probe(&self, address: IpAddr) -> Result<(), Errno> {
         match address {
             IpAddr::V4(vip) => {
-                self.frame_sender.send(&self.link_arp, &arp::probe(self.current_mac(), vip))
+                self.frame_sender.send(&self.arp_link_target, &arp::probe(self.current_mac(), vip))
             }
             IpAddr::V6(vip) => {
-                self.frame_sender.send(&self.link_v6, &ndp::probe(self.current_mac(), vip))
+                self.frame_sender.send(&self.ipv6_link_target, &ndp::probe(self.current_mac(), vip))
             }
         }
     }
@@ -300,7 +305,7 @@ impl Segment {
         self.interface
             .arbiters
             .iter()
-            .map(|arbiter| self.send_probe(*arbiter))
+            .map(|arbiter| self.send_address_probe(*arbiter))
             .fold(Ok(()), Result::and)
     }
 
@@ -351,7 +356,11 @@ impl Segment {
     /// Sends the advert of a claimed group. Only these adverts come from the virtual MAC, because others would draw
     /// traffic to a node that does not hold the VIPs.
     pub(super) fn send_holder_advert(&self) -> Result<(), Errno> {
-        let link = if self.interface.source.is_ipv6() { &self.link_v6 } else { &self.link_v4 };
+        let link = if self.interface.advert_source.is_ipv6() {
+            &self.ipv6_link_target
+        } else {
+            &self.ipv4_link_target
+        };
         match self.adverts.first().and_then(|addressed| addressed.virtual_mac_frame.as_ref()) {
             Some(frame) => self.frame_sender.send(link, frame),
             None => self.send_advert(),
@@ -360,21 +369,22 @@ impl Segment {
 
     /// Sends an advert to every destination. Returns the first error.
     pub(super) fn send_advert(&self) -> Result<(), Errno> {
-        self.send_to_all(|addressed| &addressed.advert)
+        self.send_to_all_destinations(|addressed| &addressed.advert)
     }
 
     pub(super) fn send_priority_zero_advert(&self) -> Result<(), Errno> {
-        self.send_to_all(|addressed| &addressed.priority_zero_advert)
+        self.send_to_all_destinations(|addressed| &addressed.priority_zero_advert)
     }
 
-    fn send_to_all(
+    fn send_to_all_destinations(
         &self,
         select_payload: impl Fn(&AddressedAdvert) -> &Vec<u8>,
     ) -> Result<(), Errno> {
         let mut outcome = Ok(());
         // An unreachable router must not keep the advert from the others.
         for addressed in &self.adverts {
-            outcome = outcome.and(self.advert_socket.send(select_payload(addressed), addressed.to));
+            outcome = outcome
+                .and(self.advert_socket.send(select_payload(addressed), addressed.destination));
         }
         outcome
     }
@@ -387,7 +397,7 @@ fn unicast_destinations(
     directors: &[BTreeSet<IpAddr>],
     listed: &[IpAddr],
 ) -> BTreeSet<IpAddr> {
-    let source = interface.source;
+    let source = interface.advert_source;
     let is_usable = |address: &&IpAddr| match address {
         IpAddr::V4(_) => source.is_ipv4(),
         IpAddr::V6(address) => source.is_ipv6() && !address.is_unicast_link_local(),
@@ -419,7 +429,7 @@ mod tests {
         let mut interface = Interface {
             index: 2,
             mac: [2, 0, 0, 0, 0, 1],
-            source: "192.168.3.101".parse().unwrap(),
+            advert_source: "192.168.3.101".parse().unwrap(),
             netmask: Some("255.255.255.0".parse().unwrap()),
             is_router: false,
             arbiters: vec![],
@@ -433,7 +443,7 @@ mod tests {
         let over_ipv4 = addresses(&["192.168.3.9", "192.168.3.102", "10.0.0.4", "10.1.0.4"]);
         assert_eq!(unicast_destinations(&interface, &directors, &listed), over_ipv4);
 
-        interface.source = "fd00:3::101".parse().unwrap();
+        interface.advert_source = "fd00:3::101".parse().unwrap();
         interface.netmask = Some("ffff:ffff:ffff:ffff::".parse().unwrap());
         assert_eq!(unicast_destinations(&interface, &directors, &[]), addresses(&["fd00:3::102"]));
         assert_eq!(unicast_destinations(&interface, &directors[..1], &[]), BTreeSet::new());

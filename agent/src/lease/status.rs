@@ -84,15 +84,15 @@ pub struct LeaseStatus {
     pub claims: BTreeMap<String, Claim>,
     /// Routers that share a group's VRID but none of its addresses.
     pub neighbours: Vec<Foreign>,
-    /// The strongest member that advertises below a group's configured priority.
+    /// How the strongest other member that advertises below a group's configured priority compares with this node.
     pub rival: Option<Rival>,
     /// Whether adverts from another member have arrived recently.
     pub hears_member: bool,
     /// Whether this node has the lease but yields a group's VIPs to another host.
     pub yielding: bool,
-    /// For each claimed group with an unserved address, the reason.
+    /// By name of a claimed VIP group: why one of its addresses is not served, such as an address conflict.
     pub unserved_addresses: BTreeMap<String, String>,
-    /// For each group that is not claimed although this node has the lease and sees no other master, the reason.
+    /// By VIP group name: why the group is not claimed, although this node has the lease and sees no other master.
     pub blocked: BTreeMap<String, String>,
     /// Groups with a VIP that another program on this machine has configured.
     pub local_conflicts: BTreeSet<String>,

@@ -60,7 +60,7 @@ enum Observed {
 
 /// The host at the other end of the link. It observes packets and sends some on command.
 struct Neighbour {
-    observed: Receiver<Observed>,
+    observed_packets: Receiver<Observed>,
     commands: Sender<NeighbourCommand>,
 }
 
@@ -83,7 +83,7 @@ impl Neighbour {
         let (tid_tx, tid) = channel();
         let (ready_tx, ready) = channel();
         let (link_tx, link_rx) = channel::<()>();
-        let (observed_tx, observed) = channel();
+        let (observed_tx, observed_packets) = channel();
         let (commands, commands_rx) = channel();
         std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
@@ -106,7 +106,7 @@ impl Neighbour {
         ip_command("link set eth0 up");
         link_tx.send(()).unwrap();
         ready.recv_timeout(TIMEOUT).unwrap();
-        Self { observed, commands }
+        Self { observed_packets, commands }
     }
 
     fn wait_for(&self, expected: Observed) {
@@ -114,7 +114,7 @@ impl Neighbour {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if self
-                .observed
+                .observed_packets
                 .recv_timeout(left)
                 .unwrap_or_else(|_| panic!("{expected:?} was not seen"))
                 == expected
@@ -129,7 +129,7 @@ impl Neighbour {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let observed = self.observed.recv_timeout(left).expect("an announcement");
+            let observed = self.observed_packets.recv_timeout(left).expect("an announcement");
             if let Observed::Announcement { vip, mac } = observed
                 && predicate(vip, mac)
             {
@@ -142,7 +142,7 @@ impl Neighbour {
     fn assert_silence(&self) {
         self.commands.send(NeighbourCommand::Mark).unwrap();
         self.wait_for(Observed::Mark);
-        let received = self.observed.recv_timeout(Duration::from_millis(1200));
+        let received = self.observed_packets.recv_timeout(Duration::from_millis(1200));
         assert_eq!(received, Err(RecvTimeoutError::Timeout));
     }
 }
@@ -220,7 +220,7 @@ struct Holder {
     _run_dir: TempDir,
     handle: LeaseHandle,
     thread: JoinHandle<()>,
-    directives: Receiver<Directive>,
+    raft_directives: Receiver<Directive>,
 }
 
 impl Holder {
@@ -231,7 +231,7 @@ impl Holder {
     fn start_on(listen: SocketAddr) -> Self {
         let run_dir = tempfile::tempdir().unwrap();
         let (inputs, receiver) = queue().unwrap();
-        let (directives_tx, directives) = channel();
+        let (directives_tx, raft_directives) = channel();
         let config = LeaseThreadConfig {
             own: OWN_ID,
             fleet: "blue".into(),
@@ -250,12 +250,15 @@ impl Holder {
             let _ = directives_tx.send(directive);
         });
         let (handle, thread) = thread::spawn_with_sink(config, receiver, directives_tx).unwrap();
-        Self { _run_dir: run_dir, handle, thread, directives }
+        Self { _run_dir: run_dir, handle, thread, raft_directives }
     }
 
     fn wait_for_directive(&self, expected: Directive) {
         loop {
-            if self.directives.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no {expected:?}"))
+            if self
+                .raft_directives
+                .recv_timeout(TIMEOUT)
+                .unwrap_or_else(|_| panic!("no {expected:?}"))
                 == expected
             {
                 return;
@@ -319,7 +322,7 @@ fn wait_until(description: &str, condition: impl Fn() -> bool) {
 }
 
 #[test]
-fn holder_claims_and_announces_the_vip_and_sends_priority_zero_on_stop() {
+fn holder_announces_the_vip_when_elected_and_sends_priority_zero_when_stopped() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
@@ -343,7 +346,7 @@ fn holder_claims_and_announces_the_vip_and_sends_priority_zero_on_stop() {
 }
 
 #[test]
-fn deposed_holder_releases_without_a_priority_zero_advert() {
+fn holder_releases_the_vip_without_a_priority_zero_advert_when_deposed() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
@@ -394,7 +397,7 @@ fn next_announcement_uses_a_changed_mac_address() {
     ip_command("link set eth0 address 02:00:00:00:00:77");
     // Discard the announcements that were sent before the change.
     std::thread::sleep(Duration::from_millis(50));
-    while neighbour.observed.try_recv().is_ok() {}
+    while neighbour.observed_packets.try_recv().is_ok() {}
     // The MAC address is read at send time, so the very next announcement has the new one.
     neighbour.wait_for_announcement(|_, mac| {
         assert_eq!(mac, new_mac);
@@ -439,7 +442,7 @@ fn announcements_respect_the_garp_interval_and_cover_every_vip() {
 }
 
 #[test]
-fn contest_claims_the_vip_only_after_the_foreign_master_stops() {
+fn holder_in_contest_mode_claims_the_vip_only_after_the_foreign_master_stops() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let mut group = reference_vip();
@@ -462,7 +465,7 @@ fn contest_claims_the_vip_only_after_the_foreign_master_stops() {
 }
 
 #[test]
-fn unicast_adverts_warn_without_recipients_and_reach_added_directors() {
+fn unicast_group_warns_of_missing_recipients_until_a_director_is_added() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let mut group = reference_vip();
@@ -478,7 +481,7 @@ fn unicast_adverts_warn_without_recipients_and_reach_added_directors() {
             .iter()
             .any(|fault| fault.contains("have no recipient"))
     });
-    while neighbour.observed.try_recv().is_ok() {}
+    while neighbour.observed_packets.try_recv().is_ok() {}
     holder.handle.inputs.send_command(LeaseCommand::Directors(vec![[ip(3)].into()]));
     neighbour.wait_for(Observed::Advert { priority: 200 });
     assert_eq!(holder.handle.outlook.borrow().faults, Vec::<String>::new());
@@ -487,7 +490,7 @@ fn unicast_adverts_warn_without_recipients_and_reach_added_directors() {
 }
 
 #[test]
-fn holder_yields_to_an_existing_master_of_any_priority() {
+fn new_holder_does_not_preempt_a_foreign_master_of_lower_priority() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.handle.inputs.send_command(LeaseCommand::Vips(vec![reference_vip()]));

@@ -78,7 +78,7 @@ pub(super) fn spawn_with_sink(
         favoured: realtime_handle.clone(),
         tenure: tenure_rx,
         outlook: status_rx,
-        takeover: thread.outputs.takeover.subscribe(),
+        takeover: thread.outputs.takeover_tx.subscribe(),
         counters: Arc::clone(&thread.outputs.counters),
     };
     let join_handle = std::thread::Builder::new()
@@ -86,7 +86,7 @@ pub(super) fn spawn_with_sink(
         .spawn(move || {
             realtime::raise_thread_priority();
             if wants_realtime {
-                realtime::request_realtime(&realtime_handle);
+                realtime::request_realtime_priority(&realtime_handle);
             }
             thread.run();
         })
@@ -103,9 +103,9 @@ impl LeaseThread {
         // Release all VIPs, whatever ended the loop.
         self.for_each_group(Group::release_unleased_on_shutdown);
         self.release_vips(Release::Immediate);
-        self.for_each_group(Group::remove_leftovers);
+        self.for_each_group(Group::remove_leftover_addresses);
         // If a VIP could not be removed from its interface, the egress filter stays attached and keeps fencing it.
-        if self.groups.iter().all(|group| group.armed_filter().is_none()) {
+        if self.groups.iter().all(|group| group.filter_registration().is_none()) {
             self.kernel.egress_filter.detach_all(self.kernel.guard.as_ref());
         }
     }
@@ -114,19 +114,19 @@ impl LeaseThread {
     fn run_iteration(&mut self) {
         self.outputs.counters.turns.add();
         if let Some(page) = self.outputs.guard_memory {
-            page.count_iteration();
+            page.count_loop_iteration();
         }
-        if self.clock.take_jump() {
+        if self.clock.take_clock_discontinuity() {
             tracing::warn!("the machine was suspended; giving up the lease");
             self.step_lease(Input::Suspended);
             self.for_each_group(|group, context| {
-                group.step_fallback(FallbackInput::Suspended, context);
+                group.step_no_quorum_fallback(FallbackInput::Suspended, context);
             });
         }
         // Reset the eventfd. The non-blocking read fails harmlessly if no wake-up is pending.
-        let _ = self.receiver.wake.read();
+        let _ = self.command_receiver.wake.read();
         loop {
-            match self.receiver.queue.try_recv() {
+            match self.command_receiver.queue.try_recv() {
                 Ok(command) => self.handle_command(command),
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {
@@ -139,10 +139,10 @@ impl LeaseThread {
         self.step_lease(Input::Timer);
         self.receive_group_packets();
         // Answer only after reading everything that could show that another node is now the holder.
-        self.for_each_group(Group::answer_requests);
-        if self.hold_state.is_leased {
+        self.for_each_group(Group::answer_arp_and_ndp_requests);
+        if self.hold_state.is_holding_with_lease {
             self.for_each_group(|group, context| {
-                group.step_fallback(FallbackInput::Lease, context);
+                group.step_no_quorum_fallback(FallbackInput::Lease, context);
             });
         } else if self.lease.lease_until().is_some() {
             self.notify_groups_of_quorum();
@@ -150,10 +150,10 @@ impl LeaseThread {
         self.run_periodic_checks();
         self.update_release_margin(&[]);
         self.run_group_timers();
-        self.publish_unleased_groups();
+        self.publish_unleased_tenure();
         self.update_election_rank();
         self.for_each_group(|group, context| group.extend_filter_deadline(context));
-        self.check_shutdown_complete();
+        self.exit_if_shutdown_complete();
     }
 
     fn receive_datagrams(&mut self) {
@@ -166,10 +166,10 @@ impl LeaseThread {
                 Err(_) => continue,
             };
             if let Some(report) = self.transport.authenticator.read_report(&buffer[..length]) {
-                self.outputs.counters.reports.push(report);
+                self.outputs.counters.report_inbox.push(report);
                 continue;
             }
-            match self.transport.authenticator.read(&buffer[..length]) {
+            match self.transport.authenticator.read_lease_message(&buffer[..length]) {
                 Ok((from, message)) => {
                     self.outputs.counters.datagrams_received.add();
                     let had_promise = self.has_promise_to(from);
@@ -204,7 +204,7 @@ impl LeaseThread {
         if changed {
             self.publish_status();
         }
-        self.publish_holding();
+        self.publish_holding_after_probes();
         self.publish_takeover_timing();
     }
 
@@ -219,7 +219,7 @@ impl LeaseThread {
     }
 
     /// During shutdown, ends the loop after the RELINQUISH retransmission period, or once the lease has no timer left.
-    fn check_shutdown_complete(&mut self) {
+    fn exit_if_shutdown_complete(&mut self) {
         let Some(since) = self.timers.stopping_since else { return };
         let relinquish_period =
             self.timing.relinquish_every * u32::from(self.timing.relinquish_times);
@@ -229,7 +229,7 @@ impl LeaseThread {
 
     fn wait_for_events(&mut self) {
         let now = self.clock.now();
-        let groups_deadline = self.groups.iter().filter_map(Group::deadline).min();
+        let groups_deadline = self.groups.iter().filter_map(Group::next_timer_deadline).min();
         let shutdown_deadline =
             self.timers.stopping_since.map(|since| since.after(self.timing.relinquish_every));
         // A holder without a lease has nothing to renew, but must keep looping or the guard considers it hung.
@@ -239,7 +239,7 @@ impl LeaseThread {
             .then(|| now.after(self.lease.status(now).in_force.lease / 2));
         let mut deadline = [
             Some(self.lease.deadline()),
-            Some(self.timers.next_check_at),
+            Some(self.timers.next_periodic_check_at),
             groups_deadline,
             shutdown_deadline,
             liveness_deadline,
@@ -255,7 +255,7 @@ impl LeaseThread {
 
         let mut fds = vec![
             PollFd::new(self.transport.socket.as_fd(), PollFlags::POLLIN),
-            PollFd::new(self.receiver.wake.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.command_receiver.wake.as_fd(), PollFlags::POLLIN),
         ];
         let sockets = self.groups.iter().flat_map(Group::socket_fds);
         fds.extend(sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)));

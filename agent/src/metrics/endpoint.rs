@@ -55,7 +55,6 @@ impl Endpoint {
         Ok(Self { listener, address })
     }
 
-    /// Returns the bound address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address

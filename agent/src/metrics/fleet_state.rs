@@ -39,7 +39,7 @@ pub(super) fn sorry_pool_samples(state: &State) -> Vec<Sample> {
     sorry_pool_activity(state).into_iter().flat_map(sample).collect()
 }
 
-/// One sample for each service and verdict.
+/// Returns one sample for each service and health verdict, with the value 1 for the current verdict.
 pub(super) fn service_verdict_samples(state: &State, facts: &Facts) -> Vec<Sample> {
     explain(state)
         .iter()
@@ -49,7 +49,7 @@ pub(super) fn service_verdict_samples(state: &State, facts: &Facts) -> Vec<Sampl
         .collect()
 }
 
-/// One sample for each VIP group and verdict.
+/// Returns one sample for each VIP group and health verdict, with the value 1 for the current verdict.
 pub(super) fn vip_verdict_samples(state: &State, facts: &Facts) -> Vec<Sample> {
     let level = |group: &str| facts.of_group(group).map_or(Level::Serving, |reason| reason.level());
     state

@@ -8,7 +8,7 @@ use lvsmesh_core::state::State;
 use super::sample::{Sample, labelled_sample};
 use crate::fleet::route_announcement_status::OwnRoutes;
 
-pub(super) fn group_count_samples(state: &State) -> Vec<Sample> {
+pub(super) fn vip_group_count_samples(state: &State) -> Vec<Sample> {
     let sample = |attach: Attach| {
         let count = state
             .document()
@@ -22,7 +22,7 @@ pub(super) fn group_count_samples(state: &State) -> Vec<Sample> {
     Attach::ALL.map(sample).concat()
 }
 
-pub(super) fn route_wanted_samples(state: &State, node: &str) -> Vec<Sample> {
+pub(super) fn should_announce_samples(state: &State, node: &str) -> Vec<Sample> {
     let own = state
         .document()
         .routed()
@@ -32,7 +32,7 @@ pub(super) fn route_wanted_samples(state: &State, node: &str) -> Vec<Sample> {
 }
 
 pub(super) fn route_state_samples(routes: &OwnRoutes) -> Vec<Sample> {
-    let samples = routes.groups.iter().flat_map(|(vip, own)| {
+    let samples = routes.routes_by_group.iter().flat_map(|(vip, own)| {
         Announcement::ALL.map(|it| {
             labelled_sample(
                 &[("vip", vip), ("state", it.name())],
@@ -45,7 +45,7 @@ pub(super) fn route_state_samples(routes: &OwnRoutes) -> Vec<Sample> {
 
 pub(super) fn route_exported_samples(routes: &OwnRoutes) -> Vec<Sample> {
     let exports = routes
-        .groups
+        .routes_by_group
         .iter()
         .map(|(vip, own)| (vip, own.report.route.export))
         .filter(|(_, it)| *it != Export::Unchecked);
@@ -55,7 +55,7 @@ pub(super) fn route_exported_samples(routes: &OwnRoutes) -> Vec<Sample> {
 }
 
 pub(super) fn bgp_session_samples(routes: &OwnRoutes) -> Vec<Sample> {
-    let sessions = routes.sessions.iter().flatten().flatten();
+    let sessions = routes.bgp_sessions.iter().flatten().flatten();
     sessions
         .flat_map(|it| labelled_sample(&[("session", &it.name)], f64::from(it.is_established())))
         .collect()

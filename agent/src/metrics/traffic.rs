@@ -39,8 +39,8 @@ struct TrafficSnapshot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RealServerCounters {
     pub(super) statistics: Statistics,
-    pub(super) active: u64,
-    pub(super) inactive: u64,
+    pub(super) active_connections: u64,
+    pub(super) inactive_connections: u64,
     pub(super) weight: u64,
 }
 
@@ -147,8 +147,8 @@ impl TrafficSnapshot {
                     &mut sum.statistics,
                     listing.destinations.get(&destination_key).copied().unwrap_or_default(),
                 );
-                sum.active += u64::from(connections.active);
-                sum.inactive += u64::from(connections.inactive);
+                sum.active_connections += u64::from(connections.active);
+                sum.inactive_connections += u64::from(connections.inactive);
                 sum.weight = u64::from(settings.weight);
             }
         }
@@ -248,7 +248,10 @@ mod tests {
             traffic.service_direction_samples(|it| (it.bytes_in, it.bytes_out)),
             [new_sample(direction("in"), 1000), new_sample(direction("out"), 0)]
         );
-        assert_eq!(traffic.real_server_samples(|it| it.active), [new_sample(server_labels(), 2)]);
+        assert_eq!(
+            traffic.real_server_samples(|it| it.active_connections),
+            [new_sample(server_labels(), 2)]
+        );
         assert_eq!(
             traffic.real_server_samples(|it| it.weight),
             [new_sample(server_labels(), 3)],
@@ -256,7 +259,7 @@ mod tests {
         );
 
         traffic.store(TrafficSnapshot::aggregate(&sample_listing(), &names, 0));
-        assert_eq!(traffic.real_server_samples(|it| it.active), [], "too many");
+        assert_eq!(traffic.real_server_samples(|it| it.active_connections), [], "too many");
         assert_eq!(traffic.service_samples(|it| it.connections), [new_sample(vec![web()], 4)]);
     }
 }

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn renamed_exposed_or_corrupt_identity_is_rejected() {
+    fn identity_load_fails_on_wrong_name_loose_permissions_or_corruption() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE_NAME);
         sample_identity().store(dir.path()).unwrap();

@@ -146,7 +146,7 @@ impl OwnerRecord {
     }
 }
 
-/// Parsed first, so that a newer format is reported as such and not as corruption.
+/// Only the record's format version. Parsed first, so that a newer format is not reported as corruption.
 #[derive(Deserialize)]
 struct Version {
     version: u32,

@@ -29,7 +29,7 @@ use crate::raft::Applied;
 
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Runs until `shutdown` is cancelled.
+/// Delivers events to the mail and webhook targets until `shutdown` is cancelled.
 pub async fn run(
     serving: ServedState,
     observer: Observer,
@@ -162,7 +162,7 @@ impl<P: Proposer> TargetSender<P> {
         else {
             return;
         };
-        let alerts = firing.refresh(state.fleet(), &state.active_alerts(), unix_ms());
+        let alerts = firing.refresh_alerts(state.fleet(), &state.active_alerts(), unix_ms());
         match webhook::post(&self.secrets, hook, &alerts.into()).await {
             Ok(Delivery::Accepted) => self.failures.record_success(&self.name),
             Ok(Delivery::Rejected(reason)) | Err(reason) => {

@@ -40,9 +40,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Hooks {
     pub(crate) fleet: FleetHandle,
     pub(crate) config: watch::Receiver<Arc<Config>>,
-    pub(crate) results: watch::Sender<NotifyResults>,
-    pub(crate) report: watch::Receiver<NodeReport>,
-    pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) script_results: watch::Sender<NotifyResults>,
+    pub(crate) node_report: watch::Receiver<NodeReport>,
+    pub(crate) tracked_items: watch::Sender<Tracked>,
     /// The claimed VIP groups whose routes are installed.
     pub(crate) groups_with_routes: watch::Sender<BTreeSet<String>>,
 }
@@ -87,7 +87,7 @@ impl Subscriber {
         })
     }
 
-    /// Updates the subscriber from `config`. Returns whether it has anything to call.
+    /// Updates the subscriber from `config`. Returns whether a command, FIFO or script is enabled.
     fn configure(&mut self, config: &Config) -> bool {
         match &mut self.way {
             Sink::Command(command) => {
@@ -108,7 +108,7 @@ impl Subscriber {
     }
 }
 
-/// Runs until `shutdown` is cancelled, then sends `STOP`.
+/// Notifies `subscriber` of state changes until `shutdown` is cancelled, then sends `STOP`.
 pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
     if let Subscriber { way: Sink::Scripts(_, stopping), pools: false, .. } = subscriber {
         return groups::run(hooks, stopping, shutdown).await;
@@ -137,10 +137,10 @@ impl Notifier {
             (NotifiedQuorums::default(), NotifiedRealServers::default());
         // Pending real server notifications. Discarded when the state changes.
         let mut backlog = None;
-        self.configure();
-        inputs.wait_for_startup().await;
+        self.apply_current_config();
+        inputs.wait_for_initial_eligibility().await;
         loop {
-            while !self.configure() {
+            while !self.apply_current_config() {
                 if inputs.config.changed().await.is_err() {
                     return;
                 }
@@ -171,14 +171,14 @@ impl Notifier {
                 self.notify(&change.arguments(), deadline).await;
                 real_servers.mark_notified(&change);
             } else {
-                inputs.changed().await;
+                inputs.wait_for_change().await;
                 backlog = None;
             }
         }
     }
 
-    /// Applies the current configuration, which may have been reloaded. Returns whether there is anything to call.
-    fn configure(&mut self) -> bool {
+    /// Applies the current configuration, which may have been reloaded. Returns whether the subscriber is enabled.
+    fn apply_current_config(&mut self) -> bool {
         let is_enabled = self.subscriber.configure(&self.hooks.config.borrow());
         if let Sink::Fifo(path) = &self.subscriber.way
             && self.fifo.as_ref().is_none_or(|(current_path, _)| current_path != path)
@@ -239,17 +239,17 @@ impl Notifier {
     }
 }
 
-/// Records a script's result. A failure remains until the script succeeds for the same VIP group, or for any subject of
-/// the same kind (service or real server).
+/// Records a notify script's result. A failure for a VIP group is cleared by a success for that group. A failure for a
+/// service or real server is cleared by a success for any service or any real server, respectively.
 fn record_result(hooks: &Hooks, script: &str, arguments: &[String], result: Result<(), String>) {
     let result = hooks.log_script_result(script, &arguments.join(" "), result);
     let subject = if arguments[0] == "INSTANCE" { &arguments[1] } else { &arguments[0] };
     let key = (script.to_owned(), subject.clone());
-    hooks.results.send_modify(|results| match result {
+    hooks.script_results.send_modify(|results| match result {
         Err(error) if !arguments.iter().any(|argument| argument == NotifyState::Deleted.name()) => {
-            drop(results.failing.insert(key, error));
+            drop(results.current_failures.insert(key, error));
         }
-        Ok(()) | Err(_) => drop(results.failing.remove(&key)),
+        Ok(()) | Err(_) => drop(results.current_failures.remove(&key)),
     });
 }
 

@@ -21,7 +21,7 @@ use crate::tls::fingerprint::key_of;
 ///
 /// If rustls supports none of the default protocol versions.
 pub fn with_pin(pin: Pin) -> Result<Arc<ClientConfig>, Error> {
-    let provider = provider();
+    let provider = crypto_provider();
     let verifier = Arc::new(PinnedCaVerifier { pin, provider: Arc::clone(&provider) });
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
@@ -39,17 +39,17 @@ pub fn with_pin(pin: Pin) -> Result<Arc<ClientConfig>, Error> {
 pub fn with_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
         .build()
         .map_err(|error| Error::General(error.to_string()))?;
-    let config = ClientConfig::builder_with_provider(provider())
+    let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()?
         .with_webpki_verifier(verifier)
         .with_no_client_auth();
     Ok(with_grpc_alpn(config))
 }
 
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -139,7 +139,7 @@ mod tests {
     fn server_is_trusted_only_if_signed_by_the_pinned_ca() {
         let (pinned_ca, other_ca) =
             (Issuer::generate("web").unwrap(), Issuer::generate("web").unwrap());
-        let verifier = PinnedCaVerifier { pin: pinned_ca.pin(), provider: provider() };
+        let verifier = PinnedCaVerifier { pin: pinned_ca.pin(), provider: crypto_provider() };
         let name = ServerName::try_from(SERVER_NAME).unwrap();
         let verify = |leaf: &CertificateDer<'_>, rest: &[CertificateDer<'_>]| {
             verifier.verify_server_cert(leaf, rest, &name, &[], UnixTime::now())

@@ -19,7 +19,7 @@ use crate::fleet::node_status::NodeResponses;
 use crate::tls::fingerprint::Pin;
 
 /// Returns each member's progress in the current CA rotation, or `None` for an unreachable member.
-pub fn member_progress<'a>(
+pub fn rotation_progress_by_member<'a>(
     state: &'a State,
     answers: &'a NodeResponses,
 ) -> impl Iterator<Item = (&'a Member, Option<NodeProgress>)> {
@@ -68,7 +68,7 @@ pub async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
 pub(crate) fn rotation_status(state: &State, answers: &NodeResponses) -> Option<v1::Rotation> {
     let rotation = state.authorities().rotation.as_ref()?;
     let name = |id: NodeId| state.member(id).map(|member| member.name.clone());
-    let waits_for = match state.authorities().next(member_progress(state, answers)) {
+    let waits_for = match state.authorities().next(rotation_progress_by_member(state, answers)) {
         Next::Wait(blockers) => blockers,
         Next::Nothing | Next::Take(_) | Next::Again => Vec::new(),
     };

@@ -54,7 +54,7 @@ pub struct Subject<'a> {
 /// A CA certificate with its private key.
 pub struct Issuer {
     issuer: rcgen::Issuer<'static, KeyPair>,
-    certificate: String,
+    certificate_pem: String,
 }
 
 impl std::fmt::Debug for Issuer {
@@ -78,8 +78,8 @@ impl Issuer {
         let now = SystemTime::now();
         params.not_before = (now - MAX_CLOCK_SKEW).into();
         params.not_after = (now + CA_LIFETIME).into();
-        let certificate = params.self_signed(&key).map_err(IssueError::Sign)?.pem();
-        Ok(Self { issuer: rcgen::Issuer::new(params, key), certificate })
+        let certificate_pem = params.self_signed(&key).map_err(IssueError::Sign)?.pem();
+        Ok(Self { issuer: rcgen::Issuer::new(params, key), certificate_pem })
     }
 
     /// Loads a CA from its PEM certificate and key.
@@ -95,7 +95,7 @@ impl Issuer {
         let keys_match =
             public_key(certificate).is_some_and(|certificate_key| certificate_key == expected_key);
         match keys_match {
-            true => Ok(Self { issuer, certificate: certificate.to_owned() }),
+            true => Ok(Self { issuer, certificate_pem: certificate.to_owned() }),
             false => Err(IssueError::Mismatch),
         }
     }
@@ -103,7 +103,7 @@ impl Issuer {
     /// Returns the CA certificate as PEM.
     #[must_use]
     pub fn certificate(&self) -> &str {
-        &self.certificate
+        &self.certificate_pem
     }
 
     /// Returns the private key as PEM. It must go only to a local file or to other directors.
@@ -121,7 +121,7 @@ impl Issuer {
     /// Returns the public part of the CA, as stored in the replicated state.
     #[must_use]
     pub fn public(&self) -> Authority {
-        Authority { pin: self.pin().bytes(), certificate: self.certificate.clone() }
+        Authority { pin: self.pin().bytes(), certificate: self.certificate_pem.clone() }
     }
 
     /// Returns the PEM trust bundle for nodes with a certificate from this CA: this CA and, during a rotation, the
@@ -132,7 +132,7 @@ impl Issuer {
         match all.iter().any(|authority| authority.pin == self.pin().bytes()) {
             true => all.iter().map(|authority| authority.certificate.as_str()).collect(),
             // The applied state is lagging.
-            false => self.certificate.clone(),
+            false => self.certificate_pem.clone(),
         }
     }
 
@@ -216,7 +216,7 @@ impl Issuer {
         params.not_after = (now + lifetime).into();
         let certificate =
             params.signed_by(&request.key, &self.issuer).map_err(IssueError::Sign)?.pem();
-        Ok(format!("{certificate}{}", self.certificate))
+        Ok(format!("{certificate}{}", self.certificate_pem))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Builds the response that a newly admitted node needs to start.
 
-use lvsmesh_core::document::STRICT_PAIR_WARNING;
+use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
 use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
@@ -31,7 +31,7 @@ format!("node {name} has the same address, {grpc}; if it is gone, run `lvsctl no
 });
         Ok(JoinResponse {
             warnings: strict_pair
-                .then(|| format!("{}; {}", STRICT_PAIR_WARNING.0, STRICT_PAIR_WARNING.1))
+                .then(|| format!("{}; {}", STRICT_TWO_VOTER_WARNING.0, STRICT_TWO_VOTER_WARNING.1))
                 .into_iter()
                 .chain(conflicts)
                 .collect(),

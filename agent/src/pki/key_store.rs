@@ -52,7 +52,7 @@ pub struct CertificateBundle {
 #[derive(Clone, Debug)]
 pub struct KeyStore {
     dir: PathBuf,
-    /// At most two CAs, the signing CA first.
+    /// The CAs whose private key this node has: at most two, the signing CA first.
     issuers: watch::Sender<Vec<Arc<Issuer>>>,
 }
 
@@ -299,7 +299,7 @@ mod tests {
         let bundle = CertificateBundle { certificate, authority: issuer.certificate().to_owned() };
         keys.store(&key, &bundle).unwrap();
         assert!(KeyStore::exists_in(dir.path()) && keys.issuer().is_none());
-        let credentials = Credentials::load_built_in(&keys.files(), "lvs-1").unwrap();
+        let credentials = Credentials::load_issued_by_built_in_ca(&keys.files(), "lvs-1").unwrap();
         credentials.check_fleet("web").unwrap();
         let second_request = Request::read(&keys.request().unwrap()).unwrap();
         assert_eq!(second_request.fingerprint(), request.fingerprint());

@@ -20,10 +20,10 @@ const FETCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(pki: Pki, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(sync_keys(&pki)).await;
+    shutdown.run_until_cancelled(sync_lease_keys(&pki)).await;
 }
 
-async fn sync_keys(pki: &Pki) {
+async fn sync_lease_keys(pki: &Pki) {
     let keyring = &pki.lease_keyring;
     let mut applied = pki.fleet.raft.state.clone();
     let mut last_error = None;

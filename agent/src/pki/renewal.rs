@@ -38,13 +38,13 @@ pub async fn run(pki: Pki, shutdown: CancellationToken) {
         };
         tokio::join!(
             maintain_certificate(&pki, keys, credentials),
-            sync_member_keys(&pki.fleet, credentials)
+            sync_member_key_fingerprints(&pki.fleet, credentials)
         );
     };
     shutdown.run_until_cancelled(work).await;
 }
 
-async fn sync_member_keys(fleet: &FleetHandle, credentials: &Credentials) {
+async fn sync_member_key_fingerprints(fleet: &FleetHandle, credentials: &Credentials) {
     let mut applied = fleet.raft.state.clone();
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
@@ -129,9 +129,9 @@ async fn maintain_certificate(pki: &Pki, keys: &KeyStore, credentials: &Credenti
     }
 }
 
-/// Updates the trusted CAs and CA keys from the replicated state. Returns whether the signing CA is no longer the
-/// issuer of this node's certificate. If the state does not contain that issuer, the state is lagging and the files are
-/// left unchanged.
+/// Updates the trusted CAs and CA keys from the replicated state. Returns whether this node's certificate must be
+/// renewed because a new CA now signs. Changes no file while the state lags and does not yet list the CA that issued
+/// the certificate.
 fn sync_trusted_cas(
     state: &State,
     keys: &KeyStore,

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::ca_replacement::{begin, member_progress};
+use super::ca_replacement::{begin, rotation_progress_by_member};
 use super::handle::Pki;
 use super::lease_keyring::digest;
 use crate::fleet::handle::FleetHandle;
@@ -88,7 +88,7 @@ async fn advance_ca_rotation(
     state: &State,
     responses: &NodeResponses,
 ) -> Result<(), String> {
-    match state.authorities().next(member_progress(state, responses)) {
+    match state.authorities().next(rotation_progress_by_member(state, responses)) {
         Next::Nothing | Next::Wait(_) => Ok(()),
         Next::Take(step) => {
             match &step {

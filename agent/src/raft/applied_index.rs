@@ -17,15 +17,14 @@ use super::sole_voter_record::SoleVoterRecord;
 
 const FILE_NAME: &str = "applied";
 
-/// The open `applied` file in the run directory.
+/// The `applied` file in the run directory, which records the last applied entry across agent restarts.
 #[derive(Debug)]
 pub struct AppliedIndex {
     file: File,
-    /// The fleet and node that the record belongs to.
-    owner: String,
+    fleet_and_node: String,
     /// Index and term of the last entry that a previous run applied.
-    pub(crate) previous_run: Option<(u64, u64)>,
-    pub(super) sole_voter: SoleVoterRecord,
+    pub(crate) previous_run_applied: Option<(u64, u64)>,
+    pub(super) sole_voter_record: SoleVoterRecord,
 }
 
 impl AppliedIndex {
@@ -35,28 +34,33 @@ impl AppliedIndex {
     ///
     /// If the file cannot be opened.
     pub fn open(run_dir: &Path, fleet: &str, node: NodeId) -> io::Result<Self> {
-        let owner = format!("{fleet} {node}");
+        let fleet_and_node = format!("{fleet} {node}");
         let path = run_dir.join(FILE_NAME);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        let previous_run =
-            io::read_to_string(&file).ok().and_then(|text| parse_record(&text, &owner));
-        if previous_run.is_none() {
+        let previous_run_applied =
+            io::read_to_string(&file).ok().and_then(|text| parse_record(&text, &fleet_and_node));
+        if previous_run_applied.is_none() {
             // Truncate, because the old content may be longer than a new record.
             file.set_len(0)?;
         }
-        Ok(Self { sole_voter: SoleVoterRecord::new(run_dir, &owner), file, owner, previous_run })
+        Ok(Self {
+            sole_voter_record: SoleVoterRecord::new(run_dir, &fleet_and_node),
+            file,
+            fleet_and_node,
+            previous_run_applied,
+        })
     }
 
-    /// Returns the input that restores the previous run's commit index.
-    pub(super) fn recovered_commit(&self) -> Option<NodeInput> {
-        self.previous_run.map(|(index, term)| NodeInput::Committed { index, term })
+    /// Returns a [`NodeInput::Committed`] for the last entry that the agent's previous run applied.
+    pub(super) fn recovered_commit_input(&self) -> Option<NodeInput> {
+        self.previous_run_applied.map(|(index, term)| NodeInput::Committed { index, term })
     }
 
-    /// Overwrites the record in one system call. Records have a fixed length.
-    pub(crate) fn record(&self, index: u64, term: u64) {
+    /// Records the last applied entry. One system call overwrites the record, because its length is fixed.
+    pub(crate) fn record_applied(&self, index: u64, term: u64) {
         if let Err(error) =
-            self.file.write_all_at(format_record(&self.owner, index, term).as_bytes(), 0)
+            self.file.write_all_at(format_record(&self.fleet_and_node, index, term).as_bytes(), 0)
         {
             tracing::warn!(%error, "cannot write the applied index file; after a crash, the agent may briefly apply an older configuration");
         }
@@ -84,21 +88,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damaged_or_foreign_record_is_ignored() {
+    fn record_is_ignored_when_damaged_or_from_another_node_or_fleet() {
         let dir = tempfile::tempdir().unwrap();
         let open = |fleet, node| AppliedIndex::open(dir.path(), fleet, NodeId(node)).unwrap();
-        assert_eq!(open("web", 2).previous_run, None);
-        open("web", 2).record(41, 3);
-        open("web", 2).record(7, 2);
-        assert_eq!(open("web", 2).previous_run, Some((7, 2)));
+        assert_eq!(open("web", 2).previous_run_applied, None);
+        open("web", 2).record_applied(41, 3);
+        open("web", 2).record_applied(7, 2);
+        assert_eq!(open("web", 2).previous_run_applied, Some((7, 2)));
         let damaged = fs::read_to_string(dir.path().join(FILE_NAME)).unwrap().replacen('7', "9", 1);
         fs::write(dir.path().join(FILE_NAME), damaged).unwrap();
-        assert_eq!(open("web", 2).previous_run, None, "damaged");
-        open("web", 2).record(7, 2);
-        assert_eq!(open("web", 3).previous_run, None, "another node");
-        open("a-longer-name", 2).record(7, 2);
-        assert_eq!(open("web", 2).previous_run, None, "another fleet");
-        open("web", 2).record(8, 2);
-        assert_eq!(open("web", 2).previous_run, Some((8, 2)), "nothing is left of the longer line");
+        assert_eq!(open("web", 2).previous_run_applied, None, "damaged");
+        open("web", 2).record_applied(7, 2);
+        assert_eq!(open("web", 3).previous_run_applied, None, "another node");
+        open("a-longer-name", 2).record_applied(7, 2);
+        assert_eq!(open("web", 2).previous_run_applied, None, "another fleet");
+        open("web", 2).record_applied(8, 2);
+        assert_eq!(
+            open("web", 2).previous_run_applied,
+            Some((8, 2)),
+            "nothing is left of the longer line"
+        );
     }
 }

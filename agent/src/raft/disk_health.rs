@@ -25,7 +25,7 @@ const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct WriteMonitor {
     /// Monotonic start time of the current write, or 0 if there is none.
-    started_at: AtomicU64,
+    write_started_at: AtomicU64,
     peak_latency: Peak,
     stopping: AtomicBool,
 }
@@ -33,16 +33,17 @@ pub(super) struct WriteMonitor {
 impl WriteMonitor {
     /// Runs `write` and records its latency.
     pub(super) fn time_write<T>(&self, write: impl FnOnce() -> T) -> T {
-        self.started_at.store(raw_now().0, Ordering::Relaxed);
+        self.write_started_at.store(raw_now().0, Ordering::Relaxed);
         let result = write();
-        self.peak_latency.record(raw_now().since(Mono(self.started_at.swap(0, Ordering::Relaxed))));
+        self.peak_latency
+            .record(raw_now().since(Mono(self.write_started_at.swap(0, Ordering::Relaxed))));
         result
     }
 
     /// Returns the highest latency among recent writes and the write in progress.
     pub(super) fn max_latency(&self) -> Duration {
-        let started_at =
-            Some(self.started_at.load(Ordering::Relaxed)).filter(|started_at| *started_at != 0);
+        let started_at = Some(self.write_started_at.load(Ordering::Relaxed))
+            .filter(|started_at| *started_at != 0);
         started_at
             .map_or(Duration::ZERO, |started_at| raw_now().since(Mono(started_at)))
             .max(self.peak_latency.get())
@@ -50,7 +51,7 @@ impl WriteMonitor {
 
     /// Returns a fault message if the current write has hung.
     pub(super) fn hung_write_fault(&self) -> Option<String> {
-        let started_at = self.started_at.load(Ordering::Relaxed);
+        let started_at = self.write_started_at.load(Ordering::Relaxed);
         (started_at != 0 && raw_now().since(Mono(started_at)) >= HUNG_WRITE_TIMEOUT).then(|| {
             format!(
                 "a write to the Raft log has not finished within {} s",
@@ -85,27 +86,29 @@ impl WriteMonitor {
     }
 }
 
-/// Returns the path of the file that marks `log` as regressed. The file contains the node ID, so that it does not apply
-/// to the log of a later join.
-fn marker_path(log: &Path) -> PathBuf {
+/// Returns the path of the file that marks `log` as having lost acknowledged entries. The file contains the node ID, so
+/// that it does not apply to the log of a later join.
+fn regression_marker_path(log: &Path) -> PathBuf {
     log.with_extension("regressed")
 }
 
-fn marker_contents(id: Option<NodeId>) -> String {
+fn regression_marker_contents(id: Option<NodeId>) -> String {
     format!("{}\n", id.unwrap_or_default())
 }
 
-/// Marks the log as regressed so that it never votes again, because a later leader could not detect the loss.
+/// Marks the log as having lost acknowledged entries, so that it never votes again: a later leader cannot detect that.
 pub(super) fn mark_regressed(store: &impl LogStore) {
-    if let Err(error) = std::fs::write(marker_path(store.path()), marker_contents(store.id())) {
+    if let Err(error) =
+        std::fs::write(regression_marker_path(store.path()), regression_marker_contents(store.id()))
+    {
         tracing::error!(%error, "cannot mark the Raft log as having lost entries; after a restart, this node could vote with an incomplete log");
     }
 }
 
 /// Returns whether the log of node `id` is marked as having lost acknowledged entries.
 pub(crate) fn is_regressed(log: &Path, id: NodeId) -> bool {
-    std::fs::read_to_string(marker_path(log))
-        .is_ok_and(|marked| marked == marker_contents(Some(id)))
+    std::fs::read_to_string(regression_marker_path(log))
+        .is_ok_and(|marked| marked == regression_marker_contents(Some(id)))
 }
 
 pub(super) fn check_not_regressed(store: &impl LogStore) -> Result<(), StoreError> {
@@ -115,9 +118,9 @@ pub(super) fn check_not_regressed(store: &impl LogStore) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Removes the regression marker. Safe for a log that starts afresh, because no node relies on its old
-/// acknowledgements.
+/// Removes the file that marks `log` as having lost acknowledged entries. Safe for a new log, because no node relies on
+/// its old acknowledgements.
 pub fn clear_regressed(log: &Path) {
     // There is usually no marker.
-    drop(std::fs::remove_file(marker_path(log)));
+    drop(std::fs::remove_file(regression_marker_path(log)));
 }

@@ -38,7 +38,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(TICK_MS);
 /// Ticks that a non-voter processes per wakeup. It neither votes nor sends heartbeats, and most nodes of a large fleet
 /// are non-voters.
 const NON_VOTER_TICK_BATCH: u32 = 100;
-/// Limits the jobs in one round, and so the delay of the first job's reply.
+/// Maximum number of jobs handled before one log flush. Limits the delay of the first job's reply.
 const MAX_JOBS_PER_ROUND: usize = 1024;
 
 /// Transport for outgoing Raft messages. Called on the Raft thread, so it must not block.
@@ -47,8 +47,7 @@ pub trait Outbound: Send + 'static {
     fn send(&mut self, messages: Vec<Message>);
 }
 
-/// Callback that forwards vote gate requests, terms and voters to the lease thread. Called on the Raft thread, so it
-/// must not block.
+/// Callback that forwards vote gate requests, terms and voters to the lease thread. Must not block the Raft thread.
 pub type NotifyLease = Box<dyn Fn(Input) + Send>;
 
 /// Thresholds for log compaction. Reaching either maximum triggers a snapshot.
@@ -73,7 +72,7 @@ enum Waiter {
     Change(oneshot::Sender<Result<(), ProposeError>>),
 }
 
-/// A response that is deferred until the state is published.
+/// A reply to a proposal or membership change, sent only after the resulting state is published.
 #[derive(Debug)]
 enum Response {
     Outcome(Outcome),
@@ -90,10 +89,10 @@ struct Driver<S: LogStore, O> {
     notify_lease: NotifyLease,
     state_tx: watch::Sender<Applied>,
     status_tx: watch::Sender<RaftStatus>,
-    waiters: BTreeMap<u64, Waiter>,
+    waiters_by_request: BTreeMap<u64, Waiter>,
     /// Writes to perform after the next flush.
     deferred_writes: Vec<(DirectWrite, oneshot::Sender<bool>)>,
-    lease_view: LeaseView,
+    sent_to_lease_thread: LeaseThreadView,
     compaction: Compaction,
     leader_seen_at: Arc<AtomicU64>,
     write_monitor: Arc<WriteMonitor>,
@@ -105,10 +104,10 @@ struct Driver<S: LogStore, O> {
 
 /// The values last sent to the lease thread.
 #[derive(Debug, Default)]
-struct LeaseView {
-    view: RaftView,
+struct LeaseThreadView {
+    raft_view: RaftView,
     voters: BTreeSet<NodeId>,
-    applied: u64,
+    applied_index: u64,
 }
 
 /// Opens the node, restores its state, and starts the thread.
@@ -127,7 +126,7 @@ where
     let proposer = getrandom::u64().map_err(|error| RaftError::System(error.into()))?;
     let (sender, receiver) = new_inbox(proposer);
     let (mut node, mut effects) = Node::new(store, priority)?;
-    if let Some(committed) = applied_index.as_ref().and_then(AppliedIndex::recovered_commit) {
+    if let Some(committed) = applied_index.as_ref().and_then(AppliedIndex::recovered_commit_input) {
         effects.extend(node.step(committed)?);
     }
     let (state_tx, state_rx) = watch::channel(Applied::default());
@@ -141,9 +140,9 @@ where
         notify_lease,
         state_tx,
         status_tx,
-        waiters: BTreeMap::new(),
+        waiters_by_request: BTreeMap::new(),
         deferred_writes: Vec::new(),
-        lease_view: LeaseView::default(),
+        sent_to_lease_thread: LeaseThreadView::default(),
         compaction,
         leader_seen_at: Arc::default(),
         write_monitor: Arc::default(),
@@ -153,7 +152,9 @@ where
     driver.replay_effects(effects)?;
     driver.joining = driver.state_machine.state().applied() == 0;
     driver.node.set_directors(driver.state_machine.state());
-    if let Some(position) = driver.applied_index.as_ref().and_then(|it| it.sole_voter.read()) {
+    if let Some(position) =
+        driver.applied_index.as_ref().and_then(|it| it.sole_voter_record.read_position())
+    {
         driver.node.allow_leading_alone(position);
     }
     let mut effects = Vec::new();
@@ -229,12 +230,12 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 }
                 ticks = if self.node.view().is_voter() { 1 } else { NON_VOTER_TICK_BATCH };
                 next_tick = (next_tick + TICK_INTERVAL * ticks).max(now);
-                self.waiters.retain(|_, waiter| !waiter.is_cancelled());
+                self.waiters_by_request.retain(|_, waiter| !waiter.is_cancelled());
             }
             self.write_monitor.time_write(|| self.node.flush(&mut effects))?;
             self.node.record_flush_latency(now.elapsed());
             // Must precede the messages that allow the other voter to stop.
-            self.record_sole_voter(self.node.sole_voter_record());
+            self.update_sole_voter_record(self.node.sole_voter_record());
             self.execute_effects(std::mem::take(&mut effects))?;
             self.perform_deferred_writes()?;
             self.compact_if_due()?;
@@ -249,7 +250,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         let input = match job {
             Job::Stop => return false,
             Job::Messages(messages) => {
-                self.inbox.release_capacity(messages.len());
+                self.inbox.release_message_capacity(messages.len());
                 if self.retired {
                     return true;
                 }
@@ -261,7 +262,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             Job::Retire => {
                 self.retired = true;
                 let status = self.node.view().clone();
-                self.update_lease_view(&status);
+                self.update_lease_thread(&status);
                 NodeInput::StepDown { term: status.term }
             }
             // A node that was removed must not help to elect a leader.
@@ -275,7 +276,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 Directive::HandOver { term, to } => NodeInput::HandOver { term, to },
             },
             Job::Propose { request, data, reply } => {
-                self.waiters.insert(request, Waiter::Proposal(reply));
+                self.waiters_by_request.insert(request, Waiter::Proposal(reply));
                 NodeInput::Propose { request, data }
             }
             Job::GetLastLogPosition(reply) => {
@@ -284,7 +285,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             }
             Job::Consent(requester, last, reply) => {
                 let decision = self.node.consent(requester, last);
-                if !self.retired && (decision.is_err() || self.record_sole_voter(None)) {
+                if !self.retired && (decision.is_err() || self.update_sole_voter_record(None)) {
                     let _sent = reply.send(decision);
                 }
                 return true;
@@ -301,14 +302,14 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 return true;
             }
             Job::Change { request, change, reply } => {
-                if matches!(change, Change::Promote(_)) && !self.record_sole_voter(None) {
+                if matches!(change, Change::Promote(_)) && !self.update_sole_voter_record(None) {
                     tracing::error!(
                         "cannot delete `sole-voter` in run_dir; no voter is added until it is gone"
                     );
                     let _sent = reply.send(Err(ProposeError::Busy));
                     return true;
                 }
-                self.waiters.insert(request, Waiter::Change(reply));
+                self.waiters_by_request.insert(request, Waiter::Change(reply));
                 NodeInput::Change { request, change }
             }
             Job::Write(write, reply) => {
@@ -322,8 +323,10 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         true
     }
 
-    fn record_sole_voter(&mut self, position: Option<LogPosition>) -> bool {
-        self.applied_index.as_mut().is_none_or(|records| records.sole_voter.set(position))
+    fn update_sole_voter_record(&mut self, position: Option<LogPosition>) -> bool {
+        self.applied_index
+            .as_mut()
+            .is_none_or(|records| records.sole_voter_record.write_or_delete(position))
     }
 
     fn execute_effects(&mut self, effects: Vec<NodeEffect>) -> Result<(), RaftError> {
@@ -382,7 +385,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         }
         if let (Some(applied_index), Some((index, term))) = (&self.applied_index, last_applied) {
             // Record the index before anything acts on the new state.
-            applied_index.record(index, term);
+            applied_index.record_applied(index, term);
         }
         if state_changed {
             self.node.set_directors(self.state_machine.state());
@@ -396,11 +399,11 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             self.state_tx.send_replace(self.state_machine.to_applied());
         }
         if let Some(status) = view {
-            self.update_lease_view(&status);
+            self.update_lease_thread(&status);
             self.status_tx.send_replace(status);
         }
         for (request, response) in responses {
-            if let Some(waiter) = self.waiters.remove(&request) {
+            if let Some(waiter) = self.waiters_by_request.remove(&request) {
                 waiter.respond(response);
             }
         }
@@ -429,20 +432,20 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
     }
 
     /// Sends the voters, term, leader and applied index to the lease thread if they have changed.
-    fn update_lease_view(&mut self, status: &RaftStatus) {
+    fn update_lease_thread(&mut self, status: &RaftStatus) {
         // A non-voter neither holds nor campaigns.
         let voters = if self.retired { BTreeSet::new() } else { status.lease_voters() };
-        if self.lease_view.voters != voters {
-            self.lease_view.voters.clone_from(&voters);
+        if self.sent_to_lease_thread.voters != voters {
+            self.sent_to_lease_thread.voters.clone_from(&voters);
             (self.notify_lease)(Input::Voters(voters));
         }
         let view = RaftView { term: status.term, leader: status.leader, settled: status.settled };
-        if self.lease_view.view != view {
-            self.lease_view.view = view;
+        if self.sent_to_lease_thread.raft_view != view {
+            self.sent_to_lease_thread.raft_view = view;
             (self.notify_lease)(Input::Raft(view));
         }
-        if self.lease_view.applied != status.applied {
-            self.lease_view.applied = status.applied;
+        if self.sent_to_lease_thread.applied_index != status.applied {
+            self.sent_to_lease_thread.applied_index = status.applied;
             (self.notify_lease)(Input::Applied(status.applied));
         }
     }

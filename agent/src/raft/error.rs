@@ -43,7 +43,7 @@ impl RaftError {
     }
 }
 
-/// The reason why a proposal has no outcome.
+/// The reason why a proposal or membership change failed, or could not be confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node is not the leader. The proposal had no effect.

@@ -35,7 +35,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of self-reported peer addresses to keep, for peers that are missing from the applied state.
-const MAX_ADVERTISED_ADDRESSES: usize = 64;
+const MAX_PEER_REPORTED_ADDRESSES: usize = 64;
 
 /// A cloneable handle for sending requests to the Raft thread and watching its state.
 #[derive(Clone, Debug)]
@@ -43,15 +43,15 @@ pub struct RaftHandle {
     /// The newest applied state.
     pub state: watch::Receiver<Applied>,
     pub status: watch::Receiver<RaftStatus>,
-    /// Whether this node may have voted or led before the agent started, and so may have made promises that it has no
-    /// record of.
+    /// Whether this node may have voted or led before the agent started, and so may have made lease promises that it
+    /// has no record of.
     pub voted_before: bool,
     inbox: Inbox,
     leader_seen_at: Arc<AtomicU64>,
     write_monitor: Arc<WriteMonitor>,
     membership_rejected: Arc<Notify>,
     stopping: Arc<AtomicBool>,
-    advertised_addresses: Arc<watch::Sender<BTreeMap<NodeId, SocketAddr>>>,
+    peer_reported_addresses: Arc<watch::Sender<BTreeMap<NodeId, SocketAddr>>>,
 }
 
 impl RaftHandle {
@@ -63,7 +63,7 @@ impl RaftHandle {
         leader_seen_at: Arc<AtomicU64>,
         write_monitor: Arc<WriteMonitor>,
     ) -> Self {
-        let advertised_addresses = Arc::new(watch::Sender::default());
+        let peer_reported_addresses = Arc::new(watch::Sender::default());
         Self {
             state,
             status,
@@ -73,7 +73,7 @@ impl RaftHandle {
             write_monitor,
             membership_rejected: Arc::default(),
             stopping: Arc::default(),
-            advertised_addresses,
+            peer_reported_addresses,
         }
     }
 
@@ -123,7 +123,7 @@ impl RaftHandle {
         let proposal = async {
             let (reply, reply_rx) = oneshot::channel();
             let traceparent = propagate::current_traceparent();
-            let (proposer, request) = self.inbox.next_request();
+            let (proposer, request) = self.inbox.next_request_id();
             let data = convert::encode_entry_at(unix_ms, &command, &traceparent, proposer, request);
             self.inbox.send(Job::Propose { request, data, reply });
             wait_for_reply(reply_rx).await
@@ -139,7 +139,7 @@ impl RaftHandle {
     /// As [`RaftHandle::propose`], or if another change is pending.
     pub async fn change(&self, change: Change) -> Result<(), ProposeError> {
         let (reply, reply_rx) = oneshot::channel();
-        let (_, request) = self.inbox.next_request();
+        let (_, request) = self.inbox.next_request_id();
         self.inbox.send(Job::Change { request, change, reply });
         wait_for_reply(reply_rx).await
     }
@@ -147,31 +147,31 @@ impl RaftHandle {
     /// Makes a test write, and returns whether it succeeded and left space for an election. A frozen or full disk shows
     /// no fault until something is written.
     pub async fn sync(&self) -> bool {
-        self.request_write(DirectWrite::Sync).await
+        self.request_direct_write(DirectWrite::Sync).await
     }
 
     /// Demotes `peer`, the other of two voters, without its consent. Returns whether it was demoted.
     pub async fn exclude(&self, peer: NodeId) -> bool {
-        self.request_write(DirectWrite::Exclude(peer)).await
+        self.request_direct_write(DirectWrite::Exclude(peer)).await
     }
 
-    /// See [`super::node::Node::force_sole_voter`]. Returns whether `peer` was demoted.
+    /// Makes this node the only voter when an admin asserts that `peer` is dead. Returns whether `peer` was demoted.
     pub(crate) async fn force_sole_voter(&self, peer: NodeId) -> bool {
-        self.request_write(DirectWrite::ForceSoleVoter(peer)).await
+        self.request_direct_write(DirectWrite::ForceSoleVoter(peer)).await
     }
 
     /// Returns the term and index of the last log entry, or `None` if the Raft thread does not reply.
     pub(crate) async fn last_log_position(&self) -> Option<LogPosition> {
-        self.query(Job::GetLastLogPosition).await
+        self.query_raft_thread(Job::GetLastLogPosition).await
     }
 
-    /// See [`super::node::Node::grant_consent`]. Returns `None` if the Raft thread does not reply.
-    pub(crate) async fn grant_consent(
+    /// Consents to `requester` leading as sole voter, or objects. Returns `None` if the Raft thread does not reply.
+    pub(crate) async fn grant_sole_voter_consent(
         &self,
         requester: NodeId,
         requester_last_log: LogPosition,
     ) -> Option<Result<(), Objection>> {
-        self.query(|reply| Job::Consent(requester, requester_last_log, reply)).await
+        self.query_raft_thread(|reply| Job::Consent(requester, requester_last_log, reply)).await
     }
 
     /// Allows this node to lead as sole voter, after every other director has consented to a log that ends at
@@ -217,11 +217,11 @@ impl RaftHandle {
         })
     }
 
-    async fn request_write(&self, write: DirectWrite) -> bool {
-        self.query(|reply| Job::Write(write, reply)).await == Some(true)
+    async fn request_direct_write(&self, write: DirectWrite) -> bool {
+        self.query_raft_thread(|reply| Job::Write(write, reply)).await == Some(true)
     }
 
-    async fn query<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Option<T> {
+    async fn query_raft_thread<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Option<T> {
         if self.fault().is_some() {
             return None;
         }
@@ -251,9 +251,9 @@ impl RaftHandle {
     /// Records the gRPC address that `peer` reports for itself. Ignores an empty or invalid address.
     pub fn record_peer_address(&self, peer: NodeId, address: &str) {
         let Ok(address) = address.parse() else { return };
-        self.advertised_addresses.send_if_modified(|addresses| {
+        self.peer_reported_addresses.send_if_modified(|addresses| {
             let has_room =
-                addresses.len() < MAX_ADVERTISED_ADDRESSES || addresses.contains_key(&peer);
+                addresses.len() < MAX_PEER_REPORTED_ADDRESSES || addresses.contains_key(&peer);
             has_room && addresses.insert(peer, address) != Some(address)
         });
     }
@@ -262,7 +262,7 @@ impl RaftHandle {
     /// peers.
     #[must_use]
     pub fn watch_peer_addresses(&self) -> watch::Receiver<BTreeMap<NodeId, SocketAddr>> {
-        self.advertised_addresses.subscribe()
+        self.peer_reported_addresses.subscribe()
     }
 
     /// Queues a directive from the lease thread. Never blocks.
@@ -288,7 +288,7 @@ impl RaftHandle {
         self.membership_rejected.notify_one();
     }
 
-    /// Waits until [`Self::report_membership_rejected`] is called.
+    /// Waits until a peer closes a stream because it does not consider this node a member.
     pub async fn wait_for_membership_rejection(&self) {
         self.membership_rejected.notified().await;
     }

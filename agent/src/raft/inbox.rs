@@ -21,15 +21,15 @@ const MAX_QUEUED_MESSAGES: usize = 4096;
 /// A command from the lease thread to the Raft thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Directive {
-    /// Perform the gated step with this ticket.
+    /// Perform the vote or campaign that is parked at the vote gate under this ticket.
     Pass(u64),
-    /// Discard the gated step with this ticket.
+    /// Discard the vote or campaign that is parked at the vote gate under this ticket.
     Drop(u64),
     /// Start an election.
     Campaign,
     /// Step down, if still in `term`.
     StepDown { term: u64 },
-    /// Transfer leadership of `term`, and step down even if the transfer fails.
+    /// Transfer leadership if still in `term`, and step down even if the transfer fails.
     HandOver {
         term: u64,
         /// The successor.
@@ -58,7 +58,7 @@ pub(super) enum Job {
     GetLastLogPosition(oneshot::Sender<LogPosition>),
     /// Another director requests consent to lead as sole voter.
     Consent(NodeId, LogPosition, oneshot::Sender<Result<(), Objection>>),
-    /// All other directors have consented to a log that ends at this position.
+    /// Allow leading as sole voter: all other directors have consented to a log that ends at this position.
     LeadAlone(LogPosition),
     StopCampaigning,
     Retire,
@@ -73,33 +73,33 @@ pub(super) enum DirectWrite {
     ForceSoleVoter(NodeId),
 }
 
-/// The sending half of the queue.
+/// The sending half of the Raft thread's job queue.
 #[derive(Clone, Debug)]
 pub(super) struct Inbox {
     queue: mpsc::Sender<Job>,
-    queued_messages: Arc<AtomicUsize>,
+    queued_message_count: Arc<AtomicUsize>,
     proposer_id: u64,
     last_request_id: Arc<AtomicU64>,
 }
 
-/// The receiving half of the queue, owned by the Raft thread.
+/// The receiving half of the Raft thread's job queue.
 #[derive(Debug)]
 pub(super) struct InboxReceiver {
     pub(super) queue: mpsc::Receiver<Job>,
-    queued_messages: Arc<AtomicUsize>,
+    queued_message_count: Arc<AtomicUsize>,
 }
 
 /// Creates the queue. `proposer_id` identifies this process's entries in the log.
 pub(super) fn new_inbox(proposer_id: u64) -> (Inbox, InboxReceiver) {
     let (sender, receiver) = mpsc::channel();
-    let queued_messages = Arc::new(AtomicUsize::new(0));
+    let queued_message_count = Arc::new(AtomicUsize::new(0));
     let inbox = Inbox {
         queue: sender,
-        queued_messages: Arc::clone(&queued_messages),
+        queued_message_count: Arc::clone(&queued_message_count),
         proposer_id,
         last_request_id: Arc::default(),
     };
-    (inbox, InboxReceiver { queue: receiver, queued_messages })
+    (inbox, InboxReceiver { queue: receiver, queued_message_count })
 }
 
 impl Inbox {
@@ -110,8 +110,10 @@ impl Inbox {
 
     pub(super) fn send_messages(&self, messages: Vec<Message>) {
         let count = messages.len();
-        if self.queued_messages.fetch_add(count, Ordering::Relaxed) + count > MAX_QUEUED_MESSAGES {
-            self.queued_messages.fetch_sub(count, Ordering::Relaxed);
+        if self.queued_message_count.fetch_add(count, Ordering::Relaxed) + count
+            > MAX_QUEUED_MESSAGES
+        {
+            self.queued_message_count.fetch_sub(count, Ordering::Relaxed);
             tracing::debug!(count, "the Raft thread is overloaded; messages dropped");
             return;
         }
@@ -119,15 +121,15 @@ impl Inbox {
     }
 
     /// Returns the proposer ID and a new request ID.
-    pub(super) fn next_request(&self) -> (u64, u64) {
+    pub(super) fn next_request_id(&self) -> (u64, u64) {
         (self.proposer_id, self.last_request_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 }
 
 impl InboxReceiver {
     /// Frees the queue capacity of `count` received messages.
-    pub(super) fn release_capacity(&self, count: usize) {
-        self.queued_messages.fetch_sub(count, Ordering::Relaxed);
+    pub(super) fn release_message_capacity(&self, count: usize) {
+        self.queued_message_count.fetch_sub(count, Ordering::Relaxed);
     }
 }
 
@@ -143,7 +145,7 @@ mod tests {
         }
         inbox.send(Job::Directive(Directive::Campaign));
         assert_eq!(receiver.queue.try_iter().count(), MAX_QUEUED_MESSAGES + 1);
-        receiver.release_capacity(MAX_QUEUED_MESSAGES);
+        receiver.release_message_capacity(MAX_QUEUED_MESSAGES);
         inbox.send_messages(vec![Message::default()]);
         assert_eq!(receiver.queue.try_iter().count(), 1);
     }

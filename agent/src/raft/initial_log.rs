@@ -60,7 +60,7 @@ pub fn join(log: &Path, id: NodeId, seed: &State) -> Result<(), StoreError> {
     join_in(&mut RedbStore::open(log)?, id, seed)
 }
 
-/// Like [`join`], for any store.
+/// Initializes `store` with an empty log for node `id` of an existing fleet.
 ///
 /// # Errors
 ///
@@ -70,12 +70,12 @@ pub fn join_in<S: LogStore>(store: &mut S, id: NodeId, seed: &State) -> Result<(
     store.install(id, Some(&Snapshot { data, ..Snapshot::default() }))
 }
 
-/// Like [`bootstrap`], for any store.
+/// Initializes `store` with the log of a new fleet, with [`FIRST_NODE`] as its only member and voter.
 ///
 /// # Errors
 ///
 /// As [`bootstrap`].
-pub fn bootstrap_in<S: LogStore>(
+pub fn bootstrap_store<S: LogStore>(
     store: &mut S,
     fleet: &str,
     first: Candidate,

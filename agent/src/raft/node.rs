@@ -53,19 +53,19 @@ pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS}
 pub(crate) use message_kind::has_leader_message;
 use message_kind::{is_from_leader, is_peer_message, is_vote_request};
 use pending_proposals::{PendingProposals, ProposalKind};
-use vote_withholding::{GatedStep, Permission, VoteGate};
+use vote_withholding::{GatedStep, VoteGate, VotePermission};
 
 /// Interval of Raft heartbeats, which propagate the commit index. Failure detection uses the lease's own heartbeats.
 const HEARTBEAT_TICKS: usize = 10;
 const TRANSFER_TIMEOUT_TICKS: usize = 30;
-/// With more learners than this, each gets only one in [`LEARNER_HEARTBEAT_DIVISOR`] heartbeats. Learners get entries
-/// as soon as they are committed, so heartbeats only repair losses.
+/// Learner count above which each learner gets only one in [`LEARNER_HEARTBEAT_DIVISOR`] heartbeats. Learners get
+/// entries as soon as they are committed, so heartbeats only repair losses.
 const LEARNER_THROTTLE_THRESHOLD: usize = 20;
 const LEARNER_HEARTBEAT_DIVISOR: u64 = 10;
 /// Base timeout after which an unacknowledged snapshot is sent again.
 const SNAPSHOT_TIMEOUT_TICKS: u64 = 500;
-/// Extends the snapshot timeout for a 1 Mbit/s link. A lost connection is reported anyway, but a slow one would have to
-/// carry every retransmission too.
+/// Snapshot bytes that add one tick to the snapshot timeout, assuming a 1 Mbit/s link. A lost connection is reported
+/// anyway, and retransmissions would only congest a slow one.
 const SNAPSHOT_BYTES_PER_TICK: u64 = 1_250;
 /// Time without a message from the leader after which it may be dead.
 const LEADER_SILENT_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
@@ -84,8 +84,8 @@ const MAX_UNCOMMITTED_BYTES: u64 = 16 << 20;
 /// Maximum size of the committed entries in one `Ready`.
 const MAX_APPLY_BYTES: u64 = 1 << 20;
 
-/// Callback for log write failures. Gets each error, waits, and returns whether to retry. Gets `None` when a retry has
-/// succeeded.
+/// Callback that receives each log write error, sleeps, and returns whether to retry the write. It receives `None` when
+/// a retry has succeeded.
 pub type OnFailure = Box<dyn FnMut(Option<&StoreError>) -> bool + Send>;
 
 /// A sans-I/O Raft node that wraps raft-rs.
@@ -104,18 +104,18 @@ pub struct Node<S: LogStore> {
     /// Index, data and `keep` of a [`NodeInput::Snapshot`] that is not stored yet.
     pending_snapshot: Option<(u64, Vec<u8>, u64)>,
     conf_change_count: u64,
-    /// Detects when the status must be republished. `None` forces a refresh.
+    /// The values from which the status was last published, to detect changes. `None` forces a refresh.
     status_key: Option<view::StatusKey>,
     /// Tick since which the commit or applied index has been ahead of the store.
-    unsaved_since: Option<u64>,
-    /// The term whose leadership is being transferred.
+    unsaved_since_tick: Option<u64>,
+    /// The term in which this node started a leadership transfer, while that transfer is in progress.
     handover_term: Option<u64>,
     election_backoff: election_backoff::ElectionBackoff,
     /// Whether the log was written since the last [`Node::record_flush_latency`].
-    has_written: bool,
+    wrote_in_flush: bool,
     store_failed: bool,
     /// Whether a heartbeat has shown that the log lacks entries that this node had acknowledged.
-    regressed: bool,
+    log_regressed: bool,
     /// The fleet's other directors. Empty unless this node is a director.
     other_directors: BTreeSet<NodeId>,
     /// Whether this node may elect itself as the sole voter.
@@ -143,7 +143,7 @@ impl<S: LogStore> Node<S> {
     ///
     /// If the store belongs to no node, or cannot be read.
     pub fn new(store: S, priority: i64) -> Result<(Self, Vec<NodeEffect>), StoreError> {
-        let (id, mut effects) = replay::replay(&store)?;
+        let (id, mut effects) = replay::replay_stored_log(&store)?;
         let config = raft::Config {
             id: id.0,
             applied: store.applied(),
@@ -176,12 +176,12 @@ impl<S: LogStore> Node<S> {
             pending_snapshot: None,
             conf_change_count: 0,
             status_key: None,
-            unsaved_since: None,
+            unsaved_since_tick: None,
             handover_term: None,
             election_backoff: election_backoff::ElectionBackoff::default(),
-            has_written: false,
+            wrote_in_flush: false,
             store_failed: false,
-            regressed: false,
+            log_regressed: false,
             other_directors: BTreeSet::new(),
             may_lead_alone: false,
             stopping: false,
@@ -220,7 +220,11 @@ impl<S: LogStore> Node<S> {
                 self.propose_conf_change(request, change, effects);
             }
             NodeInput::Campaign
-                if self.election_backoff.should_delay(self.ticks, self.id.0, &self.raw.raft) => {}
+                if self.election_backoff.should_delay_campaign(
+                    self.ticks,
+                    self.id.0,
+                    &self.raw.raft,
+                ) => {}
             NodeInput::Campaign => self.campaign(effects),
             NodeInput::Pass(ticket) => self.run_gated_step(ticket, effects),
             NodeInput::Drop(ticket) => self.vote_gate.discard(ticket),
@@ -249,7 +253,7 @@ impl<S: LogStore> Node<S> {
         if self.store_failed {
             return Err(StoreError::GivenUp { path: self.raw.store().path().to_owned() });
         }
-        let result = match self.regressed {
+        let result = match self.log_regressed {
             true => Err(StoreError::Regressed { path: self.raw.store().path().to_owned() }),
             false => self.try_flush(effects),
         };
@@ -257,14 +261,13 @@ impl<S: LogStore> Node<S> {
         result
     }
 
-    /// Persists the commit and applied indexes, so that the node can restart where it stopped without contacting a
-    /// peer.
+    /// Persists the commit and applied indexes, so that the node can restart at them without contacting a peer.
     ///
     /// # Errors
     ///
     /// If the store fails. No acknowledged data is lost.
     pub fn close(mut self) -> Result<(), StoreError> {
-        if self.unsaved_since.is_some() && !self.store_failed {
+        if self.unsaved_since_tick.is_some() && !self.store_failed {
             self.persist(Batch::default())?;
         }
         Ok(())
@@ -272,7 +275,7 @@ impl<S: LogStore> Node<S> {
 
     /// Reports how long the last [`Node::flush`] took. Must be called before the next input.
     pub fn record_flush_latency(&mut self, latency: Duration) {
-        if std::mem::take(&mut self.has_written) {
+        if std::mem::take(&mut self.wrote_in_flush) {
             self.election_backoff.record_write(self.ticks, latency, self.raw.raft.term);
         }
     }
@@ -343,7 +346,7 @@ impl<S: LogStore> Node<S> {
         // An unknown message type reads as `MsgHup` here, and is rejected as local. `get_msg_type` would panic.
         if message.to != self.id.0
             || !is_peer_message(message.msg_type())
-            || self.should_ignore(&message)
+            || self.should_ignore_message(&message)
         {
             return;
         }
@@ -363,11 +366,11 @@ impl<S: LogStore> Node<S> {
         let (from, term) = (message.from, message.term);
         let sender_last_log = LogPosition { term: message.log_term, index: message.index };
         // A heartbeat's commit index never exceeds what the follower has acknowledged.
-        self.regressed |=
+        self.log_regressed |=
             kind == MessageType::MsgHeartbeat && message.commit > self.position().index;
         let backed_off = kind == MessageType::MsgRequestPreVote
-            && self.election_backoff.should_delay(self.ticks, from, &self.raw.raft);
-        if self.regressed || backed_off || self.should_ignore(&message) {
+            && self.election_backoff.should_delay_campaign(self.ticks, from, &self.raw.raft);
+        if self.log_regressed || backed_off || self.should_ignore_message(&message) {
             return;
         }
         let is_append_ack = kind == MessageType::MsgAppendResponse && !message.reject;
@@ -437,7 +440,7 @@ impl<S: LogStore> Node<S> {
         if !self.may_campaign() || matches!(raft.state, StateRole::Leader | StateRole::Candidate) {
             return;
         }
-        let permission = Permission {
+        let permission = VotePermission {
             candidate: self.id,
             term: raft.term + 1,
             binding: raft.prs().is_singleton(),
@@ -448,7 +451,7 @@ impl<S: LogStore> Node<S> {
 
     /// Performs the parked step that the vote gate has passed.
     fn run_gated_step(&mut self, ticket: u64, effects: &mut Vec<NodeEffect>) {
-        match self.vote_gate.take(ticket, self.raw.raft.term) {
+        match self.vote_gate.take_passed_step(ticket, self.raw.raft.term) {
             None => {}
             Some(GatedStep::Campaign) => self.start_election(),
             Some(GatedStep::Message(message)) => {
@@ -460,8 +463,8 @@ impl<S: LogStore> Node<S> {
         }
     }
 
-    /// Abandons a campaign in the current term on a TimeoutNow from that term's leader, which raft-rs would otherwise
-    /// ignore.
+    /// Becomes a follower on a TimeoutNow from the current term's leader, because raft-rs ignores that message during a
+    /// campaign.
     fn become_follower_for_transfer(&mut self, timeout_now: &Message) {
         let raft = &mut self.raw.raft;
         if raft.term == timeout_now.term && raft.state != StateRole::Leader {
@@ -593,7 +596,9 @@ impl<S: LogStore> Node<S> {
                 self.handle_ready(effects)?;
             }
         }
-        if self.unsaved_since.is_some_and(|since| self.ticks >= since + COMMIT_PERSIST_DELAY_TICKS)
+        if self
+            .unsaved_since_tick
+            .is_some_and(|since| self.ticks >= since + COMMIT_PERSIST_DELAY_TICKS)
         {
             self.persist(Batch::default())?;
         }
@@ -632,7 +637,7 @@ impl<S: LogStore> Node<S> {
         if ready.must_sync() || !entries.is_empty() || snapshot.is_some() {
             self.persist(Batch { snapshot, entries, ..Batch::default() })?;
         } else if ready.hs().is_some() {
-            self.unsaved_since.get_or_insert(self.ticks);
+            self.unsaved_since_tick.get_or_insert(self.ticks);
         }
         let messages = ready.take_persisted_messages();
         self.send_messages(messages, effects);
@@ -643,7 +648,7 @@ impl<S: LogStore> Node<S> {
             self.raw.advance_apply_to(index);
         }
         if light_ready.commit_index().is_some() {
-            self.unsaved_since.get_or_insert(self.ticks);
+            self.unsaved_since_tick.get_or_insert(self.ticks);
         }
         let messages = light_ready.take_messages();
         self.send_messages(messages, effects);
@@ -658,7 +663,7 @@ impl<S: LogStore> Node<S> {
             batch.applied = Some(self.raw.raft.raft_log.applied());
         }
         self.write_with_retry(|store| store.write(&batch))?;
-        self.unsaved_since = None;
+        self.unsaved_since_tick = None;
         Ok(())
     }
 
@@ -667,7 +672,7 @@ impl<S: LogStore> Node<S> {
         &mut self,
         write: impl Fn(&mut S) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.has_written = true;
+        self.wrote_in_flush = true;
         let store = self.raw.mut_store();
         let Err(mut error) = write(store) else { return Ok(()) };
         while (self.on_write_failure)(Some(&error)) {
@@ -725,7 +730,7 @@ impl<S: LogStore> Node<S> {
         if self.is_leader() && !self.raw.raft.promotable() {
             self.handover_term = Some(self.raw.raft.term);
         }
-        self.unsaved_since.get_or_insert(self.ticks);
+        self.unsaved_since_tick.get_or_insert(self.ticks);
         Ok(())
     }
 

@@ -12,19 +12,19 @@ pub(super) struct SoleVoterRecord {
     /// Boot ID, fleet and node. The boot ID is needed because `run_dir` may be on disk, and so be part of a restored
     /// image.
     owner: Option<String>,
-    /// The argument of the last [`Self::set`] that took effect.
-    stored: Option<Option<LogPosition>>,
+    /// The value last stored: `Some(None)` if the record was deleted, and `None` before the first update.
+    last_stored: Option<Option<LogPosition>>,
 }
 
 impl SoleVoterRecord {
     pub(super) fn new(run_dir: &Path, node: &str) -> Self {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
         let owner = boot.map(|boot| format!("{} {node}", boot.trim()));
-        Self { path: run_dir.join("sole-voter"), owner, stored: None }
+        Self { path: run_dir.join("sole-voter"), owner, last_stored: None }
     }
 
     /// Returns the last log position at which a previous run was allowed to lead alone.
-    pub(super) fn read(&self) -> Option<LogPosition> {
+    pub(super) fn read_position(&self) -> Option<LogPosition> {
         let text = fs::read_to_string(&self.path).ok()?;
         let mut fields = text.lines().next()?.splitn(3, ' ');
         let (term, index) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
@@ -32,8 +32,8 @@ impl SoleVoterRecord {
     }
 
     /// Writes or deletes the record. Returns `false` if it could not be deleted; a failed write is safe.
-    pub(super) fn set(&mut self, position: Option<LogPosition>) -> bool {
-        if self.stored == Some(position) {
+    pub(super) fn write_or_delete(&mut self, position: Option<LogPosition>) -> bool {
+        if self.last_stored == Some(position) {
             return true;
         }
         if let Some((LogPosition { term, index }, owner)) = position.zip(self.owner.as_ref()) {
@@ -48,7 +48,7 @@ impl SoleVoterRecord {
         {
             return false;
         }
-        self.stored = Some(position);
+        self.last_stored = Some(position);
         true
     }
 }
@@ -62,12 +62,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = |node: &str| SoleVoterRecord::new(dir.path(), node);
         let position = Some(LogPosition { term: 3, index: 17 });
-        assert!(open("lab 1").set(position));
-        assert_eq!((open("lab 1").read(), open("lab 2").read()), (position, None));
+        assert!(open("lab 1").write_or_delete(position));
+        assert_eq!(
+            (open("lab 1").read_position(), open("lab 2").read_position()),
+            (position, None)
+        );
         let rebooted =
             SoleVoterRecord { owner: Some("another-boot lab 1".into()), ..open("lab 1") };
-        assert_eq!(rebooted.read(), None);
-        assert!(open("lab 1").set(None));
-        assert_eq!(open("lab 1").read(), None);
+        assert_eq!(rebooted.read_position(), None);
+        assert!(open("lab 1").write_or_delete(None));
+        assert_eq!(open("lab 1").read_position(), None);
     }
 }

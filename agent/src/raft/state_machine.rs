@@ -13,7 +13,7 @@ use super::node::Committed;
 use super::status::Applied;
 use crate::telemetry::propagate;
 
-/// The last state before each multiple of this index is kept as a checkpoint.
+/// Number of log entries between checkpoints. The last state before each multiple of this number is kept.
 const CHECKPOINT_INTERVAL: u64 = 64;
 
 /// The replicated state, with the trace context of its last change.
@@ -22,7 +22,7 @@ pub(super) struct StateMachine {
     state: State,
     traceparent: String,
     revision_traceparent: String,
-    /// See [`Applied::checkpoints`].
+    /// Up to two earlier states, oldest first, taken at the same log indexes on all nodes so that they can be compared.
     checkpoints: Vec<Arc<State>>,
     /// Size of the entries applied since the last snapshot was taken or restored.
     bytes_since_snapshot: u64,
@@ -81,7 +81,7 @@ impl StateMachine {
         &self.state
     }
 
-    /// Returns a copy for readers, which is cheap because it shares the documents.
+    /// Returns a copy of the state to publish. Copying is cheap because the documents are shared.
     pub(super) fn to_applied(&self) -> Applied {
         Applied {
             state: Arc::new(self.state.clone()),

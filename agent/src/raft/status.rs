@@ -73,14 +73,13 @@ impl RaftStatus {
         self.leader.is_some() && (!self.leading || self.backed)
     }
 
-    /// Returns the voters that count for the lease. Includes the awaited directors, so that a sole voter without
-    /// consent has no quorum and `no_quorum` applies.
+    /// Returns the voters that count for the lease quorum. Includes the directors whose consent a sole voter awaits, so
+    /// that it has no quorum until then and `no_quorum` applies.
     #[must_use]
     pub fn lease_voters(&self) -> BTreeSet<NodeId> {
         &self.voters | &self.awaited
     }
 
-    /// Returns whether this node is a voter.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         self.voters.contains(&self.id)

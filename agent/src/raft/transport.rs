@@ -45,7 +45,7 @@ pub const MAX_BATCH_BYTES: usize = 64 << 20;
 const MIN_RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_RECONNECT_BACKOFF: Duration = Duration::from_millis(500);
 /// A stream that lasted this long resets the reconnect backoff.
-const BACKOFF_RESET_AGE: Duration = Duration::from_secs(5);
+const STABLE_STREAM_DURATION: Duration = Duration::from_secs(5);
 
 /// State shared between [`Outbox`] and [`Transport`].
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Queues {
-    open: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
+    open_streams: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
     /// Peers that were sent a message while they had no stream. The last such message is kept until the stream opens.
     on_demand: BTreeMap<NodeId, Option<Vec<u8>>>,
 }
@@ -75,7 +75,7 @@ pub struct Outbox {
     shared: Arc<Shared>,
 }
 
-/// The sender's identity, which is included in the batches.
+/// This node's identity, sent with its batches of Raft messages.
 #[derive(Clone, Debug)]
 pub struct Origin {
     /// This node's ID.
@@ -119,7 +119,7 @@ impl Outbound for Outbox {
         let mut queues = self.shared.lock_queues();
         for message in messages {
             let to = message.to;
-            let Some(queue) = queues.open.get(&NodeId(to)) else {
+            let Some(queue) = queues.open_streams.get(&NodeId(to)) else {
                 if queues.on_demand.insert(NodeId(to), Some(message.encode_to_vec())).is_none() {
                     self.shared.stream_requested.notify_one();
                 }
@@ -205,7 +205,7 @@ impl Transport {
         links.retain(|peer, link| {
             let keep = peers.get(peer) == Some(&link.address);
             if !keep {
-                queues.open.remove(peer);
+                queues.open_streams.remove(peer);
                 link.task.abort();
             }
             keep
@@ -217,7 +217,7 @@ impl Transport {
                     // A new queue has room.
                     drop(sender.try_send(first));
                 }
-                queues.open.insert(*peer, sender);
+                queues.open_streams.insert(*peer, sender);
                 let stream = PeerStream {
                     origin: self.origin.clone(),
                     peer: *peer,
@@ -250,7 +250,7 @@ impl PeerStream {
             let Some(reason) = self.run_connection().await else { return };
             tracing::debug!(peer = %self.peer, reason, "raft stream ended");
             self.raft.unreachable(self.peer);
-            if started_at.elapsed() >= BACKOFF_RESET_AGE {
+            if started_at.elapsed() >= STABLE_STREAM_DURATION {
                 backoff = MIN_RECONNECT_BACKOFF;
             }
             tokio::time::sleep(backoff).await;

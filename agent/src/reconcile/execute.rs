@@ -17,15 +17,12 @@ const MAX_INDIVIDUALLY_LOGGED_OPS: usize = 32;
 /// An operation that failed, or was skipped because of an earlier failure.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// One-line description of the operation and the error.
-    pub(super) text: String,
-    /// Whether the operation may have taken effect despite the error.
-    pub(super) is_uncertain: bool,
-    /// The kernel's error as a doctor finding. `None` for a skipped operation.
+    pub(super) description: String,
+    pub(super) may_have_taken_effect: bool,
+    /// The kernel's error as a `doctor` diagnostic. `None` for a skipped operation.
     pub(super) finding: Option<Finding>,
 }
 
-/// The result of executing a list of operations.
 #[derive(Debug, Default)]
 pub(super) struct ExecutionResult {
     pub(super) success_count: u64,
@@ -43,9 +40,9 @@ pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Execut
                 ready.push(op);
                 continue;
             };
-            let text =
+            let description =
                 format!("{}: skipped because an earlier operation failed: {cause}", op.action);
-            out.failures.push(Failure { text, is_uncertain: false, finding: None });
+            out.failures.push(Failure { description, may_have_taken_effect: false, finding: None });
             failed.record(&op.action);
         }
         let outcomes = execute_batch(kernel, &ready).await;
@@ -54,9 +51,10 @@ pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Execut
                 Ok(()) => out.success_count += 1,
                 Err(error) if is_already_removed(&op.action, &error) => {}
                 Err(error) => {
-                    let is_uncertain = error.is_uncertain();
-                    let (text, finding) = (describe_error(&error), Some(error_to_finding(&error)));
-                    out.failures.push(Failure { text, is_uncertain, finding });
+                    let may_have_taken_effect = error.is_uncertain();
+                    let (description, finding) =
+                        (describe_error(&error), Some(error_to_finding(&error)));
+                    out.failures.push(Failure { description, may_have_taken_effect, finding });
                     failed.record(&op.action);
                 }
             }
@@ -158,7 +156,6 @@ fn action_label(action: &Action) -> &'static str {
     }
 }
 
-/// Converts a kernel error into a doctor finding.
 pub(super) fn error_to_finding(error: &KernelError) -> Finding {
     let remedy = error.hint().unwrap_or_else(|| DEFAULT_REMEDY.to_owned());
     Finding::fault(Check::Kernel, chain(error), remedy)

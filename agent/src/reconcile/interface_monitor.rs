@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Links by name.
+/// This machine's network interfaces, by name.
 pub type Links = BTreeMap<String, Link>;
 
 /// Delay before monitoring restarts after a failure.
@@ -77,7 +77,8 @@ fn update_links(links: &watch::Sender<Links>, change: impl FnOnce(&mut Links)) {
     });
 }
 
-/// Forwards an event, or drops it if the channel is full. A round is then due anyway and reads all addresses.
+/// Sends an address event to the reconciler, or drops it if the channel is full. The queued events already trigger a
+/// re-read of all addresses.
 fn forward_event(address_events: &mpsc::Sender<Event>, event: Event) {
     if address_events.try_send(event).is_err() {
         tracing::debug!("netlink address notifications were lost; resynchronizing");

@@ -28,15 +28,15 @@ use crate::lease::Tenure;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 
-/// Maximum number of findings in a report. Further kernel errors usually have the same cause.
-const MAX_OBSTACLES: usize = 16;
+/// Maximum length of [`NodeReport::obstacles`]. Further kernel errors usually have the same cause.
+const MAX_REPORTED_OBSTACLES: usize = 16;
 
 /// Runs reconcile rounds and keeps the state shared between them.
 #[derive(Debug)]
 pub(super) struct RoundRunner<K> {
     node_id: NodeId,
     kernel: K,
-    record: OwnerRecord,
+    owner_record: OwnerRecord,
     guard: Option<Guard>,
     /// In-memory copy of the ownership record on disk.
     owned: Owned,
@@ -46,13 +46,13 @@ pub(super) struct RoundRunner<K> {
     planner: IncrementalPlanner,
     resting_weights: RestingWeights,
     /// Plan changes since the last round that could read the kernel.
-    pending_change: Change,
+    pending_plan_change: Change,
     last_round: Option<LastRound>,
     report: NodeReport,
     routed_tables: BTreeMap<String, GroupTable>,
 }
 
-/// A request to remove and re-add real servers so that their order matches the reference director's.
+/// A request to remove and re-add real servers so that their order matches that on another director.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReorderRequest {
     pub service: ServiceKey,
@@ -65,16 +65,15 @@ pub struct ReorderRequest {
 struct LastRound {
     /// Actions that were still needed after the round, because they failed or were immediately undone.
     remaining_actions: BTreeSet<Action>,
-    /// Failures that are already logged.
-    failures: BTreeSet<String>,
+    logged_failures: BTreeSet<String>,
 }
 
 /// The outcome of one diff-and-execute pass.
 struct PassOutcome {
     observed: Observed,
-    /// The services that `remaining` covers. All others match the plan.
-    extent: Extent,
-    remaining: Plan,
+    /// The services that `remaining_diff` covers. All others match the plan.
+    compared_services: Extent,
+    remaining_diff: Plan,
     failures: Vec<Failure>,
     /// Whether an operation failed that did not fail in the previous round.
     has_new_failure: bool,
@@ -84,22 +83,22 @@ impl<K: Kernel> RoundRunner<K> {
     pub(super) fn new(
         node_id: NodeId,
         kernel: K,
-        record: OwnerRecord,
+        owner_record: OwnerRecord,
         guard: Option<Guard>,
     ) -> Result<Self, OwnedError> {
-        let owned = record.load()?;
+        let owned = owner_record.load()?;
         let (table_cache, report) = (TableCache::default(), NodeReport::default());
         Ok(Self {
             node_id,
             kernel,
-            record,
+            owner_record,
             guard,
             owned,
             table_cache,
             has_holder_only_services: false,
             planner: IncrementalPlanner::new(node_id),
             resting_weights: RestingWeights::default(),
-            pending_change: Change::none(),
+            pending_plan_change: Change::none(),
             last_round: None,
             report,
             routed_tables: BTreeMap::new(),
@@ -114,22 +113,21 @@ impl<K: Kernel> RoundRunner<K> {
         &self.report
     }
 
-    /// Returns the delay until the next periodic drift check.
-    pub(super) fn check_interval(&self) -> Duration {
+    pub(super) fn drift_check_interval(&self) -> Duration {
         // With routed VIPs, a director that checks too rarely would be considered behind the log.
         let max_interval = if self.routed_tables.is_empty() {
             Duration::MAX
         } else {
             routed_vips::MAX_STALENESS / 3
         };
-        self.table_cache.check_interval().min(max_interval)
+        self.table_cache.drift_check_interval().min(max_interval)
     }
 
     pub(super) const fn routed_tables(&self) -> &BTreeMap<String, GroupTable> {
         &self.routed_tables
     }
 
-    pub(super) fn is_routed(&self, service: &ServiceKey) -> bool {
+    pub(super) fn is_routed_service(&self, service: &ServiceKey) -> bool {
         self.routed_tables.values().any(|table| table.services.contains(service))
     }
 
@@ -139,18 +137,17 @@ impl<K: Kernel> RoundRunner<K> {
         self.count_drift(1, &description);
     }
 
-    /// Whether `address` is one of the plan's VIPs.
-    pub(super) fn is_planned_address(&self, address: IpAddr) -> bool {
+    pub(super) fn is_planned_vip(&self, address: IpAddr) -> bool {
         let plan = self.planner.plan();
         plan.real_server.addresses.contains(&address)
             || plan.vips.iter().any(|vip| vip.addresses.contains(&address))
     }
 
-    /// Replans as holder and returns whether that IPVS table was already in place when the kernel was last read.
+    /// Switches the plan to the holder role. Returns whether the kernel, as last read, already has that IPVS table.
     pub(super) fn is_holder_table_ready(&mut self, applied: &Applied) -> bool {
         let is_holder = true;
         self.update_plan(applied, is_holder);
-        self.pending_change.services.is_empty()
+        self.pending_plan_change.services.is_empty()
             && self
                 .last_round
                 .as_ref()
@@ -215,8 +212,8 @@ impl<K: Kernel> RoundRunner<K> {
         due.map(Into::into).collect()
     }
 
-    /// Writes resting weights. The actions are sent together, because a real server gets clients between its two weight
-    /// updates.
+    /// Writes the weights that `mh` hashes with for drained real servers. Sends the actions together, because a server
+    /// gets clients until its weight is 0 again.
     async fn write_resting_weights(&mut self, actions: &[Action]) {
         if !actions.is_empty()
             && self
@@ -231,19 +228,19 @@ impl<K: Kernel> RoundRunner<K> {
         }
     }
 
-    /// Updates the plan and adds the difference to `pending_change`.
+    /// Updates the plan and adds the difference to `pending_plan_change`.
     fn update_plan(&mut self, applied: &Applied, is_holder: bool) {
         let change = self.planner.update(&applied.state, is_holder);
-        self.pending_change.merge(change);
+        self.pending_plan_change.merge(change);
     }
 
-    /// Whether the node has no tenure but its kernel may still contain holder-only services.
+    /// Whether the node is no longer the holder, but its kernel may still have services that only a holder may have.
     pub(super) fn must_remove_holder_services(&self, tenure: Tenure) -> bool {
         tenure == Tenure::None && self.has_holder_only_services
     }
 
-    /// Runs one round and updates [`Self::report`]. Returns whether the kernel could be read.
-    pub(super) async fn run(
+    /// Reconciles the kernel once and updates [`Self::report`]. Returns whether the kernel could be read.
+    pub(super) async fn run_round(
         &mut self,
         applied: &Applied,
         tenure: Tenure,
@@ -275,11 +272,11 @@ impl<K: Kernel> RoundRunner<K> {
         let is_dual_role_holder =
             member.is_director() && member.is_real_server() && tenure != Tenure::None;
         self.has_holder_only_services |= is_dual_role_holder;
-        match self.reconcile(member, &plan, depth).await {
+        match self.run_pass_with_retry(member, &plan, depth).await {
             Ok(outcome) => {
                 self.has_holder_only_services = is_dual_role_holder;
                 let needs_ipvs = member.is_director() && needs_table(state);
-                self.finish_round(member, &plan, outcome, needs_ipvs, links);
+                self.record_round_outcome(member, &plan, outcome, needs_ipvs, links);
                 true
             }
             Err(fault) => {
@@ -297,9 +294,9 @@ impl<K: Kernel> RoundRunner<K> {
         }
     }
 
-    /// Runs one pass. A new failure may mean that the cached table is stale, so it triggers a second pass that reads
-    /// the whole table.
-    async fn reconcile(
+    /// Diffs and updates the kernel. After a new failure, retries once with a full read of the IPVS table, because the
+    /// cache may be stale.
+    async fn run_pass_with_retry(
         &mut self,
         member: &Member,
         plan: &NodePlan,
@@ -315,7 +312,7 @@ impl<K: Kernel> RoundRunner<K> {
         self.run_pass(member, plan, &scope, ReadDepth::FullTable).await
     }
 
-    /// Observes, diffs, records ownership, executes and reads back.
+    /// Reads the kernel, diffs it against the plan, records ownership, executes the operations and reads back.
     async fn run_pass(
         &mut self,
         member: &Member,
@@ -323,7 +320,7 @@ impl<K: Kernel> RoundRunner<K> {
         scope: &Scope,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
-        let extent = match depth {
+        let compared_services = match depth {
             ReadDepth::CacheOnly | ReadDepth::SkipTable
                 if scope.ipvs && !self.table_cache.is_empty() =>
             {
@@ -339,7 +336,7 @@ impl<K: Kernel> RoundRunner<K> {
             .last_round
             .as_ref()
             .is_none_or(|last| !last.remaining_actions.iter().all(Action::is_about_table));
-        let depth = if self.pending_change.others || has_non_table_work {
+        let depth = if self.pending_plan_change.others || has_non_table_work {
             depth.max(ReadDepth::SkipTable)
         } else {
             depth
@@ -349,28 +346,28 @@ impl<K: Kernel> RoundRunner<K> {
             .observe(&mut self.kernel, scope, depth)
             .await
             .map_err(|e| describe_error(&e))?;
-        let work = diff_within(&extent, &observed, plan, &self.owned);
-        self.store_owned(&work.record)?;
+        let work = diff_within(&compared_services, &observed, plan, &self.owned);
+        self.persist_ownership(&work.record)?;
         self.detect_drift(&work.ops);
 
         let is_dual_role = member.is_director() && member.is_real_server();
         if let Some(guard) = &self.guard {
             // Register before the first operation. The table of a director that is not a real server should outlive its
             // agent.
-            guard.set_services(&if is_dual_role {
+            guard.set_services_to_remove(&if is_dual_role {
                 non_routed_services(&work.record, plan)
             } else {
                 BTreeSet::new()
             });
         }
-        let resting_actions = self.resting_weight_actions(&extent, &observed, plan);
+        let resting_actions = self.resting_weight_actions(&compared_services, &observed, plan);
         if work.ops.is_empty() {
             self.write_resting_weights(&resting_actions).await;
             self.commit_ownership(&work.settled, is_dual_role)?;
             return Ok(PassOutcome {
                 observed,
-                extent,
-                remaining: work,
+                compared_services,
+                remaining_diff: work,
                 failures: vec![],
                 has_new_failure: false,
             });
@@ -382,25 +379,31 @@ impl<K: Kernel> RoundRunner<K> {
             self.commit_ownership(&work.settled, is_dual_role)?;
         }
         let empty = BTreeSet::new();
-        let known_failures = self.last_round.as_ref().map_or(&empty, |last| &last.failures);
+        let known_failures = self.last_round.as_ref().map_or(&empty, |last| &last.logged_failures);
         let has_new_failure =
-            result.failures.iter().any(|failure| !known_failures.contains(&failure.text));
+            result.failures.iter().any(|failure| !known_failures.contains(&failure.description));
         // If a response was lost, only reading back shows whether the operation took effect.
-        let is_uncertain = result.failures.iter().any(|failure| failure.is_uncertain);
+        let is_uncertain = result.failures.iter().any(|failure| failure.may_have_taken_effect);
         let (observed, read_extent) = self
             .table_cache
             .read_back(&mut self.kernel, scope, observed.table, &work.ops, is_uncertain)
             .await
             .map_err(|error| describe_error(&error))?;
-        let mut extent = extent;
-        extent.add(read_extent);
-        let remaining = diff_within(&extent, &observed, plan, &self.owned);
-        Ok(PassOutcome { observed, extent, remaining, failures: result.failures, has_new_failure })
+        let mut compared_services = compared_services;
+        compared_services.add(read_extent);
+        let remaining_diff = diff_within(&compared_services, &observed, plan, &self.owned);
+        Ok(PassOutcome {
+            observed,
+            compared_services,
+            remaining_diff,
+            failures: result.failures,
+            has_new_failure,
+        })
     }
 
     /// Returns the services that may differ from the plan, assuming no drift.
     fn dirty_services(&self) -> Extent {
-        let mut extent = self.pending_change.services.clone();
+        let mut extent = self.pending_plan_change.services.clone();
         match &self.last_round {
             Some(last) => {
                 let remaining = last.remaining_actions.iter().filter_map(Action::service).copied();
@@ -413,14 +416,14 @@ impl<K: Kernel> RoundRunner<K> {
 
     /// Stores the final ownership record and updates the guard after all operations have succeeded.
     fn commit_ownership(&mut self, settled: &Owned, is_dual_role: bool) -> Result<(), String> {
-        self.store_owned(settled)?;
+        self.persist_ownership(settled)?;
         if let Some(guard) = self.guard.as_ref().filter(|_| is_dual_role) {
-            guard.set_services(&non_routed_services(settled, &self.planner.plan()));
+            guard.set_services_to_remove(&non_routed_services(settled, &self.planner.plan()));
         }
         Ok(())
     }
 
-    fn finish_round(
+    fn record_round_outcome(
         &mut self,
         member: &Member,
         plan: &NodePlan,
@@ -428,24 +431,26 @@ impl<K: Kernel> RoundRunner<K> {
         needs_ipvs: bool,
         links: &Links,
     ) {
-        let PassOutcome { observed, extent, remaining, failures, .. } = outcome;
-        let known_failures = self.last_round.take().map(|last| last.failures).unwrap_or_default();
+        let PassOutcome { observed, compared_services, remaining_diff, failures, .. } = outcome;
+        let known_failures =
+            self.last_round.take().map(|last| last.logged_failures).unwrap_or_default();
         let refused = failures.iter().filter_map(|failure| failure.finding.clone());
-        let withheld = remaining
+        let withheld = remaining_diff
             .withheld
             .iter()
             .map(|line| Finding::fault(Check::Kernel, line, DEFAULT_REMEDY));
-        self.report.obstacles = refused.chain(withheld).take(MAX_OBSTACLES).collect();
-        let failures: BTreeSet<String> = failures.into_iter().map(|failure| failure.text).collect();
-        for failure in truncate_lines(failures.difference(&known_failures)) {
+        self.report.obstacles = refused.chain(withheld).take(MAX_REPORTED_OBSTACLES).collect();
+        let logged_failures: BTreeSet<String> =
+            failures.into_iter().map(|failure| failure.description).collect();
+        for failure in truncate_lines(logged_failures.difference(&known_failures)) {
             tracing::warn!(%failure, "a kernel operation failed; continuing with the others");
         }
-        self.routed_tables = routed_vips::inspect(&observed, plan, &remaining);
+        self.routed_tables = routed_vips::inspect(&observed, plan, &remaining_diff);
         let no_ipvs = needs_ipvs && observed.table.is_none();
         let report = &mut self.report;
-        report.warnings.extend(truncate_lines(&failures));
-        report.converged = remaining.ops.is_empty()
-            && remaining.withheld.is_empty()
+        report.warnings.extend(truncate_lines(&logged_failures));
+        report.converged = remaining_diff.ops.is_empty()
+            && remaining_diff.withheld.is_empty()
             && (plan.table.is_empty() || !no_ipvs);
         report.digest = plan.real_server.digest();
         report.real_server_fault = real_server_fault(&observed, &plan.real_server);
@@ -461,15 +466,20 @@ impl<K: Kernel> RoundRunner<K> {
                 .and_then(|table| table.get(*key))
                 .is_none_or(|it| it.destinations.is_empty())
         };
-        let unfinished = remaining.ops.iter().filter_map(|op| op.action.service());
+        let unfinished = remaining_diff.ops.iter().filter_map(|op| op.action.service());
         report.refused = unfinished
             .filter(|key| plan.table.contains_key(key))
             .filter(is_empty)
             .copied()
             .collect();
         report.vips_attached = attached_vips(&observed, &plan.vips);
-        report.update_services(&extent, &observed, plan, remaining.foreign);
-        report.warnings.extend(remaining.withheld);
+        report.update_foreign_and_hashed(
+            &compared_services,
+            &observed,
+            plan,
+            remaining_diff.foreign,
+        );
+        report.warnings.extend(remaining_diff.withheld);
         let ipvs = no_ipvs.then(|| describe_error(&ipvs_missing()));
         report.warnings.extend(ipvs.clone());
         report.ineligible = if member.is_director() {
@@ -482,11 +492,11 @@ impl<K: Kernel> RoundRunner<K> {
             .iter()
             .filter_map(|vip| Some((vip.name.clone(), interface_fault(vip, links)?)));
         report.update_address_faults(&observed, plan);
-        report.add_unclaimable(interface_faults, plan.vips.len());
+        report.add_unclaimable_groups(interface_faults, plan.vips.len());
         self.table_cache.store(observed);
-        self.pending_change = Change::none();
-        let remaining = remaining.ops.into_iter().map(|op| op.action).collect();
-        self.last_round = Some(LastRound { remaining_actions: remaining, failures });
+        self.pending_plan_change = Change::none();
+        let remaining = remaining_diff.ops.into_iter().map(|op| op.action).collect();
+        self.last_round = Some(LastRound { remaining_actions: remaining, logged_failures });
     }
 
     fn observation_scope(&self, member: &Member, plan: &NodePlan) -> Scope {
@@ -495,9 +505,9 @@ impl<K: Kernel> RoundRunner<K> {
     }
 
     /// Writes the ownership record to disk if it changed.
-    fn store_owned(&mut self, owned: &Owned) -> Result<(), String> {
+    fn persist_ownership(&mut self, owned: &Owned) -> Result<(), String> {
         if *owned != self.owned {
-            self.record
+            self.owner_record
                 .store(owned)
                 .map_err(|error| format!("{}; {}", chain(&error), error.hint()))?;
             self.owned = owned.clone();
@@ -505,10 +515,10 @@ impl<K: Kernel> RoundRunner<K> {
         Ok(())
     }
 
-    /// Reports drift. If the plan is unchanged, an operation that was not left over from the last round repairs an
-    /// external change.
+    /// Logs and counts as drift each operation in `ops` that is due neither to a plan change nor to an earlier failure.
     fn detect_drift(&mut self, ops: &[Op]) {
-        let Some(last) = self.last_round.as_ref().filter(|_| self.pending_change.is_none()) else {
+        let Some(last) = self.last_round.as_ref().filter(|_| self.pending_plan_change.is_none())
+        else {
             return;
         };
         let drifted: Vec<&Op> =
@@ -521,7 +531,7 @@ impl<K: Kernel> RoundRunner<K> {
         self.count_drift(drifted.len() as u64, &format!("{} ({})", latest.action, latest.reason));
     }
 
-    /// Counts drift and timestamps the latest change, so that an operator can see hours later whether it still occurs.
+    /// Adds to the report's drift count, and records the latest change with its time.
     fn count_drift(&mut self, changes: u64, latest_change: &str) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = text::time(u64::try_from(now.as_millis()).unwrap_or_default());

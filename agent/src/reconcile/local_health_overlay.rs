@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::raft::Applied;
 
-/// Returns the state with `failures` added.
-pub(crate) fn overlay(mut served: Applied, failures: &Arc<LocalFailures>) -> Applied {
+/// Returns the replicated state with this director's own health check failures added.
+pub(crate) fn with_local_failures(mut served: Applied, failures: &Arc<LocalFailures>) -> Applied {
     if !failures.is_empty() {
         Arc::make_mut(&mut served.state).set_local_failures(Arc::clone(failures));
     }
@@ -30,7 +30,7 @@ pub(crate) async fn run(
     loop {
         let failures = Arc::clone(&results.borrow_and_update().failures);
         let next = served.borrow_and_update().clone();
-        output.send_replace(overlay(next, &failures));
+        output.send_replace(with_local_failures(next, &failures));
         let failures_changed =
             async { results.wait_for(|it| it.failures != failures).await.is_ok() };
         tokio::select! {

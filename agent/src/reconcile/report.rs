@@ -11,7 +11,7 @@ use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_fault};
 use lvsmesh_core::routed_vips::GroupTable;
 use lvsmesh_core::state::{ReadinessReports, State};
 
-/// Maximum number of lines of one kind to list.
+/// Maximum number of similar warnings to list before the rest are only counted.
 const MAX_LISTED_LINES: usize = 16;
 
 /// The state of the routed VIP groups after a round. Unlike the report, it is published even if unchanged, to show that
@@ -29,16 +29,16 @@ pub struct RoutedRound {
 pub struct NodeReport {
     /// The revision that the round applied.
     pub revision: u64,
-    /// The readiness reports that the round applied. They change the IPVS table without changing the revision.
+    /// The real servers' readiness reports that the round used. They change the IPVS table without a new revision.
     pub readiness: ReadinessReports,
     /// Whether the kernel matched the plan when it was read back.
     pub converged: bool,
-    /// Digest of the real server configuration that was checked.
+    /// Digest of this node's planned configuration as a real server (VIPs on `lo`, sysctls, tunnels).
     pub digest: u64,
     /// One-line reason why the real server configuration is not in place. `None` if reading back confirmed it.
     pub real_server_fault: Option<String>,
-    /// The fault, if any, of each item of the real server configuration. See
-    /// [`lvsmesh_core::command::Readiness::items`].
+    /// Fault of each VIP, tunnel, rule or route that this real server needs; `None` if it is in place. For the keys,
+    /// see [`lvsmesh_core::command::Readiness::items`].
     pub items: BTreeMap<u64, Option<String>>,
     /// One-line reason why this node cannot become the holder, or `None` if it can.
     pub ineligible: Option<String>,
@@ -51,12 +51,12 @@ pub struct NodeReport {
     pub refused: BTreeSet<ServiceKey>,
     /// IPVS services that lvsmesh does not own.
     pub foreign: Vec<ServiceKey>,
-    /// The document's VIPs that are on their interface on this machine or that the lease thread answers for. Sorted.
+    /// The VIPs that are on their interface on this machine, or for which the agent answers ARP/NDP. Sorted.
     pub vips_attached: Vec<IpAddr>,
     /// A digest of the scheduling inputs of each owned service with a hash scheduler. Directors with equal digests pick
     /// the same real servers.
     pub hashed: BTreeMap<ServiceKey, u64>,
-    /// Other warnings for the operator, one line each.
+    /// Operator warnings that no other field covers, one line each.
     pub warnings: Vec<String>,
     /// Kernel errors and withheld changes that prevent convergence.
     pub obstacles: Vec<Finding>,
@@ -128,7 +128,7 @@ impl NodeReport {
     }
 
     /// Adds VIP groups that cannot be claimed, and marks the node ineligible if that covers all `group_count` groups.
-    pub(super) fn add_unclaimable(
+    pub(super) fn add_unclaimable_groups(
         &mut self,
         faults: impl IntoIterator<Item = (String, String)>,
         group_count: usize,
@@ -141,8 +141,8 @@ impl NodeReport {
         }
     }
 
-    /// Updates `foreign` and `hashed` for the services in `extent`.
-    pub(super) fn update_services(
+    /// Updates the list of unowned services and the hash scheduler digests, for the services in `extent`.
+    pub(super) fn update_foreign_and_hashed(
         &mut self,
         extent: &Extent,
         observed: &Observed,

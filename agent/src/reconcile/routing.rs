@@ -23,7 +23,7 @@ use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 
 /// Interval between checks that no route has been removed.
-const VERIFY_INTERVAL: Duration = Duration::from_secs(5);
+const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -41,33 +41,32 @@ pub struct Faults {
 pub struct Routing {
     /// This machine's names for the document's interfaces.
     pub interfaces: Interfaces,
-    /// The newest applied state.
+    /// The latest replicated state, as applied from the Raft log.
     pub applied: watch::Receiver<Applied>,
     /// The lease status, which lists the claimed VIP groups.
     pub outlook: watch::Receiver<LeaseStatus>,
-    /// Links by name.
     pub links: watch::Receiver<Links>,
-    /// Cleans up if this process dies.
+    /// The guard process, which removes the routes, rules and devices if the agent dies.
     pub guard: Option<Guard>,
-    /// Publishes the current faults.
+    /// Publishes the failures to install routes, rules and devices.
     pub faults: watch::Sender<Faults>,
 }
 
-/// The objects last installed in the kernel. `None` means unknown.
+/// The devices, routes and rules last installed in the kernel. `None` means unknown.
 #[derive(Default)]
 struct Installed {
     devices: Option<Vec<Device>>,
-    routes: Option<(Vec<VipRoute>, Vec<VipRule>)>,
+    routes_and_rules: Option<(Vec<VipRoute>, Vec<VipRule>)>,
 }
 
 impl Routing {
-    /// Runs until `shutdown` is cancelled, and then removes everything.
+    /// Maintains the VIP groups' routes, rules and devices until `shutdown` is cancelled, and then removes them.
     pub async fn run(self, shutdown: CancellationToken) {
         self.run_with_progress(watch::Sender::default(), shutdown).await;
     }
 
-    /// Like [`Self::run`], and publishes the claimed groups on `installed_groups` whenever exactly their routes are
-    /// installed.
+    /// Like [`Self::run`], and publishes the names of the claimed VIP groups on `installed_groups` after each update of
+    /// their routes.
     pub(crate) async fn run_with_progress(
         mut self,
         installed_groups: watch::Sender<BTreeSet<String>>,
@@ -99,10 +98,10 @@ impl Routing {
                 continue;
             }
             desired = groups;
-            let faults = self.install(&desired, &mut installed).await;
+            let faults = self.sync_devices_and_routes(&desired, &mut installed).await;
             publish_progress();
             next_verify_at = Instant::now()
-                + if faults == Faults::default() { VERIFY_INTERVAL } else { RETRY_DELAY };
+                + if faults == Faults::default() { ROUTE_CHECK_INTERVAL } else { RETRY_DELAY };
             self.faults.send_if_modified(|current| {
                 for fault in faults.warnings.iter().filter(|it| !current.warnings.contains(it)) {
                     tracing::warn!(fault, "the kernel refused a route or rule of a VIP group");
@@ -110,7 +109,7 @@ impl Routing {
                 std::mem::replace(current, faults.clone()) != faults
             });
         }
-        for fault in self.install(&[], &mut installed).await.warnings {
+        for fault in self.sync_devices_and_routes(&[], &mut installed).await.warnings {
             tracing::error!(fault, "cannot remove a route, rule or device of a VIP group");
         }
         installed_groups.send_replace(BTreeSet::new());
@@ -131,14 +130,21 @@ impl Routing {
             .collect()
     }
 
-    async fn install(&self, groups: &[(Vip, bool)], installed: &mut Installed) -> Faults {
+    async fn sync_devices_and_routes(
+        &self,
+        groups: &[(Vip, bool)],
+        installed: &mut Installed,
+    ) -> Faults {
         let mut faults = Faults::default();
         let empty = Some((Vec::new(), Vec::new()));
-        if groups.is_empty() && installed.routes == empty && installed.devices == Some(Vec::new()) {
+        if groups.is_empty()
+            && installed.routes_and_rules == empty
+            && installed.devices == Some(Vec::new())
+        {
             return faults;
         }
         if let Some(guard) = self.guard.as_ref().filter(|_| !groups.is_empty()) {
-            guard.register_routing();
+            guard.register_vip_routing();
         }
         let outcome = async {
             let kernel = Addresses::open()?;
@@ -211,12 +217,12 @@ async fn sync_routes(
     rules.sort();
     rules.dedup();
     let desired = Some((routes.clone(), rules.clone()));
-    if routes.is_empty() && rules.is_empty() && installed.routes == desired {
+    if routes.is_empty() && rules.is_empty() && installed.routes_and_rules == desired {
         return Ok(());
     }
-    installed.routes = None;
+    installed.routes_and_rules = None;
     let refused = routing::sync(kernel, &routes, &rules).await?;
-    installed.routes = desired.filter(|_| refused.is_empty());
+    installed.routes_and_rules = desired.filter(|_| refused.is_empty());
     faults.warnings.extend(super::report::truncate_lines(&refused));
     Ok(())
 }

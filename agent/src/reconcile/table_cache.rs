@@ -16,26 +16,25 @@ pub(super) enum ReadDepth {
     /// Uses the cached IPVS table.
     SkipTable,
     /// Reads the service list, and the real servers of some services in rotation. A cleared table is detected
-    /// immediately, and a modified real server when its service is next read. With fewer than [`SERVICES_PER_SLICE`]
-    /// services, all are read every time.
+    /// immediately, and a modified real server when its service is next read. With fewer than
+    /// [`SERVICES_PER_READ_BATCH`] services, all are read every time.
     PartialTable,
     FullTable,
 }
 
-/// Number of services whose real servers are read together. Each [`ReadDepth::PartialTable`] read covers at least one
-/// slice.
-const SERVICES_PER_SLICE: usize = 32;
+/// Number of services whose real servers are read together. A [`ReadDepth::PartialTable`] read covers at least one such
+/// batch.
+const SERVICES_PER_READ_BATCH: usize = 32;
 
-/// How long a [`ReadDepth::PartialTable`] read continues with further slices. It must be short, because it delays
-/// pending changes. Reading 10,000 real servers in 1,000 services takes about 100 ms, so about ten checks cover them
-/// all.
+/// Time after which a [`ReadDepth::PartialTable`] read starts no further batch. It is short because the read delays
+/// pending changes. Reading 10,000 real servers in 1,000 services takes about 100 ms, or about ten drift checks.
 const PARTIAL_READ_BUDGET: Duration = Duration::from_millis(10);
 
 /// Minimum interval between drift checks. `ipvsadm -C` causes no event, so its effect can last this long.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Ratio of the check interval to the duration of a check. It bounds the time spent on checks, because listing a
-/// thousand services takes a while on a slow machine.
+/// Ratio of the drift check interval to the duration of one check. It limits the share of time spent on checks, which
+/// are slow with thousands of services.
 const INTERVAL_TO_CHECK_TIME_RATIO: u32 = 50;
 
 /// Maximum interval between drift checks, however slow they are.
@@ -48,10 +47,8 @@ pub(super) struct TableCache {
     table: Option<Table>,
     /// The last observed state other than the IPVS table.
     non_table_state: Option<Observed>,
-    /// The service whose real servers were read last.
-    cursor: Option<ServiceKey>,
-    /// Duration of the last [`ReadDepth::PartialTable`] read.
-    last_check_duration: Duration,
+    last_read_service: Option<ServiceKey>,
+    last_partial_read_duration: Duration,
 }
 
 impl TableCache {
@@ -69,9 +66,8 @@ impl TableCache {
         self.table = None;
     }
 
-    /// Returns the delay until the next periodic drift check.
-    pub(super) fn check_interval(&self) -> Duration {
-        (self.last_check_duration * INTERVAL_TO_CHECK_TIME_RATIO)
+    pub(super) fn drift_check_interval(&self) -> Duration {
+        (self.last_partial_read_duration * INTERVAL_TO_CHECK_TIME_RATIO)
             .clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
     }
 
@@ -101,8 +97,8 @@ impl TableCache {
             };
             let new_keys = merge_service_list(&mut table, services);
             reload_services(kernel, &mut table, &new_keys).await?;
-            self.read_next_slices(kernel, &mut table).await?;
-            self.last_check_duration = started_at.elapsed();
+            self.reload_services_in_rotation(kernel, &mut table).await?;
+            self.last_partial_read_duration = started_at.elapsed();
         }
         let non_table_state = match non_table_state {
             Some(non_table_state) => non_table_state,
@@ -124,7 +120,7 @@ impl TableCache {
         let touched: BTreeSet<ServiceKey> =
             ops.iter().filter_map(|op| op.action.service()).copied().collect();
         let Some(mut table) = before.filter(|table| {
-            !is_uncertain && touched.len() <= SERVICES_PER_SLICE.max(table.len() / 2)
+            !is_uncertain && touched.len() <= SERVICES_PER_READ_BATCH.max(table.len() / 2)
         }) else {
             return Ok((kernel.observe(scope).await?, Extent::All));
         };
@@ -134,7 +130,7 @@ impl TableCache {
     }
 
     /// Reads the real servers of the next services in rotation, until the time budget is used up.
-    async fn read_next_slices<K: Kernel>(
+    async fn reload_services_in_rotation<K: Kernel>(
         &mut self,
         kernel: &mut K,
         table: &mut Table,
@@ -142,13 +138,13 @@ impl TableCache {
         let started_at = Instant::now();
         let mut remaining = table.len();
         while remaining > 0 {
-            let after = self.cursor.map_or(Unbounded, Excluded);
+            let after = self.last_read_service.map_or(Unbounded, Excluded);
             let after_cursor = table.range((after, Unbounded)).map(|(key, _)| *key);
             let wrapped = table.keys().copied();
             let slice: Vec<ServiceKey> =
-                after_cursor.chain(wrapped).take(SERVICES_PER_SLICE.min(remaining)).collect();
+                after_cursor.chain(wrapped).take(SERVICES_PER_READ_BATCH.min(remaining)).collect();
             remaining -= slice.len();
-            self.cursor = slice.last().copied();
+            self.last_read_service = slice.last().copied();
             reload_services(kernel, table, &slice.into_iter().collect()).await?;
             if started_at.elapsed() >= PARTIAL_READ_BUDGET {
                 break;

@@ -23,7 +23,7 @@ pub async fn teardown<K: Kernel>(
     record.store(&before)?;
     let failures = execute_ops(kernel, &ops).await.failures;
     record.store(if failures.is_empty() { &settled } else { &before })?;
-    Ok(failures.into_iter().map(|failure| failure.text).collect())
+    Ok(failures.into_iter().map(|failure| failure.description).collect())
 }
 
 /// An error that prevented or interrupted [`teardown`].

@@ -49,7 +49,7 @@ impl Machine {
     }
 
     async fn run_round_with_depth(&mut self, tenure: Tenure, depth: ReadDepth) -> NodeReport {
-        self.runner.run(&self.fleet.applied(), tenure, &reference_links(), depth).await;
+        self.runner.run_round(&self.fleet.applied(), tenure, &reference_links(), depth).await;
         self.runner.report().clone()
     }
 
@@ -58,12 +58,11 @@ impl Machine {
         self.runner = new_runner(self.node_id, &self.kernel, self.directory.path());
     }
 
-    /// Returns the actions executed since the previous call.
-    fn take_performed(&self) -> Vec<String> {
+    fn take_executed_actions(&self) -> Vec<String> {
         self.kernel.state().performed.drain(..).map(|action| action.to_string()).collect()
     }
 
-    fn load_owned(&self) -> Owned {
+    fn load_ownership_record(&self) -> Owned {
         OwnerRecord::in_data_dir(self.directory.path()).load().unwrap()
     }
 }
@@ -96,11 +95,11 @@ async fn reordering_readds_real_servers_one_by_one_and_keeps_table() {
     let real_servers: Vec<_> =
         table.as_ref().unwrap()[&web_service_key()].destinations.keys().rev().copied().collect();
     let [second, first] = real_servers.as_slice() else { panic!("{real_servers:?}") };
-    machine.take_performed();
+    machine.take_executed_actions();
 
     let request = ReorderRequest { service: web_service_key(), real_servers: real_servers.clone() };
     machine.runner.reorder_real_servers(&request).await;
-    let performed = machine.take_performed();
+    let performed = machine.take_executed_actions();
     let [one, two, three, four] = performed.as_slice() else { panic!("{performed:?}") };
     assert!(one.starts_with("remove") && one.contains(&second.to_string()), "{one}");
     assert!(two.starts_with("add") && two.contains(&second.to_string()), "{two}");
@@ -109,7 +108,7 @@ async fn reordering_readds_real_servers_one_by_one_and_keeps_table() {
     assert_eq!(machine.kernel.state().table, table);
     let report = machine.run_round(Tenure::None).await;
     assert!(report.converged && report.drift_repaired == 0, "{report:?}");
-    assert!(machine.take_performed().is_empty());
+    assert!(machine.take_executed_actions().is_empty());
 }
 
 #[tokio::test]
@@ -123,12 +122,12 @@ async fn reordering_temporarily_disables_expire_nodest_conn() {
         .keys()
         .copied()
         .collect();
-    machine.take_performed();
+    machine.take_executed_actions();
     machine
         .runner
         .reorder_real_servers(&ReorderRequest { service: web_service_key(), real_servers })
         .await;
-    let performed = machine.take_performed();
+    let performed = machine.take_executed_actions();
     let [first, _, _, _, _, last] = performed.as_slice() else { panic!("{performed:?}") };
     assert!(
         first.contains(&name.0) && first.ends_with('0') && last.contains(&name.0),
@@ -154,13 +153,13 @@ async fn first_round_converges_and_reports_status() {
     let config =
         lvsmesh_core::kernel_planner::plan_node(&real_server.fleet.state, WEB_1, false).real_server;
     assert_eq!(report.digest, config.digest());
-    let performed = real_server.take_performed();
+    let performed = real_server.take_executed_actions();
     assert_eq!(performed.last().map(String::as_str), Some("add address 192.168.3.100 to lo"));
     assert!(performed.len() > 1 && performed[0].starts_with("set net/ipv4/conf/"), "{performed:?}");
 }
 
-/// A service without real servers refuses connections, so `lvsctl apply --wait ready` must not return before the second
-/// round.
+/// A service without real servers refuses connections, so `lvsctl apply --wait ready` must wait until the director has
+/// added them.
 #[tokio::test]
 async fn director_is_not_converged_until_newly_ready_real_server_is_added() {
     let mut director = Machine::new(LVS_1);
@@ -185,10 +184,10 @@ async fn restart_performs_no_kernel_operations() {
     for node_id in [LVS_1, LVS_2, WEB_1] {
         let mut machine = Machine::new(node_id);
         machine.run_round(Tenure::None).await;
-        machine.take_performed();
+        machine.take_executed_actions();
         machine.restart();
         let report = machine.run_round(Tenure::None).await;
-        assert_eq!(machine.take_performed(), [""; 0], "{node_id}");
+        assert_eq!(machine.take_executed_actions(), [""; 0], "{node_id}");
         assert_eq!((report.operations, report.drift_repaired), (0, 0), "{node_id}");
         assert!(report.converged);
     }
@@ -206,13 +205,13 @@ async fn external_changes_are_reverted_and_reported_as_drift() {
     for (node_id, tamper, changes, line) in cases {
         let mut machine = Machine::new(node_id);
         assert_eq!(machine.run_round(Tenure::None).await.drift_repaired, 0);
-        machine.take_performed();
+        machine.take_executed_actions();
         tamper(&mut machine.kernel.state());
         let report = machine.run_round(Tenure::None).await;
         assert!(report.converged, "{line}");
         assert_eq!(report.drift_repaired, changes, "{line}");
         assert!(report.last_drift.starts_with(line), "{}", report.last_drift);
-        assert_eq!(machine.take_performed().len() as u64, changes, "{line}");
+        assert_eq!(machine.take_executed_actions().len() as u64, changes, "{line}");
         assert_eq!(machine.run_round(Tenure::None).await.drift_repaired, changes, "counted once");
     }
 }
@@ -237,7 +236,7 @@ async fn foreign_service_is_left_alone_and_reported() {
     assert!(report.converged);
     assert_eq!(report.foreign, [key]);
     assert_eq!(machine.kernel.state().table.as_ref().unwrap()[&key], service);
-    assert!(!machine.load_owned().services.contains(&key));
+    assert!(!machine.load_ownership_record().services.contains(&key));
 }
 
 #[tokio::test]
@@ -272,7 +271,9 @@ async fn vip_is_not_added_to_lo_if_arp_sysctl_write_fails() {
     let report = machine.run_round(Tenure::None).await;
     let fault = report.real_server_fault.unwrap();
     assert!(fault.contains("arp_"), "{fault}");
-    assert!(!machine.take_performed().iter().any(|action| action.starts_with("add address")));
+    assert!(
+        !machine.take_executed_actions().iter().any(|action| action.starts_with("add address"))
+    );
     assert_eq!(machine.run_round(Tenure::None).await.real_server_fault, None);
 }
 
@@ -284,7 +285,7 @@ async fn ownership_is_persisted_before_first_operation() {
     machine.runner = new_runner(LVS_2, &machine.kernel, &missing_dir);
     let report = machine.run_round(HOLDING).await;
     assert!(!report.converged);
-    assert_eq!(machine.take_performed(), [""; 0], "nothing is touched that is not recorded");
+    assert_eq!(machine.take_executed_actions(), [""; 0], "nothing is touched that is not recorded");
     assert!(report.warnings[0].contains("owned.json"), "{:?}", report.warnings);
 
     std::fs::create_dir(&missing_dir).unwrap();
@@ -305,16 +306,16 @@ async fn dual_role_node_has_ipvs_services_only_as_holder() {
     assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 0);
     assert!(!machine.runner.is_holder_table_ready(&machine.fleet.applied()));
 
-    machine.take_performed();
+    machine.take_executed_actions();
     machine.run_round(Tenure::Preparing { epoch: 7 }).await;
     assert!(machine.runner.is_holder_table_ready(&machine.fleet.applied()));
     assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 1);
     assert!(!machine.runner.must_remove_holder_services(HOLDING));
     assert!(machine.runner.must_remove_holder_services(Tenure::None));
 
-    machine.take_performed();
+    machine.take_executed_actions();
     let report = machine.run_round(Tenure::None).await;
-    assert_eq!(machine.take_performed(), ["remove service tcp 192.168.3.100:80"]);
+    assert_eq!(machine.take_executed_actions(), ["remove service tcp 192.168.3.100:80"]);
     assert!(
         machine
             .kernel
@@ -328,7 +329,7 @@ async fn dual_role_node_has_ipvs_services_only_as_holder() {
 }
 
 #[tokio::test]
-async fn missing_ipvs_makes_director_ineligible_with_hint() {
+async fn director_is_ineligible_with_modprobe_hint_when_ipvs_is_missing() {
     let mut director = Machine::with_kernel(LVS_1, FakeKernel::new(&["eth0"]).without_ipvs());
     let report = director.run_round(Tenure::None).await;
     assert!(!report.converged);
@@ -348,18 +349,18 @@ async fn missing_ipvs_makes_director_ineligible_with_hint() {
 }
 
 #[tokio::test]
-async fn unusable_interface_makes_director_ineligible_and_is_named() {
+async fn director_is_ineligible_when_vip_interface_is_missing_or_has_no_carrier() {
     let mut machine = Machine::new(LVS_1);
     let applied = machine.fleet.applied();
     let mut current_links = reference_links();
     let eth0 = current_links.get_mut("eth0").unwrap();
     eth0.carrier = false;
-    machine.runner.run(&applied, Tenure::None, &current_links, ReadDepth::PartialTable).await;
+    machine.runner.run_round(&applied, Tenure::None, &current_links, ReadDepth::PartialTable).await;
     assert_eq!(
         machine.runner.report().ineligible.as_deref(),
         Some("vips/web: interface eth0 has no carrier")
     );
-    machine.runner.run(&applied, Tenure::None, &Links::new(), ReadDepth::PartialTable).await;
+    machine.runner.run_round(&applied, Tenure::None, &Links::new(), ReadDepth::PartialTable).await;
     assert_eq!(
         machine.runner.report().ineligible.as_deref(),
         Some("vips/web: this machine has no interface eth0")
@@ -381,14 +382,14 @@ async fn one_failed_kernel_read_does_not_make_holder_ineligible() {
 async fn non_member_does_not_change_kernel() {
     let mut machine = Machine::new(LVS_1);
     machine.run_round(Tenure::None).await;
-    machine.take_performed();
+    machine.take_executed_actions();
     machine
         .runner
-        .run(&Applied::default(), Tenure::None, &reference_links(), ReadDepth::PartialTable)
+        .run_round(&Applied::default(), Tenure::None, &reference_links(), ReadDepth::PartialTable)
         .await;
     let report = machine.runner.report();
     assert!(report.ineligible.is_some() && report.real_server_fault.is_some() && !report.converged);
-    assert_eq!(machine.take_performed(), [""; 0]);
+    assert_eq!(machine.take_executed_actions(), [""; 0]);
 }
 
 #[tokio::test]
@@ -539,7 +540,7 @@ impl LoopFixture {
 }
 
 #[tokio::test]
-async fn loop_follows_state_and_tenure_and_cleans_up_on_shutdown() {
+async fn dual_role_holder_applies_new_revision_and_clears_ipvs_table_on_shutdown() {
     let mut fixture = LoopFixture::start(LVS_2);
     fixture.wait_for_report("the first round", |report| report.converged).await;
     fixture.tenure.send_replace(Tenure::Preparing { epoch: 9 });
@@ -642,7 +643,7 @@ async fn responder_mode_director_is_eligible_once_vips_are_on_lo() {
 }
 
 #[tokio::test]
-async fn vip_removed_from_holder_interface_is_drift_and_triggers_refresh() {
+async fn holder_counts_drift_and_refreshes_vips_when_vip_is_removed_externally() {
     let mut fixture = LoopFixture::start(LVS_1);
     fixture.wait_for_report("the first round", |report| report.converged).await;
     let address_removed = Event::AddressGone { interface: "eth0".into(), address: ip(100) };

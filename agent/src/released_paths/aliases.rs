@@ -185,7 +185,7 @@ pub(crate) mod notify_hooks {
 
 pub(crate) mod pki_ca_replacement {
     #[doc(hidden)]
-    pub use crate::pki::ca_replacement::member_progress as said;
+    pub use crate::pki::ca_replacement::rotation_progress_by_member as said;
 }
 
 pub(crate) mod pki_join_token {
@@ -212,7 +212,7 @@ pub(crate) mod raft_applied_index {
 
 pub(crate) mod raft_initial_log {
     #[doc(hidden)]
-    pub use crate::raft::initial_log::{bootstrap as found, bootstrap_in as found_in};
+    pub use crate::raft::initial_log::{bootstrap as found, bootstrap_store as found_in};
 }
 
 pub(crate) mod raft_storage {

@@ -88,7 +88,7 @@ impl Guard {
     }
 
     pub fn peers(&self, peers: BTreeSet<SocketAddr>) {
-        self.set_peers(peers);
+        self.set_voter_addresses(peers);
     }
 
     pub fn watch(&self) {
@@ -96,15 +96,15 @@ impl Guard {
     }
 
     pub fn routing(&self) {
-        self.register_routing();
+        self.register_vip_routing();
     }
 
     pub fn announced(&self, group: &str, adverts: Vec<Goodbye>) {
-        self.register_adverts(group, adverts);
+        self.register_priority_zero_adverts(group, adverts);
     }
 
     pub fn quiet(&self, group: &str) {
-        self.unregister_adverts(group);
+        self.unregister_priority_zero_adverts(group);
     }
 
     pub fn hold(&self, vips: impl IntoIterator<Item = Vip>) {
@@ -116,15 +116,15 @@ impl Guard {
     }
 
     pub fn gate(&self, ifindex: u32) {
-        self.register_filter(ifindex);
+        self.register_filtered_interface(ifindex);
     }
 
     pub fn ungate(&self, ifindex: u32) {
-        self.unregister_filter(ifindex);
+        self.unregister_filtered_interface(ifindex);
     }
 
     pub fn serve(&self, services: &BTreeSet<ServiceKey>) {
-        self.set_services(services);
+        self.set_services_to_remove(services);
     }
 
     pub fn tend(&self) -> io::Result<()> {
@@ -139,7 +139,7 @@ impl Guard {
 #[doc(hidden)]
 impl SharedMemory {
     pub fn turn(&self) {
-        self.count_iteration();
+        self.count_loop_iteration();
     }
 }
 
@@ -472,7 +472,7 @@ impl CertificateInfo {
 #[doc(hidden)]
 impl crate::tls::credentials::Credentials {
     pub fn given(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
-        Self::load_built_in(files, name)
+        Self::load_issued_by_built_in_ca(files, name)
     }
 
     pub fn know_members(&self, join_tokens: &JoinTokens) {

@@ -12,20 +12,20 @@ use lvsmesh_kernel::dummy_devices::{self, Assignment};
 use lvsmesh_kernel::{Errno, KernelError, chain};
 use tokio::time::{Instant, sleep_until};
 
-use super::task_context::Shared;
+use super::task_context::RoutedContext;
 use crate::fleet::route_announcement_status::OwnRoute;
 use crate::fleet::watch_channel::send_if_changed;
 use crate::reconcile::RoutedRound;
 
-/// Interval between address renewals. A ready address has five times this lifetime.
+/// Interval between renewals of the VIPs on the dummy devices. A ready VIP expires after five intervals.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maintains the addresses until the reconciler stops.
-pub(super) async fn maintain_addresses(shared: &Shared) {
+/// Keeps the routed VIPs on the dummy devices up to date, until the reconciler stops.
+pub(super) async fn maintain_addresses(shared: &RoutedContext) {
     let (mut rounds, mut probe_results) =
-        (shared.handles.rounds.clone(), shared.handles.probe_results.clone());
+        (shared.handles.reconciler_rounds.clone(), shared.handles.probe_results.clone());
     let (mut exports, mut order_checks) =
-        (shared.exports.subscribe(), shared.order_checks.subscribe());
+        (shared.exports.subscribe(), shared.order_confirmed_by_group.subscribe());
     // Until the reconciler has read the kernel, the devices stay as the last run left them.
     if rounds.wait_for(Option::is_some).await.is_err() {
         return;
@@ -33,9 +33,9 @@ pub(super) async fn maintain_addresses(shared: &Shared) {
     let mut controller = RouteController {
         shared,
         announcers: BTreeMap::new(),
-        assigned: None,
+        assigned_addresses: None,
         assign_errors: BTreeMap::new(),
-        renew_at: Instant::now(),
+        renew_addresses_at: Instant::now(),
     };
     loop {
         // Pick up a finished round regardless of which event woke the loop.
@@ -45,9 +45,11 @@ pub(super) async fn maintain_addresses(shared: &Shared) {
         };
         let Some(round) = round else { return };
         if is_new_round {
-            shared.freshness.send_modify(|freshness| freshness.reconciled(round.state.applied()));
+            shared
+                .kernel_freshness
+                .send_modify(|freshness| freshness.reconciled(round.state.applied()));
         }
-        controller.step(&round).await;
+        controller.reconcile_routes(&round).await;
         tokio::select! {
             changed = rounds.changed() => {
                 if changed.is_err() {
@@ -58,30 +60,30 @@ pub(super) async fn maintain_addresses(shared: &Shared) {
             Ok(()) = exports.changed() => {}
             Ok(()) = order_checks.changed() => {}
             Ok(()) = probe_results.changed() => {}
-            () = sleep_until(controller.renew_at), if !round.tables.is_empty() || controller.assigned.is_none() => {}
+            () = sleep_until(controller.renew_addresses_at), if !round.tables.is_empty() || controller.assigned_addresses.is_none() => {}
         }
     }
 }
 
 struct RouteController<'a> {
-    shared: &'a Shared,
+    shared: &'a RoutedContext,
     announcers: BTreeMap<String, Announcer>,
     /// The addresses last assigned to the devices. `None` if unknown.
-    assigned: Option<Assignment>,
+    assigned_addresses: Option<Assignment>,
     /// By group: the reason why the kernel rejected its addresses.
     assign_errors: BTreeMap<String, String>,
-    renew_at: Instant,
+    renew_addresses_at: Instant,
 }
 
 impl RouteController<'_> {
-    async fn step(&mut self, round: &RoutedRound) {
+    async fn reconcile_routes(&mut self, round: &RoutedRound) {
         self.sync_announcers(round).await;
         let rates = self.shared.handles.routes.borrow().packet_rates.clone();
         let idle = rates
             .into_iter()
             .filter_map(|(group, rate)| rate.ok()?.idle.then_some(group))
             .collect();
-        let decisions = self.decide(round, &idle);
+        let decisions = self.decide_announcements(round, &idle);
         let announced_at_least = |minimum| {
             decisions
                 .values()
@@ -95,10 +97,10 @@ impl RouteController<'_> {
             announced_at_least(Announcement::Spare),
             announced_at_least(Announcement::Ready),
         ];
-        if self.assigned.as_ref() != Some(&desired)
-            || (!decisions.is_empty() && Instant::now() >= self.renew_at)
+        if self.assigned_addresses.as_ref() != Some(&desired)
+            || (!decisions.is_empty() && Instant::now() >= self.renew_addresses_at)
         {
-            self.renew_at = Instant::now() + RENEWAL_INTERVAL;
+            self.renew_addresses_at = Instant::now() + RENEWAL_INTERVAL;
             self.assign_addresses(round, desired).await;
         }
         self.publish_routes(decisions, &idle);
@@ -112,7 +114,7 @@ impl RouteController<'_> {
         }
         if self.announcers.is_empty() {
             // No heartbeats were sent while there was no routed group, so restart the staleness timers.
-            self.shared.freshness.send_replace(Freshness::new(raw_now()));
+            self.shared.kernel_freshness.send_replace(Freshness::new(raw_now()));
         }
         let [.., ready] =
             async { dummy_devices::read(&Addresses::open()?).await }.await.unwrap_or_default();
@@ -124,22 +126,22 @@ impl RouteController<'_> {
         }
     }
 
-    fn decide(
+    fn decide_announcements(
         &mut self,
         round: &RoutedRound,
         idle: &BTreeSet<String>,
     ) -> BTreeMap<String, Decision> {
         let (fleet, state, now) = (&self.shared.handles.fleet, &round.state, raw_now());
-        let (identity, freshness) = (&fleet.identity, *self.shared.freshness.borrow());
+        let (identity, freshness) = (&fleet.identity, *self.shared.kernel_freshness.borrow());
         let removed = fleet.membership.non_member().is_some()
             || fleet.applied_state().member(identity.id).is_none();
         let excluded = removed
             .then(|| "it is no longer a fleet member".to_owned())
-            .or_else(|| self.shared.handles.tracked.borrow().ineligible_reason());
+            .or_else(|| self.shared.handles.tracked_items.borrow().ineligible_reason());
         let is_log_unavailable = freshness.has_lost_leader(now) || fleet.raft.fault().is_some();
         let demotion_reason =
             freshness.stale_reason(now).map(str::to_owned).or_else(|| self.local_fault());
-        let pending = self.shared.handles.tracked.borrow().unready_reason();
+        let pending = self.shared.handles.tracked_items.borrow().unready_reason();
         let pending = pending
             .as_deref()
             .or((!freshness.has_caught_up()).then_some("it is catching up with the leader"));
@@ -172,7 +174,8 @@ impl RouteController<'_> {
                     .with_failed_pool
                     .contains(&vip.name),
                 pending: pending.or(unprobed),
-                in_order: self.shared.order_checks.borrow().get(&vip.name) == Some(&true),
+                in_order: self.shared.order_confirmed_by_group.borrow().get(&vip.name)
+                    == Some(&true),
                 drain: state.routes().drains.get(&identity.name),
                 idle: idle.contains(&vip.name),
                 relieved: !is_log_unavailable && has_other_ready_director(state, vip, identity.id),
@@ -186,17 +189,17 @@ impl RouteController<'_> {
         fleet.serving.set_detached(is_log_unavailable && !removed && !decisions.is_empty());
         let awaiting = decisions.iter().filter(|(_, it)| it.awaits_order);
         send_if_changed(
-            &self.shared.order_checks,
+            &self.shared.order_confirmed_by_group,
             awaiting.map(|(group, _)| (group.clone(), false)).collect(),
         );
         decisions
     }
 
-    /// Returns a local fault that makes this director's route spare. The same faults make a holder hand over.
+    /// Returns a local fault that demotes this director's route to spare. The same faults make a holder hand over.
     fn local_fault(&self) -> Option<String> {
         let fitness = self.shared.handles.fleet.local.fitness();
 
-        let tracked = self.shared.handles.tracked.borrow().fault();
+        let tracked = self.shared.handles.tracked_items.borrow().fault();
         tracked
             .or(fitness.score.lowered)
             .or(fitness.log.map(|fault| format!("its Raft log cannot be written: {fault}")))
@@ -208,7 +211,7 @@ impl RouteController<'_> {
             match round.tables.is_empty() {
                 true => dummy_devices::remove(&kernel).await.map(|()| BTreeMap::new()),
                 false => {
-                    if *self.shared.is_frr_10.borrow() {
+                    if *self.shared.is_frr_10_or_later.borrow() {
                         dummy_devices::adapt_to_frr_10(&kernel).await?;
                     }
                     dummy_devices::assign(&kernel, &desired).await
@@ -227,7 +230,7 @@ impl RouteController<'_> {
         });
         self.assign_errors = errors.collect();
         // Without groups no renewal would retry, so leave a failed assignment unknown.
-        self.assigned = (outcome.is_ok() || !round.tables.is_empty()).then_some(desired);
+        self.assigned_addresses = (outcome.is_ok() || !round.tables.is_empty()).then_some(desired);
     }
 
     fn publish_routes(&self, decisions: BTreeMap<String, Decision>, idle: &BTreeSet<String>) {
@@ -240,23 +243,31 @@ impl RouteController<'_> {
                     ..Decision::default()
                 };
             }
-            let Decision { announcement, addresses, mut reason, .. } = decision;
-            let export =
-                exports.get(&group).copied().filter(|_| !addresses.is_empty()).unwrap_or_default();
+            let Decision { announcement, addresses: announced_addresses, mut reason, .. } =
+                decision;
+            let export = exports
+                .get(&group)
+                .copied()
+                .filter(|_| !announced_addresses.is_empty())
+                .unwrap_or_default();
             if let Some(failure) = export.failure() {
                 failure.clone_into(&mut reason);
             }
             let report =
                 RouteReport { group: group.clone(), route: Route { announcement, export }, reason };
-            let rank = self.announcers.get(&group).map(Announcer::rank).unwrap_or_default();
-            let idle = idle.contains(&group);
-            (group, OwnRoute { report, addresses, rank, idle })
+            let order_rank = self.announcers.get(&group).map(Announcer::rank).unwrap_or_default();
+            let was_idle = idle.contains(&group);
+            (group, OwnRoute { report, announced_addresses, order_rank, was_idle })
         };
         let groups: BTreeMap<String, OwnRoute> = decisions.into_iter().map(route).collect();
         self.shared.handles.routes.send_if_modified(|published| {
             for (vip, OwnRoute { report, .. }) in &groups {
                 let state = report.route.effective();
-                if published.groups.get(vip).is_none_or(|it| it.report.route.effective() != state) {
+                if published
+                    .routes_by_group
+                    .get(vip)
+                    .is_none_or(|it| it.report.route.effective() != state)
+                {
                     tracing::info!(
                         vip,
                         reason = report.reason,
@@ -265,8 +276,8 @@ impl RouteController<'_> {
                     );
                 }
             }
-            published.groups != groups && {
-                published.groups = groups;
+            published.routes_by_group != groups && {
+                published.routes_by_group = groups;
                 true
             }
         });

@@ -12,7 +12,7 @@ use lvsmesh_kernel::clock::raw_now;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::task_context::Shared;
+use super::task_context::RoutedContext;
 use super::{bird, frr};
 use crate::config::RoutingDaemon;
 use crate::fleet::route_announcement_status::OwnRoutes;
@@ -21,9 +21,9 @@ use crate::fleet::watch_channel::send_if_changed;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Polls the daemon at each interval, and whenever the announced addresses change.
-pub(super) async fn poll_sessions(shared: &Shared) {
-    let Some(daemon) = &shared.handles.daemon else { return };
+/// Polls the routing daemon's BGP sessions periodically, and whenever the announced addresses change.
+pub(super) async fn poll_sessions(shared: &RoutedContext) {
+    let Some(daemon) = &shared.handles.routing_daemon else { return };
     let mut monitors = BTreeMap::<String, [ExportMonitor; 2]>::new();
     loop {
         shared.wait_for_routed_group().await;
@@ -49,11 +49,11 @@ pub(super) async fn poll_sessions(shared: &Shared) {
             )
         };
         send_if_changed(&shared.exports, groups.iter().map(export).collect());
-        shared.handles.routes.send_modify(|routes| routes.sessions = Some(sessions));
+        shared.handles.routes.send_modify(|routes| routes.bgp_sessions = Some(sessions));
         shared.wait_for_route_change(POLL_INTERVAL, &groups, announced_addresses).await;
         // The last group may be gone.
         shared.handles.routes.send_if_modified(|routes| {
-            routes.groups.is_empty() && routes.sessions.take().is_some()
+            routes.routes_by_group.is_empty() && routes.bgp_sessions.take().is_some()
         });
     }
 }
@@ -61,16 +61,16 @@ pub(super) async fn poll_sessions(shared: &Shared) {
 /// Returns each group's announced IPv4 and IPv6 addresses.
 fn announced_addresses(routes: &OwnRoutes) -> BTreeMap<String, [BTreeSet<IpAddr>; 2]> {
     routes
-        .groups
+        .routes_by_group
         .iter()
         .map(|(group, route)| {
-            (group.clone(), route.addresses.iter().partition(|it| it.is_ipv4()).into())
+            (group.clone(), route.announced_addresses.iter().partition(|it| it.is_ipv4()).into())
         })
         .collect()
 }
 
 async fn query_daemon(
-    shared: &Shared,
+    shared: &RoutedContext,
     daemon: &RoutingDaemon,
     addresses: &BTreeSet<IpAddr>,
 ) -> Result<Vec<Session>, String> {
@@ -83,7 +83,10 @@ async fn query_daemon(
         match daemon {
             RoutingDaemon::Bird(_) => bird::query_sessions(socket, addresses).await,
             RoutingDaemon::Frr(_) => {
-                send_if_changed(&shared.is_frr_10, frr::is_10_or_later(&mut socket).await?);
+                send_if_changed(
+                    &shared.is_frr_10_or_later,
+                    frr::is_frr_10_or_later(&mut socket).await?,
+                );
                 frr::query_sessions(&mut socket, addresses).await
             }
         }

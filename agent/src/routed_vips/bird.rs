@@ -17,7 +17,7 @@ const MAX_REPLY_LEN: u64 = 8 << 20;
 const PROTOCOL_CODE: &str = "1002";
 const ROUTE_CODE: &str = "1007";
 
-/// Each line's code and text.
+/// A BIRD reply, as the code and text of each line.
 type Reply = Vec<(String, String)>;
 
 pub(super) async fn query_sessions(

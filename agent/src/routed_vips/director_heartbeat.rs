@@ -10,7 +10,7 @@ use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::{ReportRoutesResponse, RouteReports};
 use tokio::time::timeout;
 
-use super::task_context::Shared;
+use super::task_context::RoutedContext;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::route_announcement_status::OwnRoutes;
@@ -21,10 +21,11 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends a heartbeat at each interval and after each route change.
-pub(super) async fn send_heartbeats(shared: &Shared) {
+pub(super) async fn send_heartbeats(shared: &RoutedContext) {
     let fleet = &shared.handles.fleet;
-    let reports =
-        |routes: &OwnRoutes| routes.groups.values().map(|it| it.report.clone()).collect::<Vec<_>>();
+    let reports = |routes: &OwnRoutes| {
+        routes.routes_by_group.values().map(|it| it.report.clone()).collect::<Vec<_>>()
+    };
     loop {
         shared.wait_for_routed_group().await;
         let sent = reports(&shared.handles.routes.borrow());
@@ -35,7 +36,7 @@ pub(super) async fn send_heartbeats(shared: &Shared) {
         if let Ok(Some(response)) =
             timeout(RESPONSE_TIMEOUT, report_to_leader(fleet, request)).await
         {
-            shared.freshness.send_modify(|freshness| {
+            shared.kernel_freshness.send_modify(|freshness| {
                 freshness.record_leader_index(raw_now(), response.applied);
             });
         }

@@ -73,7 +73,7 @@ pub(super) async fn query_sessions(
 }
 
 /// Whether `show version` begins with `FRRouting 10.` or later.
-pub(super) async fn is_10_or_later(socket: &mut UnixStream) -> io::Result<bool> {
+pub(super) async fn is_frr_10_or_later(socket: &mut UnixStream) -> io::Result<bool> {
     let reply = run_command(&mut BufReader::new(socket), "show version").await?;
     Ok(String::from_utf8_lossy(&reply).split([' ', '.']).nth(1).and_then(|it| it.parse().ok())
         >= Some(10_u32))

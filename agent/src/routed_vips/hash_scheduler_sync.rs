@@ -8,7 +8,7 @@ use lvsmesh_core::routed_vips::{OrderSurvey, by_seniority};
 use lvsmesh_core::state::State;
 use tokio::time::{Instant, sleep};
 
-use super::task_context::Shared;
+use super::task_context::RoutedContext;
 use crate::controllers::hash_scheduler_sync::{self, Comparison};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,14 +16,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between comparisons while no IPVS table changes.
 const PERIODIC_COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Compares a group's order before the group becomes ready, after its table changes, and periodically.
-pub(super) async fn sync_order(shared: &Shared) {
+/// Aligns each group's IPVS real server order with other directors: before it is ready, on change, and periodically.
+pub(super) async fn sync_real_server_order(shared: &RoutedContext) {
     let (mut compared_at, mut changed_groups) = (Instant::now(), BTreeSet::new());
-    let mut digests = shared.handles.hash_order.report.borrow().hashed.clone();
+    let mut digests = shared.handles.hash_order.node_report.borrow().hashed.clone();
     loop {
         shared.wait_for_routed_group().await;
         sleep(POLL_INTERVAL).await;
-        let (state, awaiting) = (shared.handles.fleet.applied_state(), shared.awaiting_order());
+        let (state, awaiting) =
+            (shared.handles.fleet.applied_state(), shared.groups_awaiting_order_check());
         let is_periodic = compared_at.elapsed() >= PERIODIC_COMPARE_INTERVAL;
         if is_periodic {
             compared_at = Instant::now();
@@ -31,9 +32,9 @@ pub(super) async fn sync_order(shared: &Shared) {
         for vip in state.document().routed() {
             let awaits_order = awaiting.contains(&vip.name);
             let in_order = (awaits_order || is_periodic || changed_groups.contains(&vip.name))
-                && align_order(shared, &state, vip).await;
+                && align_real_server_order(shared, &state, vip).await;
             if in_order && awaits_order {
-                shared.order_checks.send_modify(|order_checks| {
+                shared.order_confirmed_by_group.send_modify(|order_checks| {
                     order_checks.get_mut(&vip.name).into_iter().for_each(|done| *done = true);
                 });
             }
@@ -41,9 +42,9 @@ pub(super) async fn sync_order(shared: &Shared) {
         // Compare changed groups at the next poll, when the other directors have made the same change.
         let previous_digests = std::mem::replace(
             &mut digests,
-            shared.handles.hash_order.report.borrow().hashed.clone(),
+            shared.handles.hash_order.node_report.borrow().hashed.clone(),
         );
-        let rounds = shared.handles.rounds.borrow();
+        let rounds = shared.handles.reconciler_rounds.borrow();
         let tables = rounds.iter().flat_map(|round| &round.tables);
         changed_groups = tables
             .filter(|(_, it)| {
@@ -54,12 +55,13 @@ pub(super) async fn sync_order(shared: &Shared) {
     }
 }
 
-/// Copies the order of the director with the highest rank. Returns whether the group was already known to be in that
-/// order.
-async fn align_order(shared: &Shared, state: &State, vip: &Vip) -> bool {
+/// Copies the real server order from the director with the highest `OrderRank`. Returns whether the local order is
+/// known to have matched already.
+async fn align_real_server_order(shared: &RoutedContext, state: &State, vip: &Vip) -> bool {
     let mut survey = OrderSurvey::default();
     for director in by_seniority(state, vip) {
-        survey.record(compare_with(shared, director, &vip.name).await.map(|it| (it.rank, it)));
+        survey
+            .record(compare_order_with(shared, director, &vip.name).await.map(|it| (it.rank, it)));
         if survey.found_ready() {
             break;
         }
@@ -68,12 +70,16 @@ async fn align_order(shared: &Shared, state: &State, vip: &Vip) -> bool {
         (survey.is_conclusive(), shared.handles.routes.borrow().order_rank(&vip.name));
     let Some(best) = survey.choose(own_rank) else { return false };
     let in_order = conclusive && best.reinsertions.is_empty();
-    best.adopt_order(&shared.handles.put_back).await;
+    best.adopt_order(&shared.handles.reorder_requests).await;
     in_order
 }
 
-/// Compares this director's order with `director`'s. Returns `None` if that director does not respond.
-async fn compare_with(shared: &Shared, director: &Member, vip: &str) -> Option<Comparison> {
+/// Compares the local real server order with `director`'s. Returns `None` if that director does not respond.
+async fn compare_order_with(
+    shared: &RoutedContext,
+    director: &Member,
+    vip: &str,
+) -> Option<Comparison> {
     let handles = &shared.handles;
     if director.id == handles.fleet.identity.id {
         return Some(Comparison {

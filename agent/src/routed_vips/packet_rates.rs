@@ -9,21 +9,21 @@ use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::{chain, sysctl};
 use tokio::time::sleep;
 
-use super::task_context::Shared;
+use super::task_context::RoutedContext;
 
-pub(super) async fn measure_rates(shared: &Shared) {
+pub(super) async fn measure_packet_rates(shared: &RoutedContext) {
     let mut meters: BTreeMap<String, PacketMeter> = BTreeMap::new();
     loop {
         shared.wait_for_routed_group().await;
-        let counters = read_counters().await;
-        let round = shared.handles.rounds.borrow().clone();
+        let counters = read_packet_counters().await;
+        let round = shared.handles.reconciler_rounds.borrow().clone();
         // The meter of a group that is gone or cannot be sampled is dropped.
         let mut previous = std::mem::take(&mut meters);
         shared.handles.routes.send_modify(|routes| {
             routes.packet_rates.clear();
             for (group, table) in round.iter().flat_map(|round| &round.tables) {
                 let ready = routes
-                    .groups
+                    .routes_by_group
                     .get(group)
                     .is_none_or(|it| it.report.route.announcement == Announcement::Ready);
                 let rate = group_counters(&counters, table).map(|counters| {
@@ -55,7 +55,7 @@ fn group_counters(
     }
 }
 
-async fn read_counters() -> Result<PacketCounters, String> {
+async fn read_packet_counters() -> Result<PacketCounters, String> {
     if matches!(sysctl::read(&Sysctl("net/ipv4/vs/run_estimation".to_owned())), Ok(Some(0))) {
         return Err(
             "IPVS does not update its counters while the sysctl `run_estimation` is 0".to_owned()

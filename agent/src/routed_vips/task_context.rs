@@ -21,32 +21,37 @@ use crate::reconcile::{ReorderRequest, RoutedRound};
 #[derive(Debug)]
 pub(crate) struct RoutedVips {
     pub(crate) fleet: FleetHandle,
-    pub(crate) rounds: watch::Receiver<Option<RoutedRound>>,
-    pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) reconciler_rounds: watch::Receiver<Option<RoutedRound>>,
+    pub(crate) tracked_items: watch::Sender<Tracked>,
     pub(crate) probe_results: watch::Receiver<RoutedResults>,
-    pub(crate) daemon: Option<RoutingDaemon>,
+    pub(crate) routing_daemon: Option<RoutingDaemon>,
     pub(crate) hash_order: HashOrder,
-    pub(crate) put_back: mpsc::Sender<ReorderRequest>,
+    pub(crate) reorder_requests: mpsc::Sender<ReorderRequest>,
     /// This director's routes, published for status, metrics and the doctor.
     pub(crate) routes: watch::Sender<OwnRoutes>,
 }
 
-pub(super) struct Shared {
+pub(super) struct RoutedContext {
     pub(super) handles: RoutedVips,
-    /// Whether the routing daemon is FRR 10 or later.
-    pub(super) is_frr_10: watch::Sender<bool>,
-    pub(super) freshness: watch::Sender<Freshness>,
-    /// The export status of each group.
+    pub(super) is_frr_10_or_later: watch::Sender<bool>,
+    pub(super) kernel_freshness: watch::Sender<Freshness>,
+    /// By VIP group: whether the routing daemon exports its addresses over BGP.
     pub(super) exports: watch::Sender<BTreeMap<String, Export>>,
-    /// Groups that need only the comparison of their real server order to become ready. The value is true once it has
-    /// succeeded.
-    pub(super) order_checks: watch::Sender<BTreeMap<String, bool>>,
+    /// For each VIP group that becomes ready once its real server order matches the other directors': whether the match
+    /// is confirmed.
+    pub(super) order_confirmed_by_group: watch::Sender<BTreeMap<String, bool>>,
 }
 
-impl Shared {
+impl RoutedContext {
     pub(super) async fn wait_for_routed_group(&self) {
         // The sender lives as long as `self`.
-        drop(self.handles.routes.subscribe().wait_for(|routes| !routes.groups.is_empty()).await);
+        drop(
+            self.handles
+                .routes
+                .subscribe()
+                .wait_for(|routes| !routes.routes_by_group.is_empty())
+                .await,
+        );
     }
 
     /// Waits until `project` of the routes differs from `current`, for at most `max_wait`.
@@ -60,8 +65,8 @@ impl Shared {
         drop(timeout(max_wait, routes.wait_for(|routes| project(routes) != *current)).await);
     }
 
-    pub(super) fn awaiting_order(&self) -> BTreeSet<String> {
-        self.order_checks
+    pub(super) fn groups_awaiting_order_check(&self) -> BTreeSet<String> {
+        self.order_confirmed_by_group
             .borrow()
             .iter()
             .filter(|(_, done)| !**done)

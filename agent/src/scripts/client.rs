@@ -88,8 +88,7 @@ impl Runner {
             .ok_or(ScriptError::NotStarted)
     }
 
-    /// Sends [`Request::Reload`].
-    pub(crate) async fn reload(&self) -> Result<(), String> {
+    pub(crate) async fn request_config_reload(&self) -> Result<(), String> {
         let response =
             timeout(RESTART_TIMEOUT * 2, self.send_request(&Request::Reload, RESTART_TIMEOUT))
                 .await;
@@ -100,7 +99,7 @@ impl Runner {
     }
 
     /// Sends [`Request::Started`]. Errors are ignored, because a runner that starts later reads `agent.toml` anyway.
-    pub(crate) async fn agent_started(&self) {
+    pub(crate) async fn report_agent_started(&self) {
         drop(timeout(RESTART_TIMEOUT, self.send_request(&Request::Started, Duration::ZERO)).await);
     }
 

@@ -7,11 +7,11 @@ use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::permissions::locate;
+use super::permissions::locate_program;
 
 const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "ksh", "zsh", ".", "source"];
 
-/// Each interpreter, with the short options after which no argument is a script file.
+/// Each interpreter's name, and its short options that make it run inline code or a module instead of a file.
 const INTERPRETERS: [(&str, &str); 8] = [
     ("python", "cm"),
     ("perl", "eE"),
@@ -36,20 +36,20 @@ const KEYWORDS: [&str; 9] = ["if", "then", "elif", "else", "while", "until", "do
 const MAX_DEPTH: usize = 8;
 
 /// Returns the existing files that the command `argv` would execute.
-pub(super) fn find(argv: &[String]) -> Vec<PathBuf> {
+pub(super) fn find_executed_files(argv: &[String]) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    collect(argv, MAX_DEPTH, &mut files);
+    collect_executed_files(argv, MAX_DEPTH, &mut files);
     files
 }
 
-fn collect(argv: &[String], depth: usize, files: &mut Vec<PathBuf>) {
+fn collect_executed_files(argv: &[String], depth: usize, files: &mut Vec<PathBuf>) {
     let (Some((first, arguments)), Some(depth)) = (argv.split_first(), depth.checked_sub(1)) else {
         return;
     };
     if let Some(path) = find_executable(first) {
         let interpreter = read_shebang(&path).unwrap_or_default();
         files.push(path);
-        collect(&interpreter, depth, files);
+        collect_executed_files(&interpreter, depth, files);
     }
     let name = first.rsplit('/').next().unwrap_or_default();
     let unversioned = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
@@ -58,14 +58,14 @@ fn collect(argv: &[String], depth: usize, files: &mut Vec<PathBuf>) {
         INTERPRETERS.iter().find(|(it, _)| *it == unversioned).map(|(_, options)| *options);
     if WRAPPERS.contains(&name) {
         let start = arguments.iter().position(|word| find_executable(word).is_some());
-        collect(&arguments[start.unwrap_or(arguments.len())..], depth, files);
+        collect_executed_files(&arguments[start.unwrap_or(arguments.len())..], depth, files);
     } else if let Some(inline) = inline.or(is_shell.then_some("c")) {
         let mut arguments = arguments.iter();
         while let Some(word) = arguments.next() {
             if has_option(word, inline) {
                 let text = arguments.find(|word| is_shell && !word.starts_with('-'));
                 for command in split_commands(text.map_or("", String::as_str)) {
-                    collect(&command, depth, files);
+                    collect_executed_files(&command, depth, files);
                 }
                 return;
             }
@@ -88,7 +88,7 @@ fn has_option(word: &str, options: &str) -> bool {
 }
 
 fn find_executable(word: &str) -> Option<PathBuf> {
-    let path = Path::new("/").join(locate(word).ok()?);
+    let path = Path::new("/").join(locate_program(word).ok()?);
     path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0).then_some(path)
 }
 

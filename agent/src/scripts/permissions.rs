@@ -10,7 +10,7 @@ use super::program::PATH;
 use super::writers::{self, is_sticky};
 
 /// Resolves a program to its path. A name without a slash is looked up in `PATH`.
-pub(super) fn locate(program: &str) -> Result<PathBuf, String> {
+pub(super) fn locate_program(program: &str) -> Result<PathBuf, String> {
     if program.contains('/') {
         return Ok(program.into());
     }
@@ -18,8 +18,8 @@ pub(super) fn locate(program: &str) -> Result<PathBuf, String> {
     candidates.find(|path| path.is_file()).ok_or_else(|| format!("`{program}` is not in {PATH}"))
 }
 
-/// Rejects a file that anyone except root and `user` could modify or replace, at its given path or behind symbolic
-/// links. Stricter than [`writers::check`]: the mode and the owner count even if no user can currently exploit them.
+/// Rejects a file that anyone except root and `user` could modify or replace, also through symbolic links. Stricter
+/// than [`writers::check_only_trusted_writers`]: an unsafe mode or owner fails even if no user can exploit it now.
 pub(super) fn check_protected(file: &Path, user: u32) -> Result<(), String> {
     let unreadable = |error: std::io::Error| format!("{}: {error}", file.display());
     let canonical = fs::canonicalize(file).map_err(unreadable)?;
@@ -39,7 +39,7 @@ pub(super) fn check_protected(file: &Path, user: u32) -> Result<(), String> {
             ));
         }
     }
-    writers::check(file, &trusted_uids(user))
+    writers::check_only_trusted_writers(file, &trusted_uids(user))
 }
 
 /// Returns the UIDs that may modify the files of a script that runs as `user`.

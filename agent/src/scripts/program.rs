@@ -63,18 +63,18 @@ pub struct Ended {
 struct Pipes {
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
-    discard_on_drop: bool,
+    keep_draining_on_drop: bool,
 }
 
 impl Pipes {
-    fn take_from(child: &mut Child, discard_on_drop: bool) -> Self {
-        Self { stdout: child.stdout.take(), stderr: child.stderr.take(), discard_on_drop }
+    fn take_from(child: &mut Child, keep_draining_on_drop: bool) -> Self {
+        Self { stdout: child.stdout.take(), stderr: child.stderr.take(), keep_draining_on_drop }
     }
 }
 
 impl Drop for Pipes {
     fn drop(&mut self) {
-        if self.discard_on_drop {
+        if self.keep_draining_on_drop {
             discard_output(self.stdout.take());
             discard_output(self.stderr.take());
         }
@@ -110,7 +110,7 @@ async fn wait_with_output(child: &mut Child, mut pipes: Pipes) -> io::Result<End
             _ = &mut reading => child.wait().await,
         }
     }?;
-    pipes.discard_on_drop = true;
+    pipes.keep_draining_on_drop = true;
     let lines = [status.to_string(), first_line(&out), first_line(&err)];
     let lines: Vec<String> = lines.into_iter().filter(|line| !line.is_empty()).collect();
     Ok(Ended { code: status.code(), report: lines.join(": ") })
@@ -127,8 +127,8 @@ async fn drain_pipe(pipe: &mut Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8
     *pipe = None;
 }
 
-/// Hands the pipe to a `cat` process, because a daemon that a script started would die of SIGPIPE without a reader.
-/// That process exits with the daemon, not with this process.
+/// Hands the pipe to a `cat` process that discards the output, so that a daemon started by a script does not die of
+/// SIGPIPE. `cat` exits with the daemon, not with this process.
 fn discard_output(pipe: Option<impl TryInto<Stdio>>) {
     let Some(pipe) = pipe.and_then(|pipe| pipe.try_into().ok()) else { return };
     if let Err(error) =

@@ -60,7 +60,7 @@ pub async fn serve(path: &Path) -> Result<(), RunnerError> {
 struct LoadedConfig {
     path: PathBuf,
     config: Arc<Config>,
-    /// The reason why the file that the agent started with is not loaded yet.
+    /// The error from loading `agent.toml` at the agent's start. While it is set, each request retries the load.
     load_error: Option<String>,
 }
 
@@ -189,7 +189,7 @@ fn checked_command(script: &Script, values: &[(&str, String)]) -> Result<Command
         }
     };
     let (name, arguments) = script.command.split_first().ok_or("no program")?;
-    let path = permissions::locate(name)?;
+    let path = permissions::locate_program(name)?;
     for file in script.interpreted().into_iter().chain([path.as_path()]) {
         permissions::check_protected(file, user.uid.as_raw())?;
     }
@@ -203,8 +203,8 @@ fn checked_command(script: &Script, values: &[(&str, String)]) -> Result<Command
     };
     let arguments: Vec<String> = arguments.iter().map(fill).collect();
     let program = [path.display().to_string()];
-    for file in executed_files::find(&[&program[..], &arguments].concat()) {
-        writers::check(&file, &permissions::trusted_uids(user.uid.as_raw()))?;
+    for file in executed_files::find_executed_files(&[&program[..], &arguments].concat()) {
+        writers::check_only_trusted_writers(&file, &permissions::trusted_uids(user.uid.as_raw()))?;
     }
     let mut command = program::build_command(&program, &arguments);
     if geteuid().is_root() {

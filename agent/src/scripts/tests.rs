@@ -36,7 +36,7 @@ notify.instances.web = 'VI 1;x'
 notify.script.up = { vip = 'web', on = ['master'], command = ['DIR/say', '{instance}', '{state}', '{priority}'] }";
 
 #[tokio::test]
-async fn placeholders_are_filled_and_a_failure_shows_standard_error() {
+async fn failure_report_shows_stderr_with_substituted_placeholders() {
     let (_directory, runner) = start_runner(SCRIPTS).await;
     let check = Request::Check { name: "db".into(), real_server: "[::1]:3306".parse().unwrap() };
     assert_eq!(runner.run(&check).await.unwrap().report, "exit status: 3: <-h::1><a b><3306>");
@@ -61,7 +61,7 @@ async fn notify_result_is_unknown_only_if_runner_stops_after_reading_request() {
 }
 
 #[tokio::test]
-async fn only_listed_scripts_run_and_only_in_their_role() {
+async fn script_is_refused_when_not_configured_for_request_kind_or_state() {
     let (directory, runner) = start_runner(SCRIPTS).await;
     let socket = fs::metadata(directory.path().join("scripts.sock")).unwrap();
     assert_eq!(socket.permissions().mode() & 0o777, 0o600);
@@ -100,7 +100,7 @@ async fn files_writable_by_other_users_are_rejected() {
 }
 
 #[tokio::test]
-async fn daemon_outlives_its_script_and_hung_script_is_killed() {
+async fn runner_kills_cancelled_script_but_not_daemon_of_finished_script() {
     let (directory, runner) = start_runner(
         "track.script.daemon = { user = 'root', command = ['sh', '-c', '(sleep 1; echo late; touch DIR/lives) &'] }
          track.script.hangs = { user = 'root', command = ['sh', '-c', 'sleep 0.9; touch DIR/hung'] }",
@@ -155,7 +155,7 @@ fn rejection_reason(directory: &Path, command: &str) -> String {
 }
 
 #[tokio::test]
-async fn files_behind_interpreters_and_wrappers_are_checked_but_data_files_are_not() {
+async fn writable_file_is_rejected_only_when_command_would_execute_it() {
     let (directory, _runner) = start_runner(SCRIPTS).await;
     let dir = directory.path();
     for (name, text) in [
@@ -195,7 +195,7 @@ async fn files_behind_interpreters_and_wrappers_are_checked_but_data_files_are_n
 }
 
 #[tokio::test]
-async fn every_symlink_and_the_acl_are_checked() {
+async fn script_is_rejected_when_writable_through_symlink_chain_or_acl() {
     let (directory, _runner) = start_runner(SCRIPTS).await;
     let dir = directory.path();
     fs::create_dir(dir.join("shared")).unwrap();
@@ -240,8 +240,8 @@ async fn rejected_configuration_is_loaded_after_repair() {
     let request = Request::Track { name: "new".into() };
     assert!(runner.run(&request).await.is_err(), "saving the file applies nothing");
     chmod(directory.path(), 0o757);
-    assert!(runner.reload().await.unwrap_err().contains("other users can write"));
-    runner.agent_started().await;
+    assert!(runner.request_config_reload().await.unwrap_err().contains("other users can write"));
+    runner.report_agent_started().await;
     assert!(runner.run(&request).await.is_err());
     chmod(directory.path(), 0o755);
     assert_eq!(runner.run(&request).await.unwrap().code, Some(0));

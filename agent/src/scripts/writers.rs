@@ -20,7 +20,7 @@ const ACL_WRITE: u8 = 0x02;
 const UNUSED_ACCOUNTS: [&str; 4] = ["sync", "shutdown", "halt", "operator"];
 
 /// Resolves `file` one component at a time, and fails at the first component that a user outside `trusted` can modify.
-pub(super) fn check(file: &Path, trusted: &[u32]) -> Result<(), String> {
+pub(super) fn check_only_trusted_writers(file: &Path, trusted: &[u32]) -> Result<(), String> {
     let components = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
     let (mut remaining, mut path, mut links) = (components(file), PathBuf::from("/"), 0);
     // Directories that only their owner can enter.
@@ -107,10 +107,10 @@ fn has_untrusted_member(gid: u32, trusted: &[u32]) -> bool {
         .unwrap_or_default();
     let listed = listed.iter().filter_map(|name| Some(User::from_name(name).ok()??.uid.as_raw()));
     let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    listed.chain(primary_members(&passwd, gid)).any(|uid| !trusted.contains(&uid))
+    listed.chain(uids_with_primary_group(&passwd, gid)).any(|uid| !trusted.contains(&uid))
 }
 
-fn primary_members(passwd: &str, gid: u32) -> impl Iterator<Item = u32> {
+fn uids_with_primary_group(passwd: &str, gid: u32) -> impl Iterator<Item = u32> {
     passwd.lines().filter_map(move |line| {
         let [name, _, uid, group, ..] = line.split(':').collect::<Vec<_>>()[..] else {
             return None;
@@ -124,6 +124,6 @@ mod tests {
     #[test]
     fn unused_system_accounts_do_not_count_as_group_members() {
         let passwd = "root:x:0:0::/:\nhalt:x:7:0::/:\napp:x:1001:0::/:\nada:x:1000:1000::/:\n";
-        assert_eq!(super::primary_members(passwd, 0).collect::<Vec<_>>(), [0, 1001]);
+        assert_eq!(super::uids_with_primary_group(passwd, 0).collect::<Vec<_>>(), [0, 1001]);
     }
 }

@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum that Consul allows for `DeregisterCriticalServiceAfter`.
 const DEREGISTER_AFTER: &str = "1m";
 
-/// Consul requires a TTL, but the health status must remain valid until it is updated.
+/// TTL of the health check in Consul: 100 years, because the status must remain valid until it is updated.
 const HEALTH_CHECK_TTL: &str = "876000h";
 
 /// Registry client for a Consul agent.

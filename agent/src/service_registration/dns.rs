@@ -34,12 +34,12 @@ const REPUBLISH_INTERVAL: Duration = Duration::from_secs(300);
 pub(super) struct Dns {
     server: PrimaryServer,
     zone: String,
-    ttl: u32,
-    fleet: String,
+    record_ttl_secs: u32,
+    fleet_name: String,
     republished_at: Option<Instant>,
     /// Text of the fleet's ownership TXT records, as last read or written.
     ownership_texts: BTreeSet<String>,
-    /// Services that are down. Whether they keep their addresses depends on records that the fleet does not own.
+    /// Services that are down. Their address records are deleted only if the name also has addresses from others.
     down_services: BTreeSet<String>,
 }
 
@@ -81,12 +81,17 @@ pub(super) enum Rejection {
 }
 
 impl Dns {
-    pub(super) fn new(zone: &DnsZone, ttl: Duration, fleet: String, secrets: &Secrets) -> Self {
+    pub(super) fn new(
+        zone: &DnsZone,
+        ttl: Duration,
+        fleet_name: String,
+        secrets: &Secrets,
+    ) -> Self {
         Self {
             server: PrimaryServer::new(zone, secrets),
             zone: zone.zone.trim_end_matches('.').to_owned(),
-            ttl: u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX),
-            fleet,
+            record_ttl_secs: u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX),
+            fleet_name,
             republished_at: None,
             ownership_texts: BTreeSet::new(),
             down_services: BTreeSet::new(),
@@ -108,23 +113,27 @@ impl Dns {
             IpAddr::V4(address) => RData::A(address.into()),
             IpAddr::V6(address) => RData::AAAA(address.into()),
         };
-        let mut records = vec![Record::from_rdata(name.clone(), self.ttl, address)];
+        let mut records = vec![Record::from_rdata(name.clone(), self.record_ttl_secs, address)];
         if let Some((protocol, port)) = entry.port {
             let service = self.fqdn(&format!("_{}._{}", entry.service, protocol.name()))?;
             let port = RData::SRV(SRV::new(0, 1, port, name));
-            records.push(Record::from_rdata(service, self.ttl, port));
+            records.push(Record::from_rdata(service, self.record_ttl_secs, port));
         }
         Ok(records)
     }
 
     /// Returns the name of the fleet's ownership TXT records.
     fn ownership_name(&self) -> Result<Name, InvalidName> {
-        self.fqdn(&format!("{}._lvsmesh", self.fleet))
+        self.fqdn(&format!("{}._lvsmesh", self.fleet_name))
     }
 
     fn ownership_record(&self, text: String) -> Result<Record, InvalidName> {
         let parts = text.as_bytes().chunks(255).collect();
-        Ok(Record::from_rdata(self.ownership_name()?, self.ttl, RData::TXT(TXT::from_bytes(parts))))
+        Ok(Record::from_rdata(
+            self.ownership_name()?,
+            self.record_ttl_secs,
+            RData::TXT(TXT::from_bytes(parts)),
+        ))
     }
 
     /// Queries the primary server for the records with this name and type.
@@ -135,7 +144,7 @@ impl Dns {
         let response = self.server.request(message).await?;
         let code = response.response_code;
         if ![ResponseCode::NoError, ResponseCode::NXDomain].contains(&code) {
-            return Err(self.server.error_with_name(RequestError::Lookup(code)));
+            return Err(self.server.error_with_server_name(RequestError::Lookup(code)));
         }
         Ok(response
             .answers
@@ -162,10 +171,10 @@ impl Dns {
         )?;
         let mut update = Update::default();
         for record in records(&mut change.gone.iter())? {
-            if !self.ownership_texts.contains(&foreign_marker(&record)) {
+            if !self.ownership_texts.contains(&preexisting_record_marker(&record)) {
                 update.delete.push(record);
             } else if !desired.contains(&record) {
-                update.delete.push(self.ownership_record(foreign_marker(&record))?);
+                update.delete.push(self.ownership_record(preexisting_record_marker(&record))?);
             }
         }
         let is_down = change.put.iter().any(|(_, health)| *health == Health::Critical);
@@ -175,10 +184,13 @@ impl Dns {
                 true => self.lookup(record.name.clone(), record.record_type()).await?,
                 false => Vec::new(),
             };
-            if self.ownership_texts.contains(&foreign_marker(record))
+            if self.ownership_texts.contains(&preexisting_record_marker(record))
                 || (!owned.contains(record) && existing.contains(&record.data))
             {
-                update.add.extend([record.clone(), self.ownership_record(foreign_marker(record))?]);
+                update.add.extend([
+                    record.clone(),
+                    self.ownership_record(preexisting_record_marker(record))?,
+                ]);
             } else if may_withdraw
                 && existing.iter().any(|data| desired.iter().all(|it| it.data != *data))
             {
@@ -225,8 +237,8 @@ impl Dns {
     }
 }
 
-/// Returns the ownership text that marks a record as existing before the fleet published it.
-fn foreign_marker(record: &Record) -> String {
+/// Returns the TXT value that marks `record` as having existed before the fleet published it.
+fn preexisting_record_marker(record: &Record) -> String {
     format!("foreign {} {}", record.name, record.data)
 }
 
@@ -299,7 +311,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn service_change_is_one_update_message() {
+    async fn service_change_is_sent_as_a_single_dns_update() {
         let zone = DnsZone {
             zone: "lab.test.".into(),
             server: "127.0.0.1:1".parse().unwrap(),

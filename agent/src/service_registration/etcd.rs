@@ -27,8 +27,8 @@ const MAX_OPS_PER_TXN: usize = 100;
 #[derive(Debug)]
 pub(super) struct Etcd {
     client: EtcdClient,
-    prefix: String,
-    ttl: Duration,
+    key_prefix: String,
+    lease_ttl: Duration,
     /// ID of this leader's etcd lease, granted on first use.
     lease_id: Option<String>,
 }
@@ -58,16 +58,16 @@ struct OwnerField {
 }
 
 impl Etcd {
-    pub(super) fn new(source: &EtcdSource, ttl: Duration, secrets: &Secrets) -> Self {
+    pub(super) fn new(source: &EtcdSource, lease_ttl: Duration, secrets: &Secrets) -> Self {
         let client = EtcdClient::new(source, secrets);
-        Self { client, prefix: source.prefix.clone(), ttl, lease_id: None }
+        Self { client, key_prefix: source.prefix.clone(), lease_ttl, lease_id: None }
     }
 
     async fn ensure_lease(&mut self) -> Result<String, ClientError> {
         if let Some(lease) = &self.lease_id {
             return Ok(lease.clone());
         }
-        let body = json!({ "TTL": self.ttl.as_secs().to_string() });
+        let body = json!({ "TTL": self.lease_ttl.as_secs().to_string() });
         let granted: LeaseGrantResponse = self.client.request("lease/grant", &body).await?;
         Ok(self.lease_id.insert(granted.id).clone())
     }
@@ -103,7 +103,7 @@ impl Registry for Etcd {
 
     async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, ClientError> {
         let range = self.client.list().await?;
-        Ok(range.kvs.iter().filter_map(|pair| parse_entry(&self.prefix, pair)).collect())
+        Ok(range.kvs.iter().filter_map(|pair| parse_entry(&self.key_prefix, pair)).collect())
     }
 
     async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, ClientError> {
@@ -124,14 +124,14 @@ impl Registry for Etcd {
         let lease = if change.put.is_empty() { None } else { Some(self.ensure_lease().await?) };
         let encode = |text: &str| BASE64.encode(text.as_bytes());
         let put_keys: BTreeSet<String> =
-            change.put.iter().map(|(entry, _)| entry_key(&self.prefix, entry)).collect();
+            change.put.iter().map(|(entry, _)| entry_key(&self.key_prefix, entry)).collect();
         let puts = change.put.iter().map(|(entry, _)| {
-            let value = entry_value(entry, self.ttl).to_string();
-            let (key, value) = (encode(&entry_key(&self.prefix, entry)), encode(&value));
+            let value = entry_value(entry, self.lease_ttl).to_string();
+            let (key, value) = (encode(&entry_key(&self.key_prefix, entry)), encode(&value));
             json!({ "requestPut": { "key": key, "value": value, "lease": lease } })
         });
         // An entry whose port changed keeps its key, which must not be deleted.
-        let deletes = change.gone.iter().map(|entry| entry_key(&self.prefix, entry));
+        let deletes = change.gone.iter().map(|entry| entry_key(&self.key_prefix, entry));
         let deletes = deletes.filter(|key| !put_keys.contains(key));
         let deletes = deletes.map(|key| json!({ "requestDeleteRange": { "key": encode(&key) } }));
         let operations: Vec<Value> = puts.chain(deletes).collect();

@@ -180,7 +180,7 @@ async fn only_leader_or_holder_without_lease_publishes() {
             std::future::pending::<()>().await;
         }
     };
-    tokio::spawn(run_while_active(raft_status_rx, lease_status_rx, controller));
+    tokio::spawn(run_while_leader_or_holder(raft_status_rx, lease_status_rx, controller));
     let mut wait_for_count = async |expected: u32| {
         let active_count_rx = active_count_rx.wait_for(|count| *count == expected);
         drop(timeout(Duration::from_secs(60), active_count_rx).await.expect("in time").unwrap());

@@ -54,10 +54,12 @@ pub fn credentials(config: &Config, insecure: bool) -> Result<Option<Credentials
         }
         None if KeyStore::exists_in(&config.data_dir) => {
             let files = KeyStore::open(&config.data_dir)?.files();
-            let loaded = Credentials::load_built_in(&files, &config.name).map_err(|source| {
-                let directory = files.key.parent().unwrap_or(&config.data_dir).to_owned();
-                BootstrapError::Own { directory, source: Box::new(source) }
-            })?;
+            let loaded = Credentials::load_issued_by_built_in_ca(&files, &config.name).map_err(
+                |source| {
+                    let directory = files.key.parent().unwrap_or(&config.data_dir).to_owned();
+                    BootstrapError::Own { directory, source: Box::new(source) }
+                },
+            )?;
             Ok(Some(loaded))
         }
         None => Err(BootstrapError::Insecure),
@@ -115,7 +117,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         epoch: 0,
     };
     initial_log::bootstrap(&log, fleet, candidate(config), join_tokens)?;
-    machine.save()?;
+    machine.save_derived_keys()?;
     identity.store(&config.data_dir)?;
     Ok(Started { identity, invitations })
 }
@@ -152,7 +154,7 @@ pub async fn join(
     let invalid_response = |reason| BootstrapError::Answer { address, reason };
     let identity = identity_from_response(config, &response).map_err(invalid_response)?;
     response.warnings.iter().for_each(|line| tracing::warn!("{line}"));
-    let seed = seed_state(response).map_err(invalid_response)?;
+    let seed = initial_state_from_members(response).map_err(invalid_response)?;
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet)?;
     } else {
@@ -160,7 +162,7 @@ pub async fn join(
     }
     remove_old_identity(machine)?;
     initial_log::join(&log, identity.id, &seed)?;
-    machine.save()?;
+    machine.save_derived_keys()?;
     identity.store(&config.data_dir)?;
     Ok(identity)
 }
@@ -198,7 +200,7 @@ pub(super) fn prepare_data_dir_for_join(machine: &Machine) -> Result<PathBuf, Bo
     let log = log_path(dir);
     if !machine.replaces {
         prepare_data_dir(dir)?;
-        machine.check_disk()?;
+        machine.check_data_dir_writable()?;
         Ok(log)
     } else if let Err(StoreError::InUse { .. }) = RedbStore::open(&log) {
         Err(BootstrapError::Running { dir: dir.clone() })
@@ -317,7 +319,7 @@ pub(super) fn identity_from_response(
 
 /// Builds the initial state from the member list. The node needs the members' addresses until the leader has sent it
 /// the full state.
-pub(super) fn seed_state(response: JoinResponse) -> Result<State, String> {
+pub(super) fn initial_state_from_members(response: JoinResponse) -> Result<State, String> {
     let members = response.members.into_iter().map(Member::try_from).collect::<Result<_, _>>();
     initial_log::seed(&response.fleet, members.map_err(|error| chain(&error))?)
         .map(|seed| seed.with_fleet_id(response.fleet_id.parse().ok()))

@@ -22,7 +22,7 @@ use crate::node::identity::IdentityError;
 /// The node name of a machine without a usable configuration.
 const FALLBACK_NODE_NAME: &str = "this";
 
-/// The result of [`examine`].
+/// The result of checking a machine for problems with [`examine`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Examined {
     /// The node name, or the host name.

@@ -101,7 +101,7 @@ async fn join_with_token(
     let identity =
         bootstrap::identity_from_response(&machine.config, &joined).map_err(invalid_response)?;
     joined.warnings.iter().for_each(|line| tracing::warn!("{line}"));
-    let seed = bootstrap::seed_state(joined).map_err(invalid_response)?;
+    let seed = bootstrap::initial_state_from_members(joined).map_err(invalid_response)?;
     let own_member = seed.member(identity.id).ok_or_else(incomplete_response)?;
     machine.set_roles(&own_member.roles);
 
@@ -111,7 +111,7 @@ async fn join_with_token(
     let wire::Papers { certificate, authority } = bundle;
     KeyStore::open(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
     initial_log::join(log, identity.id, &seed)?;
-    machine.save()?;
+    machine.save_derived_keys()?;
     identity.store(data_dir)?;
     Ok(identity)
 }

@@ -17,7 +17,7 @@ use crate::raft::initial_log::FIRST_NODE;
 const INITIAL_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 const INITIAL_TOKEN_USES: u32 = 10;
 
-/// An initial join token, for adding machines to the new fleet.
+/// A join token that `init` creates, for adding machines to the new fleet.
 #[derive(Clone, Debug)]
 pub struct Invitation {
     /// The role of machines that join with this token.

@@ -32,7 +32,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 
 /// Removes all kernel state that lvsmesh owns, then deletes the identity and the Raft log. Meant to run after the node
-/// was removed from the fleet. If it was not, it is first reported as out of service.
+/// was removed from the fleet. A node that is still a member is first reported as out of service.
 ///
 /// # Errors
 ///

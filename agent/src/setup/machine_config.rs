@@ -43,7 +43,9 @@ pub enum MachineError {
     Contradiction {
         /// The option's name without dashes, such as `name`.
         option: &'static str,
+        /// The value on the command line.
         said: String,
+        /// The value in the file.
         written: String,
         path: PathBuf,
     },
@@ -111,7 +113,7 @@ struct ConfigDraft {
     existing_text: Option<String>,
     missing_keys: Vec<&'static str>,
     /// Whether no roles were given, so that the fleet assigns them.
-    roles_undecided: bool,
+    fleet_assigns_roles: bool,
 }
 
 impl From<Config> for Machine {
@@ -170,12 +172,12 @@ impl Machine {
         };
         let needs_director = Config::load_with_placeholders(path)
             .is_ok_and(|it| !it.track.items.is_empty() || it.routing.is_some());
-        let roles_undecided = is_missing("roles")
+        let fleet_assigns_roles = is_missing("roles")
             && options.roles.is_empty()
             && join_address.is_some()
             && !needs_director;
         let roles = match options.roles.as_slice() {
-            [] if roles_undecided => vec!["realserver".to_owned()],
+            [] if fleet_assigns_roles => vec!["realserver".to_owned()],
             [] => vec!["director".to_owned()],
             roles => roles.to_vec(),
         };
@@ -192,7 +194,7 @@ impl Machine {
         };
         let existing_text = if file_exists { Some(read_text()?) } else { None };
         let draft =
-            ConfigDraft { path: path.to_owned(), existing_text, missing_keys, roles_undecided };
+            ConfigDraft { path: path.to_owned(), existing_text, missing_keys, fleet_assigns_roles };
         let config = Config::read(&draft.render(&name, &roles, address)).map_err(|faults| {
             let is_in_derived_key =
                 |fault: &Fault| draft.missing_keys.contains(&fault.key.as_str());
@@ -207,17 +209,16 @@ impl Machine {
     /// Returns the machine's roles, or `None` if the fleet is to assign them.
     #[must_use]
     pub fn roles(&self) -> Option<&BTreeSet<Role>> {
-        let undecided = self.draft.as_ref().is_some_and(|draft| draft.roles_undecided);
+        let undecided = self.draft.as_ref().is_some_and(|draft| draft.fleet_assigns_roles);
         (!undecided).then_some(&self.config.roles)
     }
 
-    /// Sets the roles that the fleet has assigned.
     pub fn set_roles(&mut self, roles: &BTreeSet<Role>) {
         self.config.roles.clone_from(roles);
     }
 
     /// Checks that the agent's gRPC and lease ports can be bound.
-    pub(crate) fn check_ports(&self) -> Result<(), MachineError> {
+    pub(crate) fn check_ports_available(&self) -> Result<(), MachineError> {
         let config::Listen { grpc, lease, .. } = self.config.listen;
         std::net::TcpListener::bind(grpc)
             .map_err(system_error(format!("listen on listen.grpc {grpc}")))?;
@@ -227,7 +228,7 @@ impl Machine {
     }
 
     /// Fails if the data directory is read-only or full.
-    pub(super) fn check_disk(&self) -> Result<(), MachineError> {
+    pub(super) fn check_data_dir_writable(&self) -> Result<(), MachineError> {
         let path = self.config.data_dir.join("write-test");
         let result = fs::write(&path, vec![0; 1 << 20]).and(fs::remove_file(&path));
         result.map_err(system_error(format!("write to {}", self.config.data_dir.display())))
@@ -235,7 +236,7 @@ impl Machine {
 
     /// Saves the derived keys in the data directory, because `agent.toml` may be read-only or may be restored. Without
     /// `[join]`, also adds them to `agent.toml`.
-    pub(super) fn save(&self) -> Result<(), MachineError> {
+    pub(super) fn save_derived_keys(&self) -> Result<(), MachineError> {
         let (Some(draft), Config { name, roles, addresses, data_dir, join, .. }) =
             (&self.draft, &self.config)
         else {

@@ -30,9 +30,9 @@ use crate::raft::storage::{Batch, LogStore, RedbStore, StoreError};
 use crate::transport::authenticator::Authenticator;
 use crate::transport::lease_hmac::LeaseKey;
 
-/// Added to the Raft term in a new epoch. Exceeds the number of elections that the old fleet can have held without this
-/// node.
-const TERM_STEP: u64 = 1000;
+/// Amount added to the Raft term by a recovery. It exceeds the number of elections that the old fleet can have held
+/// without this node.
+const RECOVERY_TERM_INCREMENT: u64 = 1000;
 /// A voter that does not accept a TCP connection within this time counts as stopped or unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -153,7 +153,7 @@ impl fmt::Display for Findings {
     }
 }
 
-/// The result of [`force_new_fleet`].
+/// The outcome of recovering a fleet from one surviving node with [`force_new_fleet`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forced {
     pub epoch: u64,
@@ -313,7 +313,7 @@ pub async fn force_new_fleet(
     identity.store(&config.data_dir)?;
     crate::raft::clear_regressed(store.path());
 
-    let term = findings.term + TERM_STEP;
+    let term = findings.term + RECOVERY_TERM_INCREMENT;
     let mut snapshot =
         Snapshot { data: convert::encode_snapshot(&new_state), ..Snapshot::default() };
     let meta = snapshot.mut_metadata();

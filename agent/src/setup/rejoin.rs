@@ -35,7 +35,7 @@ pub(crate) async fn load_identity_or_rejoin(
     });
     let mut reasons = Vec::new();
     for member in possible_leaders {
-        match rejoin_through(member.grpc, authenticator.clone(), config, insecure).await {
+        match rejoin_via_member(member.grpc, authenticator.clone(), config, insecure).await {
             Ok(new) => {
                 tracing::warn!(old = %old.id, new = %new.id, "the Raft log had lost entries; this node rejoined under a new ID");
                 return Ok(new);
@@ -46,7 +46,7 @@ pub(crate) async fn load_identity_or_rejoin(
     Err(rejoin_error(reasons.join("; ")))
 }
 
-async fn rejoin_through(
+async fn rejoin_via_member(
     address: SocketAddr,
     authenticator: Authenticator,
     config: &Config,

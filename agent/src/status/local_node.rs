@@ -45,22 +45,21 @@ use crate::tls::credentials::Credentials;
 pub(crate) struct LocalNode {
     pub(crate) identity: Arc<Identity>,
     pub(crate) incarnation: u64,
-    /// The configuration at startup.
-    pub(crate) config: Arc<Config>,
+    pub(crate) startup_config: Arc<Config>,
     /// The configuration after the last reload.
     pub(crate) current_config: watch::Receiver<Arc<Config>>,
     /// Settings in `agent.toml` that differ from this node's registration in the fleet.
     pub(crate) config_differences: Arc<[String]>,
     pub(crate) raft: RaftHandle,
-    pub(crate) serving: ServedState,
+    pub(crate) served_state: ServedState,
     pub(crate) lease: LeaseHandle,
-    pub(crate) report: watch::Receiver<NodeReport>,
+    pub(crate) node_report: watch::Receiver<NodeReport>,
     pub(crate) clone_detector: CloneDetector,
-    pub(crate) listeners: Listeners,
+    pub(crate) listening_sockets: Listeners,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
     pub(crate) failover_readiness: watch::Sender<FailoverReadiness>,
-    pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) tracked_results: watch::Sender<Tracked>,
     pub(crate) health_view: Arc<watch::Sender<HealthView>>,
     pub(crate) discovery_warnings: SourceWarnings,
     pub(crate) notification_failures: DeliveryFailures,
@@ -75,7 +74,7 @@ impl LocalStatus for LocalNode {
     fn status(&self) -> SelfResponse {
         let applied = self.raft.state.borrow().state.clone();
         let status = self.raft.status.borrow().clone();
-        let report = self.report.borrow().clone();
+        let report = self.node_report.borrow().clone();
         let tenure = *self.lease.tenure.borrow();
         let (holding, epoch) = match tenure {
             Tenure::None => (false, 0),
@@ -84,27 +83,29 @@ impl LocalStatus for LocalNode {
         };
         let lease_status = self.lease.outlook.borrow().clone();
         let unleased = lease_status.unleased.filter(|_| holding);
-        let tracked = self.tracked.borrow().clone();
+        let tracked = self.tracked_results.borrow().clone();
         let log_fault = self.raft.fault();
         let (checks, readiness) = (
             self.observer.check_progress.borrow().clone(),
             self.failover_readiness.borrow().clone(),
         );
-        let uncommitted = self.serving.net_changes();
+        let uncommitted = self.served_state.net_changes();
         let routes = self.observer.routes.borrow().clone();
-        let local_changes_warning = (self.serving.is_local_only()
-            || (self.serving.is_detached() && !uncommitted.is_empty()))
+        let local_changes_warning = (self.served_state.is_local_only()
+            || (self.served_state.is_detached() && !uncommitted.is_empty()))
         .then(|| served_state::uncommitted_changes_warning(&uncommitted));
         let fitness = self.fitness();
         let unserved_warnings = unserved_group_warnings(&fitness, &report);
         let member = applied.member(self.identity.id);
-        let missing_listeners = self.listeners.missing_listeners(&applied, self.identity.id);
+        let missing_listeners =
+            self.listening_sockets.missing_listeners(&applied, self.identity.id);
         let missing_listeners: Vec<String> =
             missing_listeners.iter().map(format_listen_address).collect();
         let faults = self.observer.faults.messages();
         let stopping = self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
-        let lagging = self.observer.failover.borrow().is_lagging;
-        let reporting = self.observer.failover.borrow().view.nodes.keys().map(|id| id.0).collect();
+        let lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
+        let reporting =
+            self.observer.failover_state.borrow().view.nodes.keys().map(|id| id.0).collect();
         let listener_errors =
             self.observer.faults.listener_errors.borrow().values().cloned().collect();
         let config_warning = Vec::from_iter(self.observer.faults.config_warning.borrow().clone());
@@ -169,8 +170,8 @@ impl LocalStatus for LocalNode {
             vrrp_daemon: readiness.vrrp_daemon,
             notify_failure: notify.current_or_recent_failure(),
             path_faults: self.observer.path_faults(),
-            unconfirmed_groups: notify.unconfirmed.into_iter().collect(),
-            failed_repeat: notify.failed_repeat,
+            unconfirmed_groups: notify.awaiting_first_success.into_iter().collect(),
+            failed_repeat: notify.rerun_error,
             holding,
             epoch,
             unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
@@ -226,14 +227,14 @@ impl LocalStatus for LocalNode {
             doubt: tracked.unready_reason().unwrap_or_default(),
             interfaces: member
                 .filter(|own| own.is_director())
-                .map_or_else(Vec::new, |_| usable_interface_names(&self.config.interfaces)),
+                .map_or_else(Vec::new, |_| usable_interface_names(&self.startup_config.interfaces)),
         }
     }
 
     fn fitness(&self) -> Fitness {
-        let tracked = self.tracked.borrow().clone();
-        let unclaimable = self.report.borrow().unclaimable.clone();
-        let connected = self.observer.connected.borrow().clone();
+        let tracked = self.tracked_results.borrow().clone();
+        let unclaimable = self.node_report.borrow().unclaimable.clone();
+        let connected = self.observer.uplink_reachability.borrow().clone();
         let programs = match tracked.fault() {
             Some(fault) => Programs::Fail(fault),
             None if tracked.unready_reason().is_some() => Programs::Unknown,
@@ -241,7 +242,7 @@ impl LocalStatus for LocalNode {
         };
         let real_servers = self.own_health_view().unwrap_or_default();
         let score = tracked.score(self.current_config.borrow().track.priority);
-        let incomplete = self.report.borrow().incomplete.clone();
+        let incomplete = self.node_report.borrow().incomplete.clone();
         let drained = is_drained(&self.raft.state.borrow().state, self.identity.id);
         Fitness {
             unclaimable,

@@ -36,9 +36,9 @@ pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceSt
     }
 }
 
-/// Returns the number of the service's real servers that await a health check result. All of them count, unless the
-/// running checks belong to the current revision and `state` contains their results.
-pub(super) fn pending_checks(
+/// Returns how many of the service's real servers have no health check result yet. Counts all of them if the running
+/// checks are for another revision, or if their results have not been replicated to this node.
+pub(super) fn count_unchecked_real_servers(
     view: &ServiceView,
     state: &State,
     raft: &RaftStatus,

@@ -18,7 +18,7 @@ fn remaining_voter<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -
         .then_some(survivor.name.as_str())
 }
 
-fn reboot_warning(stopped: &str, survivor: &str) -> String {
+fn sole_voter_reboot_warning(stopped: &str, survivor: &str) -> String {
     format!(
         "if {survivor} is rebooted or upgraded from 0.2.0 meanwhile, it stays down until {stopped} is back or you run \
          `lvsctl node remove {stopped} --force` on it"
@@ -34,7 +34,7 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
     gives_up_vote.then(|| {
         format!(
             "{survivor} is the only voter while {name} is stopped; {}",
-            reboot_warning(name, survivor)
+            sole_voter_reboot_warning(name, survivor)
         )
     })
 }
@@ -58,14 +58,14 @@ pub(super) fn demotion_warning(
     Some(format!(
         "director {name} gave up its Raft vote when its agent stopped, and regains it on restart; \
          it cannot take over while {survivor} is down; {}",
-        reboot_warning(name, survivor)
+        sole_voter_reboot_warning(name, survivor)
     ))
 }
 
-/// Adds a restored-disk fault to the voter of a leaderless pair if the learner's log is ahead of it. Such a learner can
-/// neither campaign nor vote for it. The restored node detects this itself only if its disk image lists it as the only
-/// voter.
-pub(super) fn report_restored_disk(nodes: &mut [NodeStatus], responses: &NodeResponses) {
+/// In a two-node fleet, adds a restored-disk fault to the voter if the learner's log is ahead of the voter's. No leader
+/// can be elected then, because the learner can neither campaign nor vote. The restored node detects this itself only
+/// if its disk image lists it as the only voter.
+pub(super) fn flag_node_with_restored_disk(nodes: &mut [NodeStatus], responses: &NodeResponses) {
     let [first, second] = nodes else { return };
     let response_of = |node: &NodeStatus| responses.get(&NodeId(node.id))?.as_ref().ok();
     let (Some(first_response), Some(second_response)) = (response_of(first), response_of(second))

@@ -74,7 +74,7 @@ fn edit_response(
 }
 
 #[test]
-fn readiness_change_during_queries_clears_converged() {
+fn nodes_are_not_converged_when_readiness_changes_during_status_queries() {
     let mut fleet = TestFleet::without_readiness(reference_document());
     let (before_queries, responses) = (fleet.state.clone(), healthy_responses(&fleet));
     fleet.mark_ready(WEB_1);
@@ -118,7 +118,7 @@ fn healthy_fleet_has_no_warnings() {
 }
 
 #[test]
-fn real_servers_with_same_fault_are_grouped_into_one_concern() {
+fn real_servers_with_the_same_fault_are_reported_together() {
     let mut fleet = TestFleet::new();
     let mut document = reference_document();
     document.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
@@ -166,7 +166,7 @@ fn drained_real_server_produces_no_warning() {
 }
 
 #[test]
-fn quorum_requires_majority_including_leader_to_agree() {
+fn quorum_is_reported_only_if_leader_and_majority_name_the_same_leader() {
     let fleet = TestFleet::new();
     let failed = || Err(NodeError::Failed("no answer".into()));
     let reporting_leader = |term, leader: NodeId| {
@@ -348,7 +348,7 @@ fn unrotated_lease_key_warning_names_the_removed_node() {
 }
 
 #[test]
-fn health_check_results_count_when_the_newest_log_entry_is_a_membership_change() {
+fn no_checks_are_pending_when_state_lags_only_by_a_membership_entry() {
     let mut checked = reference_document();
     checked.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
     let fleet = TestFleet::without_readiness(checked);

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_summed_and_synced_connections_count_once() {
+    fn aggregation_sums_director_rates_without_double_counting_synced_connections() {
         let listens = vec!["tcp 192.0.2.100:80".to_owned(), "tcp 192.0.2.101:80".to_owned()];
         let web = v1::ServiceStatus { name: "web".into(), listens, ..Default::default() };
         let idle = v1::ServiceStatus { name: "idle".into(), ..Default::default() };

@@ -14,18 +14,18 @@ pub(super) struct Warnings {
     /// Lines already added about real servers, to avoid duplicates when several services share a pool.
     real_server_lines: BTreeSet<String>,
     concerns: Vec<(Severity, v1::Concern)>,
-    severity: Severity,
-    command: String,
+    current_severity: Severity,
+    suggested_command: String,
 }
 
 impl Warnings {
     /// Sets the severity and the suggested command for the warnings that are pushed next.
     pub(super) fn set_context(&mut self, severity: Severity, command: impl Into<String>) {
-        (self.severity, self.command) = (severity, command.into());
+        (self.current_severity, self.suggested_command) = (severity, command.into());
     }
 
     pub(super) fn push(&mut self, line: String) {
-        self.add_concern(self.severity, line.clone(), self.command.clone());
+        self.add_concern(self.current_severity, line.clone(), self.suggested_command.clone());
         self.lines.push(line);
     }
 

@@ -31,7 +31,7 @@ pub(crate) async fn current_status(fleet: &FleetHandle) -> StatusResponse {
     let state = with_uncommitted_changes(fleet.applied_state(), &responses);
     let mut status = fleet_status(&state, &raft, &responses, &fleet.identity.name);
     clear_converged_if_outdated(&mut status, &before_queries, &state);
-    status.trial = pending_confirmation(&state, unix_ms());
+    status.trial = change_awaiting_confirmation(&state, unix_ms());
     if let Some(non_member) = fleet.membership.non_member() {
         add_non_member_warning(&mut status, &fleet.identity, &non_member);
     }
@@ -139,7 +139,7 @@ struct Watcher {
     next_poll_at: Instant,
     /// The last revision that the client has, if it wants every revision.
     after_revision: Option<u64>,
-    /// Time until which this node waits to apply `after_revision` before it reports that revision as unknown.
+    /// Deadline for this node to apply `after_revision`. After it, the revision is reported as unknown.
     catch_up_deadline: Instant,
 }
 
@@ -205,7 +205,10 @@ pub(crate) fn without_volatile_fields(status: &StatusResponse) -> StatusResponse
 }
 
 /// Returns the change that is awaiting confirmation, with its remaining time at wall clock time `now_ms`.
-pub(crate) fn pending_confirmation(state: &State, now_ms: u64) -> Option<lvsmesh_proto::v1::Trial> {
+pub(crate) fn change_awaiting_confirmation(
+    state: &State,
+    now_ms: u64,
+) -> Option<lvsmesh_proto::v1::Trial> {
     let trial = state.pending_change()?;
     Some(lvsmesh_proto::v1::Trial {
         revision: state.revision(),

@@ -9,7 +9,7 @@ use opentelemetry::trace::TraceId;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 
-/// Span names, each with the counter that counts the same operation.
+/// Pairs of a span name and the name of the counter metric that uses those spans as exemplars.
 const SPAN_COUNTERS: [(&str, &str); 2] =
     [("failover", "lease.claims"), ("kernel.perform", "kernel.operations")];
 

@@ -6,10 +6,10 @@ use std::sync::OnceLock;
 use nix::sys::signal::{SigSet, SigmaskHow};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 
-/// Further lines are dropped while the queue is full.
+/// Capacity of the queue of log lines. Further lines are dropped while it is full.
 const MAX_QUEUED_LINES: usize = 4096;
 
-/// Global, because a process has only one standard error.
+/// Counter of log lines dropped from the full queue. Global, because a process has only one standard error.
 static DROPPED_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
 /// Starts the writer thread. Dropping the guard waits up to a second for the queued lines.

@@ -17,9 +17,9 @@ use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 
 /// Maximum number of traces that created a revision. Equals the length of the revision history.
 const MAX_CHANGE_TRACES: usize = MAX_REVISIONS;
-/// Maximum number of other traces. A change counts as one of these until this node has applied its log entry.
+/// Maximum number of traces without a revision. A change's trace is one until this node applies its log entry.
 const MAX_OTHER_TRACES: usize = 64;
-/// Each span takes about 300 bytes.
+/// Maximum number of spans in all buffered traces. Each takes about 300 bytes.
 const MAX_TOTAL_SPANS: usize = 8192;
 const MAX_SPANS_PER_TRACE: usize = 1024;
 
@@ -43,8 +43,8 @@ pub struct TraceBuffer(Arc<Mutex<Traces>>);
 
 #[derive(Debug, Default)]
 struct Traces {
-    changes: VecDeque<Trace>,
-    others: VecDeque<Trace>,
+    with_revision: VecDeque<Trace>,
+    without_revision: VecDeque<Trace>,
 }
 
 #[derive(Debug)]
@@ -77,10 +77,10 @@ impl TraceBuffer {
         let (id, spans) = {
             let traces = self.lock();
             let has_revision = |trace: &&Trace| trace.revisions.contains(&revision);
-            let trace = traces.changes.iter().rev().find(has_revision)?;
+            let trace = traces.with_revision.iter().rev().find(has_revision)?;
             (trace.id, trace.spans.clone())
         };
-        Some((id.to_string(), spans.iter().map(StoredSpan::to_step).collect()))
+        Some((id.to_string(), spans.iter().map(StoredSpan::to_proto_step).collect()))
     }
 }
 
@@ -89,10 +89,10 @@ impl Traces {
         let revision = (span.name == APPLY).then(|| span.numeric_attribute("revision")).flatten();
         let has_id = |trace: &Trace| trace.id == id;
         // Search from the back, because the trace is nearly always recent.
-        let change_index = self.changes.iter().rposition(has_id);
-        let mut trace = match (change_index, self.others.iter().rposition(has_id)) {
-            (Some(index), _) => self.changes.remove(index),
-            (None, Some(index)) => self.others.remove(index),
+        let change_index = self.with_revision.iter().rposition(has_id);
+        let mut trace = match (change_index, self.without_revision.iter().rposition(has_id)) {
+            (Some(index), _) => self.with_revision.remove(index),
+            (None, Some(index)) => self.without_revision.remove(index),
             (None, None) => None,
         }
         .unwrap_or_else(|| Trace { id, revisions: Vec::new(), spans: Vec::new() });
@@ -101,29 +101,31 @@ impl Traces {
             trace.spans.push(span);
         }
         match trace.revisions.is_empty() {
-            true => self.others.push_back(trace),
-            false => self.changes.push_back(trace),
+            true => self.without_revision.push_back(trace),
+            false => self.with_revision.push_back(trace),
         }
         self.evict();
     }
 
     /// Evicts the oldest traces beyond the limits. Traces without a revision are evicted first.
     fn evict(&mut self) {
-        while self.others.len() > MAX_OTHER_TRACES {
-            self.others.pop_front();
+        while self.without_revision.len() > MAX_OTHER_TRACES {
+            self.without_revision.pop_front();
         }
-        while self.changes.len() > MAX_CHANGE_TRACES {
-            self.changes.pop_front();
+        while self.with_revision.len() > MAX_CHANGE_TRACES {
+            self.with_revision.pop_front();
         }
-        while self.span_count() > MAX_TOTAL_SPANS && self.others.len() + self.changes.len() > 1 {
-            if self.others.pop_front().is_none() {
-                self.changes.pop_front();
+        while self.span_count() > MAX_TOTAL_SPANS
+            && self.without_revision.len() + self.with_revision.len() > 1
+        {
+            if self.without_revision.pop_front().is_none() {
+                self.with_revision.pop_front();
             }
         }
     }
 
     fn span_count(&self) -> usize {
-        self.others.iter().chain(&self.changes).map(|trace| trace.spans.len()).sum()
+        self.without_revision.iter().chain(&self.with_revision).map(|trace| trace.spans.len()).sum()
     }
 }
 
@@ -154,7 +156,7 @@ impl StoredSpan {
         self.text_attribute(key)?.parse().ok()
     }
 
-    fn to_step(&self) -> Step {
+    fn to_proto_step(&self) -> Step {
         let count =
             || Some(format!("{} of {}", self.text_attribute("count")?, self.text_attribute("op")?));
         let entry = || {
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn change_trace_is_kept_while_other_traces_are_evicted() {
+    fn traces_without_a_revision_are_evicted_first() {
         let buffer = TraceBuffer::default();
         let insert = |id, span| buffer.lock().insert_span(trace_id(id), span);
         insert(1, span(2, 1, "raft.propose", &[]));
@@ -264,7 +266,7 @@ mod tests {
         };
         assert_eq!(steps[1], expected);
         assert!(buffer.recall(8).is_none());
-        assert!(buffer.lock().others.len() <= MAX_OTHER_TRACES);
+        assert!(buffer.lock().without_revision.len() <= MAX_OTHER_TRACES);
     }
 
     #[test]
@@ -280,7 +282,7 @@ mod tests {
         }
         let traces = buffer.lock();
         assert!(traces.span_count() <= MAX_TOTAL_SPANS, "{}", traces.span_count());
-        assert!(traces.changes.len() > 50, "{}", traces.changes.len());
+        assert!(traces.with_revision.len() > 50, "{}", traces.with_revision.len());
         drop(traces);
         assert!(buffer.recall(1).is_none());
         assert_eq!(buffer.recall(500).unwrap().1.len(), 99);

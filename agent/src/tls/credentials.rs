@@ -75,7 +75,7 @@ pub struct Credentials {
     files: TlsFiles,
     ca_kind: CaKind,
     member_keys: MemberKeys,
-    current: watch::Sender<Arc<LoadedTls>>,
+    loaded_tls: watch::Sender<Arc<LoadedTls>>,
 }
 
 /// The kind of CA that issues the certificates.
@@ -108,7 +108,7 @@ impl Credentials {
     ///
     /// If a file cannot be read, the files do not match, or the certificate does not belong to node `name`.
     pub fn load(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
-        Self::load_with(CaKind::External, files, name)
+        Self::load_for_ca_kind(CaKind::External, files, name)
     }
 
     /// Like [`Self::load`], for files issued by the built-in CA. Client certificates are optional, and each request is
@@ -117,16 +117,16 @@ impl Credentials {
     /// # Errors
     ///
     /// As [`Self::load`].
-    pub fn load_built_in(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
-        Self::load_with(CaKind::BuiltIn, files, name)
+    pub fn load_issued_by_built_in_ca(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
+        Self::load_for_ca_kind(CaKind::BuiltIn, files, name)
     }
 
-    fn load_with(ca_kind: CaKind, files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
+    fn load_for_ca_kind(ca_kind: CaKind, files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
         let member_keys = MemberKeys::default();
         let (own, loaded) =
             PemContents::read(files)?.validate_and_load(files, name, ca_kind, &member_keys)?;
-        let current = watch::Sender::new(Arc::new(loaded));
-        Ok(Self { own, files: files.clone(), ca_kind, member_keys, current })
+        let loaded_tls = watch::Sender::new(Arc::new(loaded));
+        Ok(Self { own, files: files.clone(), ca_kind, member_keys, loaded_tls })
     }
 
     /// Sets the keys of the current members, whose certificates are accepted regardless of the wall clock. Only a fleet
@@ -142,7 +142,7 @@ impl Credentials {
     /// As [`Self::load`], or if the certificate belongs to another fleet. The previous credentials then stay in use.
     pub fn renew(&self) -> Result<bool, TlsError> {
         let contents = PemContents::read(&self.files)?;
-        if contents.digest() == self.current.borrow().digest {
+        if contents.digest() == self.loaded_tls.borrow().digest {
             return Ok(false);
         }
         let (own, loaded) = contents.validate_and_load(
@@ -155,7 +155,7 @@ impl Credentials {
             let (path, fleet) = (self.files.cert.clone(), self.own.fleet.clone());
             return Err(TlsError::OtherFleet { path, found: own.fleet, fleet });
         }
-        self.current.send_replace(Arc::new(loaded));
+        self.loaded_tls.send_replace(Arc::new(loaded));
         Ok(true)
     }
 
@@ -181,7 +181,7 @@ impl Credentials {
     ///
     /// If the certificate is valid only for clients.
     pub fn check_purpose(&self) -> Result<(), TlsError> {
-        match self.current.borrow().allows_server_auth {
+        match self.loaded_tls.borrow().allows_server_auth {
             true => Ok(()),
             false => Err(TlsError::Purpose { path: self.files.cert.clone() }),
         }
@@ -190,13 +190,13 @@ impl Credentials {
     /// Returns the expiry of the certificate that expires first.
     #[must_use]
     pub fn expiry(&self) -> Expiry {
-        self.current.borrow().expiry
+        self.loaded_tls.borrow().expiry
     }
 
     /// Returns a summary of the certificate and the trusted CAs.
     #[must_use]
     pub fn certificate_info(&self) -> Arc<CertificateInfo> {
-        Arc::clone(&self.current.borrow().certificate_info)
+        Arc::clone(&self.loaded_tls.borrow().certificate_info)
     }
 
     /// Returns a doctor finding if a certificate expires soon, has expired or is not valid yet.
@@ -214,12 +214,12 @@ impl Credentials {
     /// Returns the current configuration for incoming connections. Client certificates must be signed by the fleet's
     /// CA.
     pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.current.borrow().server)
+        Arc::clone(&self.loaded_tls.borrow().server)
     }
 
     /// Returns the current configuration for outgoing connections.
     pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
-        Arc::clone(&self.current.borrow().client)
+        Arc::clone(&self.loaded_tls.borrow().client)
     }
 }
 
@@ -490,7 +490,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn client_only_certificate_fails_the_purpose_check() {
+    fn client_only_certificate_is_rejected_as_server_certificate() {
         let authority = TestCa::new();
         let uri = "spiffe://web/node/lvs-1";
         let files = authority.issue_with_purposes(

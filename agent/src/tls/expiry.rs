@@ -6,14 +6,14 @@ use lvsmesh_core::doctor::{Check, Finding};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 const DAY_SECS: u64 = 24 * 60 * 60;
-/// Warn when this much validity remains, or a third of the lifetime if that is less, because a one-day certificate is
-/// renewed within hours.
+/// How long before expiry warnings begin. Capped at a third of the lifetime, because a one-day certificate is renewed
+/// within hours.
 const WARNING_PERIOD_SECS: u64 = 30 * DAY_SECS;
 
 /// Expiry of whichever of a node's certificates expires first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// The file's key under `tls` in `agent.toml`.
+    /// The file with the certificate that expires first, as its key under `tls` in `agent.toml`.
     pub file: &'static str,
     /// Expiry time in Unix seconds.
     pub at: u64,

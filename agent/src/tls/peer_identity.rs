@@ -81,7 +81,7 @@ impl Caller {
 pub struct Grant {
     /// Role of the original caller, even if the call was forwarded.
     pub role: OperatorRole,
-    /// If set, the role is insufficient for fleet-wide access, and the call may affect only the node with this name.
+    /// If set, the name of the only node that the call may affect, because the role lacks fleet-wide access.
     pub only: Option<String>,
 }
 

@@ -46,7 +46,7 @@ impl Authenticator {
         Self::new(move || view.clone())
     }
 
-    pub(crate) fn view(&self) -> FleetView {
+    pub(crate) fn fleet_view(&self) -> FleetView {
         (self.0)()
     }
 
@@ -56,7 +56,7 @@ impl Authenticator {
         expected: Option<NodeId>,
         der: &[u8],
     ) -> Result<(), BoxError> {
-        let (view, peer) = (self.view(), Peer::from_der(der)?);
+        let (view, peer) = (self.fleet_view(), Peer::from_der(der)?);
         if peer.kind != PeerKind::Node || peer.fleet != view.state.fleet() {
             return Err(format!("{peer} of fleet `{}` answers at that address", peer.fleet).into());
         }
@@ -89,7 +89,7 @@ impl From<SocketAddr> for Callee {
 }
 
 /// Adds this node's fleet ID and node ID.
-pub(crate) fn write_identity(view: &FleetView, headers: &mut HeaderMap) {
+pub(crate) fn write_identity_headers(view: &FleetView, headers: &mut HeaderMap) {
     headers.insert(NODE_HEADER, view.own.0.into());
     if let Some(id) =
         view.state.fleet_id().and_then(|id| HeaderValue::try_from(id.to_string()).ok())
@@ -99,7 +99,7 @@ pub(crate) fn write_identity(view: &FleetView, headers: &mut HeaderMap) {
 }
 
 /// Returns the identity that the sender claims in the headers.
-pub(crate) fn read_claim(headers: &HeaderMap) -> Claim {
+pub(crate) fn read_claimed_identity(headers: &HeaderMap) -> Claim {
     Claim {
         fleet_id: parse_header(headers, FLEET_ID_HEADER),
         node: parse_header(headers, NODE_HEADER).map(NodeId),
@@ -122,7 +122,7 @@ fn parse_header<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
 pub(crate) struct PeerChannel {
     pub(super) channel: Channel,
     pub(super) authenticator: Option<Authenticator>,
-    pub(super) expected: Option<NodeId>,
+    pub(super) expected_node: Option<NodeId>,
 }
 
 impl Service<Request<Body>> for PeerChannel {
@@ -135,10 +135,10 @@ impl Service<Request<Body>> for PeerChannel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let (authenticator, expected) = (self.authenticator.clone(), self.expected);
-        if let Some(view) = authenticator.as_ref().map(Authenticator::view) {
+        let (authenticator, expected) = (self.authenticator.clone(), self.expected_node);
+        if let Some(view) = authenticator.as_ref().map(Authenticator::fleet_view) {
             let headers = request.headers_mut();
-            write_identity(&view, headers);
+            write_identity_headers(&view, headers);
             headers.insert(EPOCH_HEADER, view.epoch.into());
             if let Some(node) = expected {
                 headers.insert(CALLEE_HEADER, node.0.into());
@@ -151,14 +151,18 @@ impl Service<Request<Body>> for PeerChannel {
             let failed =
                 Status::from_header_map(response.headers()).is_some_and(|it| it.code() != Code::Ok);
             if let Some(authenticator) = authenticator.filter(|_| !failed) {
-                check_response(&authenticator.view(), expected, &read_claim(response.headers()))?;
+                check_responder_identity(
+                    &authenticator.fleet_view(),
+                    expected,
+                    &read_claimed_identity(response.headers()),
+                )?;
             }
             Ok(response)
         })
     }
 }
 
-fn check_response(
+fn check_responder_identity(
     view: &FleetView,
     expected: Option<NodeId>,
     claim: &Claim,

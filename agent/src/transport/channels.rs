@@ -72,11 +72,11 @@ impl Channels {
     /// them keepalive pings forever.
     pub(crate) async fn close_idle(self, shutdown: CancellationToken) {
         while shutdown.run_until_cancelled(sleep(IDLE_TIMEOUT / 2)).await.is_some() {
-            self.retain(|used| used.elapsed() < IDLE_TIMEOUT);
+            self.retain_recently_used(|used| used.elapsed() < IDLE_TIMEOUT);
         }
     }
 
-    fn retain(&self, is_recent: impl Fn(Instant) -> bool) {
+    fn retain_recently_used(&self, is_recent: impl Fn(Instant) -> bool) {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         channels.retain(|_, (_, last_used_at)| is_recent(*last_used_at));
     }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_idle_channels_are_closed_regardless_of_their_number() {
+    async fn channel_cache_evicts_by_idle_time_and_not_by_size() {
         let channels = Channels::new(Connector::new(None));
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let open_count = || channels.channels.lock().unwrap().len();
@@ -113,12 +113,12 @@ mod tests {
         sleep(Duration::from_millis(1)).await;
         let since = Instant::now();
         drop(channels.peer(address(1)));
-        channels.retain(|used| used >= since);
+        channels.retain_recently_used(|used| used >= since);
         assert_eq!(open_count(), 1);
     }
 
     #[test]
-    fn root_cause_is_not_repeated() {
+    fn one_line_status_does_not_repeat_its_root_cause() {
         let status = Status::from_error(Box::new(std::io::Error::other("too late")));
         assert_eq!(one_line(&status), "too late");
     }

@@ -32,7 +32,7 @@ pub const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     client_auth: ClientAuth,
-    is_joining: bool,
+    uses_join_timeout: bool,
     authenticator: Option<Authenticator>,
 }
 
@@ -55,7 +55,7 @@ impl Connector {
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self {
             client_auth: credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate),
-            is_joining: false,
+            uses_join_timeout: false,
             authenticator: None,
         }
     }
@@ -63,13 +63,17 @@ impl Connector {
     /// Creates a connector without a client certificate. See [`crate::pki::anonymous_client`] for `config`.
     #[must_use]
     pub const fn anonymous(config: Arc<ClientConfig>) -> Self {
-        Self { client_auth: ClientAuth::Anonymous(config), is_joining: false, authenticator: None }
+        Self {
+            client_auth: ClientAuth::Anonymous(config),
+            uses_join_timeout: false,
+            authenticator: None,
+        }
     }
 
     /// Makes the channels wait up to [`JOIN_TIMEOUT`] for a busy agent.
     #[must_use]
     pub const fn for_joining(mut self) -> Self {
-        self.is_joining = true;
+        self.uses_join_timeout = true;
         self
     }
 
@@ -83,7 +87,7 @@ impl Connector {
         PeerChannel {
             channel: self.connect(callee),
             authenticator: self.authenticator.clone(),
-            expected: callee.node,
+            expected_node: callee.node,
         }
     }
 
@@ -97,7 +101,7 @@ impl Connector {
         let uri = |scheme| {
             format!("{scheme}://{addr}").parse::<Uri>().expect("a socket address makes a URI")
         };
-        let (handshake_timeout, keepalive_timeout) = match self.is_joining {
+        let (handshake_timeout, keepalive_timeout) = match self.uses_join_timeout {
             true => (JOIN_TIMEOUT, JOIN_TIMEOUT),
             false => (HANDSHAKE_TIMEOUT, KEEPALIVE_TIMEOUT),
         };
@@ -122,7 +126,7 @@ impl Connector {
             async move {
                 let connected = connect_tls(config?, addr, handshake_timeout).await;
                 let Some(authenticator) = authenticator else { return connected.map(TokioIo::new) };
-                let stream = connected.map_err(explain_other_ca)?;
+                let stream = connected.map_err(add_untrusted_ca_hint)?;
                 let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 authenticator
                     .check_server(node, leaf.map_or(&[], |leaf| leaf))
@@ -134,7 +138,7 @@ impl Connector {
     }
 }
 
-fn explain_other_ca(error: io::Error) -> io::Error {
+fn add_untrusted_ca_hint(error: io::Error) -> io::Error {
     if !is_untrusted_ca_error(&error) {
         return error;
     }

@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use super::dial::HANDSHAKE_TIMEOUT;
 use crate::tls::credentials::Credentials;
 
-/// Further connections wait until a handshake finishes.
+/// Maximum number of TLS handshakes in progress. Further connections wait until one finishes.
 const MAX_CONCURRENT_HANDSHAKES: usize = 256;
 /// Delay before retrying `accept` after an error such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);

@@ -67,7 +67,11 @@ impl Authenticator {
     }
 
     /// Encodes and signs a datagram. Returns its length, or `None` if this node has no valid key.
-    pub(crate) fn write(&self, message: &Message, buffer: &mut [u8; MAX_LEN]) -> Option<usize> {
+    pub(crate) fn write_lease_message(
+        &self,
+        message: &Message,
+        buffer: &mut [u8; MAX_LEN],
+    ) -> Option<usize> {
         let (_, hmac) = self.hmacs.first()?;
         let length = wire::encode(&self.header, message, buffer);
         let signed_len = length - AUTHENTICATOR_LEN;
@@ -120,7 +124,10 @@ impl Authenticator {
     }
 
     /// Verifies and decodes a lease datagram.
-    pub(crate) fn read(&self, datagram: &[u8]) -> Result<(NodeId, Message), DatagramError> {
+    pub(crate) fn read_lease_message(
+        &self,
+        datagram: &[u8],
+    ) -> Result<(NodeId, Message), DatagramError> {
         let (signed, tag) = wire::split(datagram).ok_or(DatagramError::Malformed)?;
         let (header, message) = wire::decode(datagram).map_err(|_| DatagramError::Malformed)?;
         let entry = self.hmacs.iter().find(|(id, _)| *id == header.key);
@@ -147,18 +154,21 @@ mod tests {
 
     fn signed_datagram(authenticator: &Authenticator) -> Vec<u8> {
         let mut buffer = [0xff; MAX_LEN];
-        let length = authenticator.write(&MESSAGE, &mut buffer).unwrap();
+        let length = authenticator.write_lease_message(&MESSAGE, &mut buffer).unwrap();
         buffer[..length].to_vec()
     }
 
     #[test]
     fn signed_datagram_round_trips() {
         let authenticator = sample_authenticator("blue", 7, 1);
-        assert_eq!(authenticator.read(&signed_datagram(&authenticator)), Ok((NodeId(3), MESSAGE)));
+        assert_eq!(
+            authenticator.read_lease_message(&signed_datagram(&authenticator)),
+            Ok((NodeId(3), MESSAGE))
+        );
     }
 
     #[test]
-    fn probe_identifies_its_sender_and_is_not_a_lease_message() {
+    fn probe_datagram_verifies_only_as_a_probe_and_yields_its_sender() {
         let (member, other) =
             (sample_authenticator("lab", 1, 7), sample_authenticator("lab", 1, 8));
         let probe = member.write_probe().unwrap();
@@ -167,7 +177,7 @@ mod tests {
             (other.read_probe(&probe), member.read_probe(&signed_datagram(&member))),
             (None, None)
         );
-        assert_eq!(member.read(&probe), Err(DatagramError::Malformed));
+        assert_eq!(member.read_lease_message(&probe), Err(DatagramError::Malformed));
     }
 
     #[test]
@@ -177,10 +187,10 @@ mod tests {
         for bit in 0..good.len() * 8 {
             let mut changed = good.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
-            assert!(authenticator.read(&changed).is_err(), "bit {bit}");
+            assert!(authenticator.read_lease_message(&changed).is_err(), "bit {bit}");
         }
         for length in 0..good.len() {
-            assert!(authenticator.read(&good[..length]).is_err(), "cut at {length}");
+            assert!(authenticator.read_lease_message(&good[..length]).is_err(), "cut at {length}");
         }
     }
 
@@ -192,28 +202,40 @@ mod tests {
             sample_authenticator("blue", 8, 1),
             sample_authenticator("blue", 7, 2),
         ] {
-            assert_eq!(member.read(&signed_datagram(&other)), Err(DatagramError::Unauthenticated));
+            assert_eq!(
+                member.read_lease_message(&signed_datagram(&other)),
+                Err(DatagramError::Unauthenticated)
+            );
         }
-        assert_eq!(member.read(b"keepalived?"), Err(DatagramError::Malformed));
+        assert_eq!(member.read_lease_message(b"keepalived?"), Err(DatagramError::Malformed));
     }
 
     #[test]
-    fn both_keys_are_accepted_during_rotation_and_retired_key_is_rejected() {
+    fn old_key_is_accepted_during_rotation_but_not_after_retirement() {
         let [old, new] = [1, 2].map(|id| LeaseKey { id, secret: [7; 32] });
         let with_keys = |keys: &[LeaseKey]| Authenticator::new("blue", NodeId(3), 4, keys);
         let [before, after] = [&old, &new].map(|key| with_keys(std::slice::from_ref(key)));
         let mut rotating = with_keys(&[old.clone(), new.clone()]);
-        assert!(before.read(&signed_datagram(&rotating)).is_ok(), "the first one writes");
+        assert!(
+            before.read_lease_message(&signed_datagram(&rotating)).is_ok(),
+            "the first one writes"
+        );
         rotating.set_keys(&[new.clone(), old]);
         for sender in [&before, &after, &rotating] {
-            assert!(rotating.read(&signed_datagram(sender)).is_ok());
+            assert!(rotating.read_lease_message(&signed_datagram(sender)).is_ok());
         }
-        assert!(after.read(&signed_datagram(&rotating)).is_ok());
+        assert!(after.read_lease_message(&signed_datagram(&rotating)).is_ok());
         rotating.set_keys(&[new]);
-        assert_eq!(rotating.read(&signed_datagram(&before)), Err(DatagramError::Unauthenticated));
+        assert_eq!(
+            rotating.read_lease_message(&signed_datagram(&before)),
+            Err(DatagramError::Unauthenticated)
+        );
         rotating.set_keys(&[]);
-        assert_eq!(rotating.read(&signed_datagram(&after)), Err(DatagramError::Unauthenticated));
-        assert_eq!(rotating.write(&MESSAGE, &mut [0; MAX_LEN]), None);
+        assert_eq!(
+            rotating.read_lease_message(&signed_datagram(&after)),
+            Err(DatagramError::Unauthenticated)
+        );
+        assert_eq!(rotating.write_lease_message(&MESSAGE, &mut [0; MAX_LEN]), None);
     }
 
     #[test]
@@ -232,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn fitness_report_needs_the_key_and_is_not_a_probe_or_lease_message() {
+    fn fitness_report_verifies_only_as_a_report_and_with_the_right_key() {
         let with_secret = |byte: u8| {
             Authenticator::new("blue", NodeId(1), 1, &[LeaseKey { id: 1, secret: [byte; 32] }])
         };
@@ -242,6 +264,6 @@ mod tests {
             (with_secret(2).read_report(&datagram), with_secret(1).read_probe(&datagram)),
             (None, None)
         );
-        assert_eq!(with_secret(1).read(&datagram), Err(DatagramError::Malformed));
+        assert_eq!(with_secret(1).read_lease_message(&datagram), Err(DatagramError::Malformed));
     }
 }

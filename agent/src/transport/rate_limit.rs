@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn excess_sources_share_one_bucket() {
+    fn sources_beyond_the_maximum_share_one_rate_limit() {
         let (rate_limit, now) = (RateLimiter::default(), Instant::now());
         let address = |number: usize| IpAddr::from(u32::try_from(number).unwrap().to_be_bytes());
         let passed =

@@ -12,7 +12,7 @@ pub const CONFLICT: &str = "lvsmesh-conflict-bin";
 pub const NO_QUORUM: &str = "no-quorum";
 /// [`REASON`] value: the change was proposed but not confirmed, and there is no quorum. It may or may not take effect.
 pub const UNCONFIRMED: &str = "unconfirmed";
-/// Like [`UNCONFIRMED`], but there is a quorum.
+/// [`REASON`] value: the change was proposed but not confirmed in time, although there is a quorum.
 pub const UNCONFIRMED_YET: &str = "unconfirmed-yet";
 /// [`REASON`] value: a forwarded call reached an agent that is not the leader.
 pub const NOT_LEADER: &str = "not-leader";

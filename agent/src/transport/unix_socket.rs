@@ -54,7 +54,7 @@ impl LocalSocket {
         stream::unfold(self, |socket| async move {
             loop {
                 match socket.listener.accept().await {
-                    Ok((connection, _)) if is_trusted(&connection) => {
+                    Ok((connection, _)) if is_peer_root_or_same_user(&connection) => {
                         return Some((Ok(connection), socket));
                     }
                     Ok(_) => tracing::warn!("rejected a non-root user on {SOCKET_FILE}"),
@@ -75,7 +75,7 @@ impl Drop for LocalSocket {
     }
 }
 
-fn is_trusted(connection: &UnixStream) -> bool {
+fn is_peer_root_or_same_user(connection: &UnixStream) -> bool {
     let user = connection.peer_cred().map(|credentials| Uid::from_raw(credentials.uid()));
     user.is_ok_and(|user| user.is_root() || user == geteuid())
 }

@@ -24,7 +24,7 @@ pub struct WebUi {
     pub(crate) sessions: Option<Sessions>,
     /// Whether browsers must log in, which is the case if the fleet uses TLS.
     pub(crate) requires_login: bool,
-    pub(crate) rate_limit: RateLimiter,
+    pub(crate) login_rate_limiter: RateLimiter,
     pub(crate) shutdown: CancellationToken,
 }
 

@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use super::access_control::WebUi;
 use super::{ClientAddress, router};
 
-/// Each browser keeps one connection for the event stream, and briefly opens up to five more.
+/// Maximum number of connections. Each browser keeps one for the event stream, and briefly opens up to five more.
 const MAX_CONNECTIONS: usize = 256;
 /// Timeout for the TLS handshake, and for the headers of each request.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ pub(crate) async fn create_login_link(
     ui: &WebUi,
     request: Request<v1::OpenPageRequest>,
 ) -> Result<v1::OpenPageResponse, CallError> {
-    let context = CallContext::repeatable(&request);
+    let context = CallContext::for_idempotent_call(&request);
     let session = session_for_caller(&request, &context);
     let node = match request.into_inner().node {
         name if name.is_empty() => find_ui_node(ui).await?,

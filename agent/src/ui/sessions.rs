@@ -57,7 +57,7 @@ pub struct Sessions {
     pub shown: Option<Arc<UiCertificate>>,
     fleet: String,
     cookie_key: CookieMac,
-    tokens: Arc<Mutex<LoginTokens>>,
+    login_tokens: Arc<Mutex<LoginTokens>>,
 }
 
 #[derive(Clone)]
@@ -96,7 +96,7 @@ impl Sessions {
             }
         };
         let (fleet, cookie_key) = (fleet.to_owned(), CookieMac(cookie_key));
-        Ok(Self { origin, shown: certificate, fleet, cookie_key, tokens: Arc::default() })
+        Ok(Self { origin, shown: certificate, fleet, cookie_key, login_tokens: Arc::default() })
     }
 
     /// Issues a single-use login token for `session`.
@@ -108,7 +108,7 @@ impl Sessions {
         let mut random_bytes = [0; 20];
         getrandom::fill(&mut random_bytes).map_err(io::Error::other)?;
         let token = BASE32_NOPAD.encode(&random_bytes).to_ascii_lowercase();
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.login_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         tokens.retain(|_, (expires_at, _)| now < *expires_at);
         if tokens.len() >= MAX_LOGIN_TOKENS {
             let oldest = tokens
@@ -126,7 +126,7 @@ impl Sessions {
     pub fn redeem_login_token(&self, token: &str, now: Instant) -> Option<Session> {
         // The lookup is by digest, so its timing reveals nothing about other tokens.
         let digest: [u8; 32] = Sha256::digest(token.trim().to_ascii_lowercase()).into();
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.login_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         tokens
             .remove(&digest)
             .filter(|(expires_at, _)| now < *expires_at)
@@ -186,7 +186,7 @@ mod tests {
         Sessions::open(fleet, secret, String::new(), None).unwrap()
     }
 
-    fn ada_session() -> Session {
+    fn sample_operator_session() -> Session {
         Session { name: "operator/ada".into(), key: Some([5; 32]), end_ms: 1000 }
     }
 
@@ -195,27 +195,33 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let sessions = open_sessions("blue", &dir.path().join("seal"));
         let now = Instant::now();
-        let token = sessions.issue_login_token(ada_session(), now).unwrap();
+        let token = sessions.issue_login_token(sample_operator_session(), now).unwrap();
         assert_eq!(sessions.redeem_login_token("aaaa", now), None);
-        assert_eq!(sessions.redeem_login_token(&format!("{token}\n"), now), Some(ada_session()));
+        assert_eq!(
+            sessions.redeem_login_token(&format!("{token}\n"), now),
+            Some(sample_operator_session())
+        );
         assert_eq!(sessions.redeem_login_token(&token, now), None, "once");
-        let late = sessions.issue_login_token(ada_session(), now).unwrap();
+        let late = sessions.issue_login_token(sample_operator_session(), now).unwrap();
         assert_eq!(sessions.redeem_login_token(&late, now + LOGIN_TOKEN_LIFETIME), None);
         // Repeated requests cannot exhaust memory, and the newest token stays valid.
         let tokens = (0..3 * MAX_LOGIN_TOKENS)
-            .map(|_| sessions.issue_login_token(ada_session(), now).unwrap())
+            .map(|_| sessions.issue_login_token(sample_operator_session(), now).unwrap())
             .collect::<Vec<_>>();
-        assert_eq!(sessions.tokens.lock().unwrap().len(), MAX_LOGIN_TOKENS);
-        assert_eq!(sessions.redeem_login_token(tokens.last().unwrap(), now), Some(ada_session()));
+        assert_eq!(sessions.login_tokens.lock().unwrap().len(), MAX_LOGIN_TOKENS);
+        assert_eq!(
+            sessions.redeem_login_token(tokens.last().unwrap(), now),
+            Some(sample_operator_session())
+        );
     }
 
     #[test]
     fn session_cookie_survives_a_restart_and_cannot_be_forged() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("seal");
-        let cookie = open_sessions("blue", &file).sign_cookie(&ada_session());
+        let cookie = open_sessions("blue", &file).sign_cookie(&sample_operator_session());
         let sessions = open_sessions("blue", &file);
-        assert_eq!(sessions.verify_cookie(&cookie), Some(ada_session()));
+        assert_eq!(sessions.verify_cookie(&cookie), Some(sample_operator_session()));
         let root = Session { name: "local/lvs-1".into(), key: None, end_ms: 7 };
         assert_eq!(sessions.verify_cookie(&sessions.sign_cookie(&root)), Some(root));
 
@@ -223,7 +229,7 @@ mod tests {
         let other = open_sessions("blue", &dir.path().join("other"));
         assert_eq!(other.verify_cookie(&cookie), None);
         let (payload, tag) = cookie.split_once('.').unwrap();
-        let longer = Session { end_ms: u64::MAX, ..ada_session() };
+        let longer = Session { end_ms: u64::MAX, ..sample_operator_session() };
         let forged = sessions.sign_cookie(&longer).split_once('.').unwrap().0.to_owned();
         for invalid in ["", ".", payload, &format!("{forged}.{tag}"), &format!("{payload}.")] {
             assert_eq!(sessions.verify_cookie(invalid), None, "{invalid}");
@@ -235,13 +241,13 @@ mod tests {
         let mut fleet = TestFleet::new();
         // Certificates from an external CA are not recorded, so only the expiry time applies.
         assert!(
-            ada_session().is_valid(&fleet.state, 999)
-                && !ada_session().is_valid(&fleet.state, 1000)
+            sample_operator_session().is_valid(&fleet.state, 999)
+                && !sample_operator_session().is_valid(&fleet.state, 1000)
         );
         let mut join_tokens = JoinTokens::default();
         join_tokens.record_key(LVS_1, [7; 32]);
         fleet.state = fleet.state.clone().with_join_tokens(join_tokens);
-        assert!(!ada_session().is_valid(&fleet.state, 1));
+        assert!(!sample_operator_session().is_valid(&fleet.state, 1));
         let operator = Operator {
             name: "ada".into(),
             role: OperatorRole::Viewer,
@@ -252,11 +258,11 @@ mod tests {
             ahead_by: None,
         };
         fleet.apply_command(Command::AddOperator { operator, unix_ms: 0 });
-        assert!(ada_session().is_valid(&fleet.state, 1));
+        assert!(sample_operator_session().is_valid(&fleet.state, 1));
         fleet.apply_command(Command::RevokeOperator { which: "ada".into() });
-        assert!(!ada_session().is_valid(&fleet.state, 1));
+        assert!(!sample_operator_session().is_valid(&fleet.state, 1));
         assert!(
-            Session { key: None, ..ada_session() }.is_valid(&fleet.state, 1),
+            Session { key: None, ..sample_operator_session() }.is_valid(&fleet.state, 1),
             "root of a machine"
         );
     }

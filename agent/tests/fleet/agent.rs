@@ -32,8 +32,8 @@ pub(crate) struct Fleet {
     external_ca: Option<TestCa>,
     /// Certificate lifetime, if the fleet uses its built-in CA.
     builtin_cert_lifetime: Option<&'static str>,
-    /// Held while the fleet's agents run.
-    permit: Option<SemaphorePermit<'static>>,
+    /// This fleet's slot in `FLEET_SLOTS`, held while its agents run.
+    concurrency_permit: Option<SemaphorePermit<'static>>,
 }
 
 /// Limits concurrent fleets, because many agents on few cores delay each other for longer than a lease lasts.
@@ -55,8 +55,8 @@ pub(crate) struct TestCa {
 impl Fleet {
     pub(crate) async fn new(purpose: &str) -> Self {
         let permit = FLEET_SLOTS.acquire().await.unwrap();
-        let mut fleet = Self::without_permit(purpose);
-        fleet.permit = Some(permit);
+        let mut fleet = Self::without_concurrency_permit(purpose);
+        fleet.concurrency_permit = Some(permit);
         fleet
     }
 
@@ -75,19 +75,19 @@ impl Fleet {
 
     /// Returns operator credentials from the CA of another fleet with the same name.
     pub(crate) fn foreign_operator() -> Credentials {
-        let mut fleet = Self::without_permit("stranger");
+        let mut fleet = Self::without_concurrency_permit("stranger");
         fleet.external_ca = Some(TestCa::new());
-        fleet.issue_operator("ada")
+        fleet.issue_operator_certificate("ada")
     }
 
-    fn without_permit(purpose: &str) -> Self {
+    fn without_concurrency_permit(purpose: &str) -> Self {
         let dir = tempfile::Builder::new().prefix(&format!("lm-{purpose}-")).tempdir().unwrap();
         Self {
             name: "web".to_owned(),
             dir,
             external_ca: None,
             builtin_cert_lifetime: None,
-            permit: None,
+            concurrency_permit: None,
         }
     }
 
@@ -137,7 +137,7 @@ impl Fleet {
         let tls = match &self.external_ca {
             None => String::new(),
             Some(_) => {
-                install_tls_files(&dir, 0, &self.issue_node(name));
+                install_tls_files(&dir, 0, &self.issue_node_certificate(name));
                 let [ca, cert, key] = TLS_FILE_NAMES.map(|file| dir.join("tls").join(file));
                 format!("[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n")
             }
@@ -157,29 +157,31 @@ impl Fleet {
         Agent {
             dir,
             address,
-            operator_credentials: self.external_ca.is_some().then(|| self.issue_operator("test")),
+            operator_credentials: self
+                .external_ca
+                .is_some()
+                .then(|| self.issue_operator_certificate("test")),
             uses_builtin_ca: self.builtin_cert_lifetime.is_some(),
             child: None,
         }
     }
 
-    pub(crate) fn issue_operator(&self, name: &str) -> Credentials {
-        self.issue(&[&format!("spiffe://{}/operator/{name}", self.name)])
+    pub(crate) fn issue_operator_certificate(&self, name: &str) -> Credentials {
+        self.issue_certificate(&[&format!("spiffe://{}/operator/{name}", self.name)])
     }
 
     /// Issues an operator certificate that includes `role`.
     pub(crate) fn issue_operator_with_role(&self, name: &str, role: &str) -> Credentials {
         let name = format!("spiffe://{}/operator/{name}", self.name);
-        self.issue(&[&name, &format!("lvsmesh:role/{role}")])
+        self.issue_certificate(&[&name, &format!("lvsmesh:role/{role}")])
     }
 
-    /// Issues a node certificate and key.
-    pub(crate) fn issue_node(&self, name: &str) -> Credentials {
-        self.issue(&[&format!("spiffe://{}/node/{name}", self.name)])
+    pub(crate) fn issue_node_certificate(&self, name: &str) -> Credentials {
+        self.issue_certificate(&[&format!("spiffe://{}/node/{name}", self.name)])
     }
 
-    fn issue(&self, uris: &[&str]) -> Credentials {
-        self.external_ca().issue(uris, 4000)
+    fn issue_certificate(&self, uris: &[&str]) -> Credentials {
+        self.external_ca().issue_certificate(uris, 4000)
     }
 
     pub(crate) fn external_ca(&self) -> &TestCa {
@@ -196,7 +198,8 @@ impl Fleet {
         trusted: &[&TestCa],
     ) {
         let name = agent.dir.file_name().unwrap().to_str().unwrap();
-        let client = issuer.issue(&[&format!("spiffe://{}/node/{name}", self.name)], expiry_year);
+        let client = issuer
+            .issue_certificate(&[&format!("spiffe://{}/node/{name}", self.name)], expiry_year);
         let ca_pem = trusted.iter().map(|authority| authority.pem.as_str()).collect();
         let generation = std::fs::read_dir(&agent.dir).unwrap().count();
         install_tls_files(&agent.dir, generation, &Credentials { ca_pem, ..client });
@@ -220,7 +223,7 @@ fn install_tls_files(dir: &Path, generation: usize, client: &Credentials) {
 }
 
 impl TestCa {
-    fn issue(&self, uris: &[&str], expiry_year: i32) -> Credentials {
+    fn issue_certificate(&self, uris: &[&str], expiry_year: i32) -> Credentials {
         let mut params = CertificateParams::default();
         let text = |text: &str| Ia5String::try_from(text).unwrap();
         params.subject_alt_names = uris.iter().map(|uri| SanType::URI(text(uri))).collect();
@@ -243,7 +246,7 @@ impl TestCa {
 impl Drop for Fleet {
     /// Prints the agents' logs if the test failed, before the directory is deleted.
     fn drop(&mut self) {
-        drop(self.permit.take());
+        drop(self.concurrency_permit.take());
         if !std::thread::panicking() {
             return;
         }
@@ -325,12 +328,12 @@ impl Agent {
         };
         tokio::select! {
             result = timeout(WAIT_TIMEOUT, ready) => result.expect("not ready in time"),
-            status = child.wait() => panic!("{}: {status:?}\n{}", self.dir.display(), self.log()),
+            status = child.wait() => panic!("{}: {status:?}\n{}", self.dir.display(), self.read_log()),
         }
         self.child = Some(child);
     }
 
-    pub(crate) fn log(&self) -> String {
+    pub(crate) fn read_log(&self) -> String {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
@@ -357,7 +360,7 @@ impl Agent {
         self.signal(Signal::SIGTERM);
         let mut child = self.child.take().unwrap();
         let status = timeout(WAIT_TIMEOUT, child.wait()).await.unwrap().unwrap();
-        assert!(status.success(), "{status}\n{}", self.log());
+        assert!(status.success(), "{status}\n{}", self.read_log());
     }
 
     /// Zeroes the beginning of the Raft log file.
@@ -427,7 +430,9 @@ impl Agent {
         };
         match timeout(WAIT_TIMEOUT, watch).await {
             Ok(status) => status,
-            Err(_) => panic!("{description}: not in time; last seen: {last:#?}\n{}", self.log()),
+            Err(_) => {
+                panic!("{description}: not in time; last seen: {last:#?}\n{}", self.read_log())
+            }
         }
     }
 
@@ -445,7 +450,7 @@ impl Agent {
     }
 
     /// Makes this machine, which has not joined yet, use the address of another.
-    pub(crate) fn take_address(&mut self, other: &Self) {
+    pub(crate) fn reuse_address_of(&mut self, other: &Self) {
         let path = self.dir.join("agent.toml");
         let config = std::fs::read_to_string(&path).unwrap();
         std::fs::write(path, config.replace(&self.address.to_string(), &other.address.to_string()))

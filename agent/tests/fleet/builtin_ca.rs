@@ -79,7 +79,7 @@ async fn machines_join_with_tokens_and_root_needs_no_certificate() {
     // Only directors have the CA's private key.
     let started = Instant::now();
     while !n2.data_path("authority/ca.key").exists() {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n2.log());
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n2.read_log());
         sleep(Duration::from_millis(100)).await;
     }
     assert!(!n3.data_path("authority").exists());

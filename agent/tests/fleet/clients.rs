@@ -32,8 +32,8 @@ const fn watch_request_after(revision: u64) -> StatusRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_watch_fails_with_unknown_revision_and_resumes_on_another_agent() {
-    /// The fleet retains only the last 200.
+async fn watch_must_be_restarted_when_client_lags_behind_retained_revisions() {
+    /// Number of revisions to apply: more than the 200 that the fleet retains.
     const REVISION_COUNT: u32 = 600;
     let fleet = Fleet::new("watch").await;
     let n1 = fleet.start_first_agent("n1", &["director"]).await;
@@ -135,7 +135,7 @@ async fn reflection_lists_public_services_and_health_follows_quorum() {
 
     // An open reflection stream does not keep the agent from stopping.
     n2.stop().await;
-    assert!(!n2.log().contains("some tasks did not stop in time"), "{}", n2.log());
+    assert!(!n2.read_log().contains("some tasks did not stop in time"), "{}", n2.read_log());
     wait_for_serving_status(ServingStatus::NotServing).await;
     let agent = health.check(health_request("")).await.unwrap().into_inner();
     assert_eq!(agent.status, ServingStatus::Serving as i32, "it still answers");

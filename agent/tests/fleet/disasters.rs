@@ -118,7 +118,7 @@ async fn fetch_snapshot(agent: &Agent, stale: bool) -> Result<Backup, Status> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshot_is_current_on_any_node_and_only_stale_without_quorum() {
+async fn snapshot_from_any_node_is_current_unless_quorum_is_lost() {
     let fleet = Fleet::new("backup").await;
     let mut n1 = fleet.start_first_agent("n1", &["director"]).await;
     let mut n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;

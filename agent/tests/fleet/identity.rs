@@ -83,7 +83,7 @@ async fn second_init_with_builtin_ca_creates_separate_fleet() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_server_with_later_epoch_cannot_supersede_other_nodes() {
+async fn real_server_is_rejected_when_it_claims_a_later_fleet_epoch() {
     let fleet = Fleet::with_builtin_ca("720h").await;
     let [n1, n2, mut n3] = start_three_voters(&fleet, "realserver").await;
     n3.stop().await;
@@ -112,7 +112,7 @@ async fn dead_node_stays_unreachable_when_its_address_is_reused() {
         for (index, old, new) in [(2, "n3", "n4"), (3, "n4", "n5")] {
             dead.kill();
             let mut next = fleet.create_agent(new, &["realserver"]);
-            next.take_address(&dead);
+            next.reuse_address_of(&dead);
             let printed = join_and_start(&mut next, "realserver", &n1).await;
             assert!(printed.contains(&format!("node {old} has the same address")), "{printed}");
             n1.wait_for_status("only the new node answers", |status| {

@@ -99,7 +99,7 @@ async fn wait_for_certificates(
 
 /// Returns whether the agent holds the lease, its epoch and its Raft term. A different term shows that the lease moved
 /// or was interrupted.
-async fn lease_tenure(agent: &Agent) -> (bool, u64, u64) {
+async fn holding_epoch_and_term(agent: &Agent) -> (bool, u64, u64) {
     let status = agent::peer_self_status(agent).await;
     (status.holding, status.epoch, status.raft_term)
 }
@@ -119,7 +119,7 @@ async fn wait_for_renewal(agents: [&Agent; 3]) {
     let (before, started) = (agents.map(read), Instant::now());
     for (agent, before) in agents.into_iter().zip(before) {
         while read(agent) == before {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "not renewed: {}", agent.log());
+            assert!(started.elapsed() < WAIT_TIMEOUT, "not renewed: {}", agent.read_log());
             sleep(Duration::from_millis(50)).await;
         }
     }
@@ -132,7 +132,7 @@ async fn renewal_and_ca_rotation_do_not_interrupt_requests_or_lease() {
     let n2 = join_with_token(&fleet, "n2", "director", &n1, &director_token).await;
     let n3 = join_with_token(&fleet, "n3", "realserver", &n1, &server_token).await;
     wait_for_three_voters(&n1).await;
-    let before = lease_tenure(&n1).await;
+    let before = holding_epoch_and_term(&n1).await;
     assert!(before.0, "n1 has no lease");
     let files = n3.tls_files();
     let load = ClientLoad::start(&n1, move || files.read()).await;
@@ -161,7 +161,7 @@ async fn renewal_and_ca_rotation_do_not_interrupt_requests_or_lease() {
         wait_for_renewal([&n1, &n2, &n3]).await;
     }
     load.finish().await;
-    assert_eq!(lease_tenure(&n1).await, before, "the lease was lost, or has moved");
+    assert_eq!(holding_epoch_and_term(&n1).await, before, "the lease was lost, or has moved");
 
     // Join tokens are bound to the CA, so old tokens are invalid and new ones work.
     let n4 = fleet.create_agent("n4", &["realserver"]);
@@ -238,8 +238,8 @@ async fn ca_rotation_waits_for_offline_node_unless_it_is_excluded() {
     .await;
     n3.start().await;
     let started = Instant::now();
-    while !n3.log().contains("join again with a token") {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n3.log());
+    while !n3.read_log().contains("join again with a token") {
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n3.read_log());
         sleep(Duration::from_millis(100)).await;
     }
 }
@@ -256,7 +256,7 @@ async fn removing_node_rotates_lease_key_and_denies_it_the_new_key() {
         status.nodes.len() == 4 && voters.count() == 3
     })
     .await;
-    let before = lease_tenure(&n1).await;
+    let before = holding_epoch_and_term(&n1).await;
     assert!(before.0, "n1 has no lease");
     // A node that is offline fetches the new key when it returns.
     n4.stop().await;
@@ -265,16 +265,16 @@ async fn removing_node_rotates_lease_key_and_denies_it_the_new_key() {
     let started = Instant::now();
     for agent in [&n1, &n2] {
         while agent::peer_self_status(agent).await.lease_keys != [2] {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "{}", agent.log());
+            assert!(started.elapsed() < WAIT_TIMEOUT, "{}", agent.read_log());
             sleep(Duration::from_millis(100)).await;
         }
     }
     n4.start().await;
     while agent::peer_self_status(&n4).await.lease_keys != [2] {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n4.log());
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n4.read_log());
         sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(lease_tenure(&n1).await, before, "the lease was lost, or has moved");
+    assert_eq!(holding_epoch_and_term(&n1).await, before, "the lease was lost, or has moved");
     let old = std::fs::read_to_string(n3.data_path("identity.toml")).unwrap();
     assert!(old.contains("lease_key_id = 1") && !old.contains("more_lease_keys"), "{old}");
     let fetch_key = async |client: Credentials| {
@@ -295,7 +295,7 @@ async fn external_ca_and_certificate_files_are_rotated_without_interruption() {
     let n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;
     let n3 = fleet.start_joined_agent("n3", &["realserver"], &n1).await;
     wait_for_three_voters(&n1).await;
-    let before = lease_tenure(&n1).await;
+    let before = holding_epoch_and_term(&n1).await;
     assert!(before.0, "n1 has no lease");
     let files = n3.tls_files();
     let load = ClientLoad::start(&n1, move || files.read()).await;
@@ -330,7 +330,7 @@ async fn external_ca_and_certificate_files_are_rotated_without_interruption() {
         load.await_requests(4).await;
     }
     load.finish().await;
-    assert_eq!(lease_tenure(&n1).await, before, "the lease was lost, or has moved");
+    assert_eq!(holding_epoch_and_term(&n1).await, before, "the lease was lost, or has moved");
     let refused = n1.local_control().rotate_authority(RotateAuthorityRequest::default()).await;
     let refused = refused.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");

@@ -284,7 +284,7 @@ async fn callers_are_identified_by_their_certificates() {
     let n1 = fleet.start_first_agent("n1", &["director"]).await;
     let n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;
 
-    let ada = fleet.issue_operator("ada");
+    let ada = fleet.issue_operator_certificate("ada");
     let response = agent::control(&n2, Some(&ada)).apply(apply_request(1, None)).await.unwrap();
     assert_eq!(response.into_inner().revision, 1);
     let history = agent::control(&n1, Some(&ada)).history(HistoryRequest { limit: 1 }).await;

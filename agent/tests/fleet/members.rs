@@ -50,7 +50,11 @@ pub(crate) async fn assert_not_a_member(
     assert!(metrics.lines().any(|line| line == "lvsmesh_member 0.0"), "{metrics}");
     let refused = agent.control().get(GetRequest { revision: 0 }).await.unwrap_err();
     assert_eq!(error_reason(&refused), Some("no-member"), "{refused}");
-    assert!(agent.log().contains("this machine is not a fleet member"), "{}", agent.log());
+    assert!(
+        agent.read_log().contains("this machine is not a fleet member"),
+        "{}",
+        agent.read_log()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,7 +136,7 @@ async fn clone_of_single_node_fleet_detects_original_before_electing_itself() {
     n1.wait_for_status("a leader", |status| status.quorum).await;
     copy.start().await;
     assert_not_a_member(&copy, "n1", "copy", "node 1 is already running at ").await;
-    assert!(!copy.log().contains("lease acquired"), "{}", copy.log());
+    assert!(!copy.read_log().contains("lease acquired"), "{}", copy.read_log());
     n1.control().apply(apply_request(1, None)).await.unwrap();
 }
 

@@ -7,7 +7,7 @@ use crate::agent::Fleet;
 use crate::apply_request;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn override_survives_leader_change_and_new_leader_expires_it() {
+async fn override_persists_until_expiry_when_leader_changes() {
     let fleet = Fleet::new("override").await;
     let mut n1 = fleet.start_first_agent("n1", &["director"]).await;
     let n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;

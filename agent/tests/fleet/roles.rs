@@ -43,7 +43,7 @@ async fn external_certificate_roles_apply_on_every_agent_and_default_to_admin() 
     n2.wait_for_status("a leader", |status| status.quorum && status.nodes.len() == 2).await;
 
     // As in earlier releases, any agent forwards an operator's call.
-    let ada = fleet.issue_operator("ada");
+    let ada = fleet.issue_operator_certificate("ada");
     agent::control(&n2, Some(&ada)).apply(apply_request_with_servers([&n1, &n2])).await.unwrap();
     let tess = fleet.issue_operator_with_role("tess", "operator");
     agent::control(&n2, Some(&tess)).drain(drain_request("n1", false)).await.unwrap();
@@ -66,7 +66,7 @@ async fn external_certificate_roles_apply_on_every_agent_and_default_to_admin() 
     }
 
     // Simulate calls forwarded by agents with and without support for roles.
-    let (server, identity) = (fleet.issue_node("n2"), n1.fleet_metadata().await);
+    let (server, identity) = (fleet.issue_node_certificate("n2"), n1.fleet_metadata().await);
     let forwarded_request = |role: Option<&'static str>| {
         let mut request =
             Request::from_parts(identity.clone(), tonic::Extensions::new(), apply_request(3, None));
@@ -218,7 +218,7 @@ async fn operator_certificates_are_issued_audited_and_revoked() {
     let id = created.operator.unwrap().id;
     let started = Instant::now();
     while agent::control(&two, Some(&ada)).version(v1::VersionRequest {}).await.is_err() {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", two.log());
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", two.read_log());
         sleep(Duration::from_millis(50)).await;
     }
 
@@ -266,7 +266,7 @@ async fn operator_certificates_are_issued_audited_and_revoked() {
         let refused = loop {
             match agent::control(agent, Some(&ada)).version(v1::VersionRequest {}).await {
                 Err(refused) => break refused,
-                Ok(_) => assert!(started.elapsed() < WAIT_TIMEOUT, "{}", agent.log()),
+                Ok(_) => assert!(started.elapsed() < WAIT_TIMEOUT, "{}", agent.read_log()),
             }
             sleep(Duration::from_millis(50)).await;
         };

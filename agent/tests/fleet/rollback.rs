@@ -205,7 +205,7 @@ async fn apply_confirm_and_rollback_each_survive_leader_kill() {
         async || directors[leader_index].control().version(VersionRequest {}).await.unwrap();
     let started = std::time::Instant::now();
     while !leader_version().await.into_inner().remembers_requests {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", directors[leader_index].log());
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", directors[leader_index].read_log());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     n3.control().apply(apply_request(1, None)).await.unwrap();

@@ -39,8 +39,7 @@ pub struct InvalidEnvVar {
     reason: &'static str,
 }
 
-/// The standard port of OTLP over HTTP.
-const HTTP_PORT: &str = ":4318";
+const OTLP_HTTP_PORT_SUFFIX: &str = ":4318";
 
 impl Endpoint {
     /// Returns the endpoint for `signal`: `configured` if set, or else from the environment. Returns `None` if the
@@ -56,13 +55,13 @@ impl Endpoint {
     ) -> Result<Option<Self>, InvalidEnvVar> {
         let var = |name: &str| environment(name).filter(|value| !value.trim().is_empty());
         let signal_name = signal.env_name();
-        if var("OTEL_SDK_DISABLED").is_some_and(|value| matches_keyword(&value, "true")) {
+        if var("OTEL_SDK_DISABLED").is_some_and(|value| env_value_matches(&value, "true")) {
             return Ok(None);
         }
         let variable = format!("OTEL_{signal_name}_EXPORTER");
         match var(&variable) {
-            Some(value) if matches_keyword(&value, "none") => return Ok(None),
-            Some(value) if !matches_keyword(&value, "otlp") => {
+            Some(value) if env_value_matches(&value, "none") => return Ok(None),
+            Some(value) if !env_value_matches(&value, "otlp") => {
                 return Err(InvalidEnvVar { variable, value, reason: "expected `otlp` or `none`" });
             }
             Some(_) | None => {}
@@ -84,9 +83,9 @@ impl Endpoint {
         .into_iter()
         .find_map(|variable| var(&variable).map(|value| (variable, value)));
         let http = match protocol {
-            None => authority(&endpoint).ends_with(HTTP_PORT),
-            Some((_, value)) if matches_keyword(&value, "grpc") => false,
-            Some((_, value)) if matches_keyword(&value, "http/protobuf") => true,
+            None => url_authority(&endpoint).ends_with(OTLP_HTTP_PORT_SUFFIX),
+            Some((_, value)) if env_value_matches(&value, "grpc") => false,
+            Some((_, value)) if env_value_matches(&value, "http/protobuf") => true,
             Some((variable, value)) => {
                 let reason = "there are `grpc` and `http/protobuf`";
                 return Err(InvalidEnvVar { variable, value, reason });
@@ -108,12 +107,12 @@ impl fmt::Display for Endpoint {
 }
 
 /// Compares case-insensitively, as OpenTelemetry requires for its values.
-fn matches_keyword(value: &str, keyword: &str) -> bool {
+fn env_value_matches(value: &str, keyword: &str) -> bool {
     value.trim().eq_ignore_ascii_case(keyword)
 }
 
 /// Returns the host and port of a URL.
-fn authority(endpoint: &str) -> &str {
+fn url_authority(endpoint: &str) -> &str {
     let rest = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
     rest.split('/').next().unwrap_or_default()
 }

@@ -17,7 +17,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Must be called inside the tokio runtime.
+    /// Creates an HTTP client for OTLP export. Must be called inside the tokio runtime.
     pub(super) fn new(tls: ClientConfig, timeout: Duration) -> Self {
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();

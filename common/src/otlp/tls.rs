@@ -9,19 +9,18 @@ use super::Signal;
 
 pub(super) struct Tls {
     roots: RootCertStore,
-    /// A client certificate and its key, as PEM.
-    identity: Option<(Vec<u8>, Vec<u8>)>,
+    client_cert_and_key_pem: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Tls {
     /// Loads the certificates. A signal-specific variable overrides the general one. Without a CA file, the system's
     /// CAs are trusted.
-    pub(super) fn read(
+    pub(super) fn load_from_env(
         endpoint: &str,
         signal: Signal,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, String> {
-        let mut tls = Self { roots: RootCertStore::empty(), identity: None };
+        let mut tls = Self { roots: RootCertStore::empty(), client_cert_and_key_pem: None };
         if !endpoint.trim_start().to_ascii_lowercase().starts_with("https:") {
             return Ok(tls);
         }
@@ -47,12 +46,12 @@ impl Tls {
         if certificate.is_some() != key.is_some() {
             return Err("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY need each other".into());
         }
-        Ok(Self { identity: certificate.zip(key), ..tls })
+        Ok(Self { client_cert_and_key_pem: certificate.zip(key), ..tls })
     }
 
     pub(super) fn into_grpc_config(self) -> ClientTlsConfig {
         let config = ClientTlsConfig::new().trust_anchors(self.roots.roots);
-        match self.identity {
+        match self.client_cert_and_key_pem {
             Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
             None => config,
         }
@@ -60,7 +59,7 @@ impl Tls {
 
     pub(super) fn into_http_config(self) -> Result<ClientConfig, String> {
         let builder = ClientConfig::builder().with_root_certificates(self.roots);
-        let Some((certificate, key)) = self.identity else {
+        let Some((certificate, key)) = self.client_cert_and_key_pem else {
             return Ok(builder.with_no_client_auth());
         };
         let key = PrivateKeyDer::from_pem_slice(&key)
@@ -90,7 +89,7 @@ mod tests {
             }
             _ => None,
         };
-        let read = |signal: Signal| Tls::read("https://otlp", signal, environment);
+        let read = |signal: Signal| Tls::load_from_env("https://otlp", signal, environment);
         assert_eq!(read(Signal::Metrics).unwrap().roots.len(), 1);
         assert!(
             read(Signal::Metrics)

@@ -42,7 +42,7 @@ impl SyntaxError {
     }
 }
 
-/// Parses YAML, which includes JSON. Duplicate keys stay in the tree, so that they are reported with all other faults.
+/// Parses YAML, which includes JSON. Keeps duplicate keys, so that validation can report them with other errors.
 ///
 /// # Errors
 ///
@@ -84,13 +84,16 @@ pub(super) fn yaml_with_alias_limit(
     let Parsed(tree) = documents.next().unwrap_or(Parsed(Value::Null));
     if documents.next().is_some() {
         let message = "a second YAML document begins here (`---`): merge them, or remove one";
-        return Err(SyntaxError::new(second_document_line(text).map(|line| (line, 0)), message));
+        return Err(SyntaxError::new(
+            find_second_document_line(text).map(|line| (line, 0)),
+            message,
+        ));
     }
     reject_invalid_utf8(text, tree)
 }
 
 /// Returns the line number of the first `---` that follows content.
-fn second_document_line(text: &Text) -> Option<u64> {
+fn find_second_document_line(text: &Text) -> Option<u64> {
     let is_separator = |line: &str| line.starts_with("---");
     let has_no_content = |line: &str| {
         let line = line.trim_start();

@@ -6,8 +6,8 @@ use crate::command::{Apply, Command};
 use crate::model::{Document, MAIN_TABLE, Vip, VipRule};
 use crate::state::State;
 
-/// Returns a local view with the routes and rules from before the unconfirmed change, or `None` if the change did not
-/// touch them. Everything that determines which node answers for an address stays as committed.
+/// Returns a local copy of the state with the VIP groups' routes, rules and prefixes from before the unconfirmed
+/// change, or `None` if it did not touch them. The settings that decide VIP ownership stay as committed.
 #[must_use]
 pub fn with_reverted_routing(state: &State) -> Option<State> {
     let before = &state.pending_change()?.before;

@@ -20,7 +20,6 @@ const DEAD_MACHINE_FAULT: &str = "its machine is dead";
 pub struct Simulation {
     /// Name of the director that would hold the VIPs, or `None` if no director could.
     pub holder: Option<String>,
-    /// Number of voters.
     pub voters: usize,
     /// Number of voters that are alive.
     pub living: usize,
@@ -29,10 +28,10 @@ pub struct Simulation {
     /// Dead real servers that go undetected because their pool has no health check, formatted as
     /// `192.0.2.3:80 of pool web`.
     pub unnoticed: Vec<String>,
-    /// For each routed VIP group, the directors that would carry its traffic. Their routes are ready if the fleet has a
-    /// quorum, and spare otherwise.
+    /// For each routed VIP group, the directors that would announce it. Without a quorum, they announce it only as a
+    /// spare route.
     pub routed: BTreeMap<String, Vec<String>>,
-    /// Whether there are VIP groups and none needs a holder.
+    /// Whether the document has VIP groups and all are routed, so that no holder is needed.
     pub all_routed: bool,
 }
 
@@ -113,7 +112,7 @@ mod tests {
     use crate::model::{Check, CheckKind, Fleet, Pool, RealServer, Role, Service, Vip};
 
     #[test]
-    fn dead_machines_lose_vips_and_leave_pools_with_health_checks() {
+    fn dead_machine_loses_vips_and_is_removed_from_health_checked_pools() {
         let candidate = |name: &str, last: u8, role| Candidate {
             name: name.into(),
             roles: [role].into(),

@@ -8,16 +8,16 @@ pub enum ConfirmationUpdate {
     Left(u64),
     /// The change is confirmed.
     Confirmed {
-        /// See [`super::Apply::author`].
+        /// Who confirmed the change; see [`super::Apply::author`].
         author: String,
     },
     /// The change is rolled back to the last confirmed document.
     TakenBack {
-        /// See [`super::Apply::author`].
+        /// Who rolled the change back; see [`super::Apply::author`].
         author: String,
         /// One-line reason for the rollback.
         why: String,
-        /// See [`super::Apply::unix_ms`].
+        /// Time of the rollback in Unix milliseconds.
         unix_ms: u64,
     },
 }

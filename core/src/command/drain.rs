@@ -16,13 +16,13 @@ pub struct Place {
 }
 
 impl Place {
-    /// Returns a place that matches all ports and services of an address.
+    /// Returns a drain or override target for all ports and services of an address.
     #[must_use]
     pub const fn all_ports(address: IpAddr) -> Self {
         Self { address, port: None, service: None }
     }
 
-    /// Returns a place that matches one real server in all services.
+    /// Returns a drain or override target for one address and port, in all services.
     #[must_use]
     pub const fn at(real_server: SocketAddr) -> Self {
         Self { address: real_server.ip(), port: Some(real_server.port()), service: None }

@@ -2,16 +2,16 @@
 
 use super::Command;
 
-/// A holder's journal.
+/// The changes that a holder made locally without a quorum (its journal), to be committed in one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merge {
     /// The journal's ID, chosen randomly at each agent start.
     pub journal: u64,
-    /// Oldest first.
+    /// The uncommitted commands, oldest first.
     pub changes: Vec<LocalChange>,
 }
 
-/// One command of a journal.
+/// A command that a holder applied locally without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalChange {
     /// Sequence number within the journal. Makes a repeated merge idempotent.

@@ -29,12 +29,12 @@ impl Announcement {
 /// Whether the routing daemon exports the announcement to a router.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Export {
-    /// `agent.toml` configures no daemon, or the announcement is too recent to check.
+    /// Export was not checked, because `agent.toml` configures no routing daemon or the announcement is too recent.
     #[default]
     Unchecked,
     /// The daemon's control socket cannot be read.
     Unknown,
-    /// At least one established session exports the route.
+    /// At least one established BGP session exports the route.
     Yes,
     /// No session exports the route.
     No,
@@ -121,7 +121,7 @@ impl Route {
         if self.export.failure().is_some() { Announcement::Withdrawn } else { self.announcement }
     }
 
-    /// Whether this route can be relied on to take over another director's traffic.
+    /// Whether the route is announced as ready, and its export has neither failed nor an unknown status.
     #[must_use]
     pub fn is_dependable(self) -> bool {
         self.effective() == Announcement::Ready && self.export != Export::Unknown

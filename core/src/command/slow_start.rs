@@ -11,6 +11,6 @@ pub struct SlowStartStep {
     pub pool: String,
     /// The address as listed in the pool.
     pub real_server: SocketAddr,
-    /// The current fraction of the weight. Slow start ends at [`FULL_WEIGHT_TENTHS`].
+    /// The current weight in tenths of the full weight. Slow start ends at [`FULL_WEIGHT_TENTHS`].
     pub tenths: u8,
 }

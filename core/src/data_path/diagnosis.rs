@@ -88,7 +88,7 @@ pub enum Clients {
 pub struct Evidence {
     /// The outcome of client connections, from the connection table.
     pub clients: Clients,
-    /// A probe that IPVS sent to this server or to no server.
+    /// The result of a probe through IPVS, if IPVS scheduled it to this server or to no server.
     pub probe: Option<Probe>,
     /// The reply to a SYN from the director itself, forwarded as IPVS would forward it.
     pub direct: Option<Reply>,
@@ -145,7 +145,7 @@ pub fn diagnose(listener: &Listener, server: &Server, evidence: Evidence) -> Opt
     let failed_probe =
         probe.filter(|it| it.has_failed() && !(clients_fail && it.scheduled == Scheduled::No));
     if let Some(Probe { scheduled: Scheduled::No, reply }) = failed_probe {
-        return Some(diagnose_director(vip, reply));
+        return Some(diagnose_unscheduled_syn(vip, reply));
     }
     if let Some(gateway) = gateway.filter(|_| server.forwarding == Forwarding::Dr) {
         return Some(Diagnosis::new(
@@ -187,7 +187,7 @@ fn iptables_accept_command(address: IpAddr) -> String {
     )
 }
 
-fn diagnose_director(vip: IpAddr, reply: Reply) -> Diagnosis {
+fn diagnose_unscheduled_syn(vip: IpAddr, reply: Reply) -> Diagnosis {
     if reply == Reply::Reset {
         let cause = "IPVS does not match the packet: its service or firewall mark is missing, or a rule rejects it";
         return Diagnosis::new(

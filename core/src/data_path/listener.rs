@@ -17,14 +17,14 @@ pub struct Server {
     pub node: Option<NodeName>,
 }
 
-/// A service on one of its addresses.
+/// An IPVS service on one VIP, with the real servers behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     pub service: Service,
     pub vip: IpAddr,
     /// The real servers behind `vip` that get new connections.
     pub servers: Vec<Server>,
-    /// The service has real servers, but none of an address family that this address can use.
+    /// Whether the service has real servers, but none of an address family that `vip` can forward to.
     pub stranded: bool,
     /// Whether one of the service's real servers has weight 0.
     pub draining: bool,
@@ -47,8 +47,8 @@ impl Listener {
         }
     }
 
-    /// Returns the address for a probe through IPVS. `None` if there is nothing to probe, or if a probe would prolong a
-    /// persistence template that is shared with clients or draining.
+    /// Returns the address for a probe through IPVS. `None` if there is nothing to probe, or if the probe would keep
+    /// alive a persistence template that clients share or that delays a drain.
     #[must_use]
     pub fn probe_address(&self) -> Option<SocketAddr> {
         let (persistence, per_client) = (&self.service.persistence, Persistence::default());
@@ -83,7 +83,7 @@ impl Listener {
     }
 
     /// Whether TCP connections to `port` may belong to this listener.
-    pub(super) fn matches(&self, port: u16) -> bool {
+    pub(super) fn matches_tcp_port(&self, port: u16) -> bool {
         match &self.service.listen {
             Listen::Port { protocol, port: service_port } => {
                 *protocol == Protocol::Tcp && [0, port].contains(service_port)

@@ -38,7 +38,7 @@ impl Entry {
     }
 }
 
-/// The first entries of the connection table, which is in hash order.
+/// A sample of the IPVS connection table: its first entries, in the kernel's hash order.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
     /// Keyed by client address and virtual address.
@@ -48,8 +48,8 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Returns the position up to which an entry that `earlier` lacks is new. A sample of a shrinking table extends
-    /// further than the previous sample, and so includes old connections.
+    /// Returns the table position up to which `earlier` also sampled. Beyond it, an entry that `earlier` lacks may be
+    /// an old connection that entered the sample because the table shrank.
     fn overlap_end(&self, earlier: &Self) -> usize {
         if earlier.complete {
             return usize::MAX;
@@ -105,17 +105,17 @@ impl Fault {
 #[derive(Clone, Copy, Debug, Default)]
 struct ServerStats {
     /// The number of connections that stayed half-open since the last completed one.
-    stuck_count: u32,
+    stuck_connection_count: u32,
     last_stuck_at: Mono,
-    last_served_at: Option<Mono>,
-    answered_probe: bool,
+    last_client_served_at: Option<Mono>,
+    passed_last_probe: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct ListenerState {
     servers: BTreeMap<SocketAddr, ServerStats>,
     last_probe: Option<Probe>,
-    probe_failures: u32,
+    consecutive_probe_failures: u32,
     /// Whether clients were served while probes failed, which shows that probes are filtered.
     is_probe_filtered: bool,
     next_probe_at: Mono,
@@ -126,9 +126,9 @@ struct ListenerState {
 struct PreviousSample {
     sample: Sample,
     /// Half-open connections that must not be counted as stuck again.
-    counted: BTreeSet<(SocketAddr, SocketAddr)>,
+    counted_half_open: BTreeSet<(SocketAddr, SocketAddr)>,
     /// Completed connections that `sample` lacks but its predecessor had. Reading a changing table can skip entries.
-    missing: BTreeSet<(SocketAddr, SocketAddr)>,
+    vanished_connections: BTreeSet<(SocketAddr, SocketAddr)>,
 }
 
 /// The data path evidence that one director has collected.
@@ -136,9 +136,9 @@ struct PreviousSample {
 pub struct Monitor {
     listeners: Vec<Listener>,
     /// One entry per listener, in the same order.
-    states: Vec<ListenerState>,
-    by_address: BTreeMap<(IpAddr, u16), Vec<usize>>,
-    previous: Option<PreviousSample>,
+    listener_states: Vec<ListenerState>,
+    listener_indexes_by_address: BTreeMap<(IpAddr, u16), Vec<usize>>,
+    previous_sample: Option<PreviousSample>,
 }
 
 impl Monitor {
@@ -146,11 +146,11 @@ impl Monitor {
     pub fn configure(&mut self, now: Mono, listeners: Vec<Listener>) {
         let old = std::mem::replace(&mut self.listeners, listeners)
             .into_iter()
-            .zip(self.states.drain(..));
+            .zip(self.listener_states.drain(..));
         let mut old: BTreeMap<_, _> =
             old.map(|(it, state)| ((it.service.name.clone(), it.vip), (it, state))).collect();
-        self.by_address.clear();
-        self.previous.take_if(|_| self.listeners.is_empty());
+        self.listener_indexes_by_address.clear();
+        self.previous_sample.take_if(|_| self.listeners.is_empty());
         for (index, listener) in self.listeners.iter().enumerate() {
             let kept = old
                 .remove(&(listener.service.name.clone(), listener.vip))
@@ -166,10 +166,13 @@ impl Monitor {
                 listener.servers.iter().map(|it| it.address).collect();
             state.servers.retain(|address, _| servers.contains(address));
             if listener.probe_address().is_none() {
-                (state.last_probe, state.probe_failures) = (None, 0);
+                (state.last_probe, state.consecutive_probe_failures) = (None, 0);
             }
-            self.states.push(state);
-            self.by_address.entry((listener.vip, listener.listen_port())).or_default().push(index);
+            self.listener_states.push(state);
+            self.listener_indexes_by_address
+                .entry((listener.vip, listener.listen_port()))
+                .or_default()
+                .push(index);
         }
     }
 
@@ -182,14 +185,12 @@ impl Monitor {
     /// Returns the index and address of at most [`BATCH`] listeners that are due for a probe, longest overdue first.
     #[must_use]
     pub fn due(&self, now: Mono) -> Vec<(usize, SocketAddr)> {
-        let overdue = self
-            .listeners
-            .iter()
-            .enumerate()
-            .filter(|(index, it)| it.service.probe && self.states[*index].next_probe_at <= now);
+        let overdue = self.listeners.iter().enumerate().filter(|(index, it)| {
+            it.service.probe && self.listener_states[*index].next_probe_at <= now
+        });
         let mut due: Vec<_> =
             overdue.filter_map(|(index, it)| Some((index, it.probe_address()?))).collect();
-        due.sort_by_key(|(index, _)| self.states[*index].next_probe_at);
+        due.sort_by_key(|(index, _)| self.listener_states[*index].next_probe_at);
         due.truncate(BATCH);
         due
     }
@@ -197,27 +198,29 @@ impl Monitor {
     /// Records a probe result. `None` stands for a probe that was not sent or was inconclusive. A failure is retried in
     /// the next batch until it is confirmed.
     pub fn record_probe(&mut self, now: Mono, index: usize, probe: Option<Probe>) {
-        let state = &mut self.states[index];
+        let state = &mut self.listener_states[index];
         let failed = probe.is_some_and(Probe::has_failed);
-        (state.last_probe, state.probe_failures) =
-            (probe, if failed { state.probe_failures.saturating_add(1) } else { 0 });
+        (state.last_probe, state.consecutive_probe_failures) =
+            (probe, if failed { state.consecutive_probe_failures.saturating_add(1) } else { 0 });
         state.is_probe_filtered &= failed || probe.is_none();
-        state.next_probe_at = if (1..FAILURE_THRESHOLD).contains(&state.probe_failures) {
+        state.next_probe_at = if (1..FAILURE_THRESHOLD).contains(&state.consecutive_probe_failures)
+        {
             Mono(0)
         } else {
             now.after(PROBE_INTERVAL)
         };
         if let Some(Probe { scheduled: Scheduled::To(server), .. }) = probe {
-            state.servers.entry(server).or_default().answered_probe = !failed;
+            state.servers.entry(server).or_default().passed_last_probe = !failed;
         }
     }
 
     /// Updates the evidence by comparing `sample` with the previous one. The sample must not contain entries of probes.
     pub fn observe(&mut self, now: Mono, sample: Sample) {
         let mut stuck = BTreeSet::new();
-        let Some(PreviousSample { sample: previous, counted, missing }) = self.previous.take()
+        let Some(PreviousSample { sample: previous, counted_half_open, vanished_connections }) =
+            self.previous_sample.take()
         else {
-            self.previous = Some(PreviousSample { sample, ..PreviousSample::default() });
+            self.previous_sample = Some(PreviousSample { sample, ..PreviousSample::default() });
             return;
         };
         let (mut answered, mut half_open) = (BTreeSet::new(), Vec::new());
@@ -228,45 +231,53 @@ impl Monitor {
             else {
                 continue;
             };
-            let stats = self.states[index].servers.entry(server).or_default();
+            let stats = self.listener_states[index].servers.entry(server).or_default();
             if entry.is_half_open() {
                 if old.is_some_and(Entry::is_half_open)
                     && stuck.insert(*key)
-                    && !counted.contains(key)
+                    && !counted_half_open.contains(key)
                 {
                     let previous_count = if now.since(stats.last_stuck_at) < EVIDENCE_TTL {
-                        stats.stuck_count
+                        stats.stuck_connection_count
                     } else {
                         0
                     };
-                    stats.stuck_count = previous_count.saturating_add(1);
+                    stats.stuck_connection_count = previous_count.saturating_add(1);
                     stats.last_stuck_at = now;
                 }
                 half_open.push(((index, server), *key));
                 continue;
             }
-            let is_new =
-                old.map_or(entry.position < overlap && !missing.contains(key), Entry::is_half_open);
+            let is_new = old.map_or(
+                entry.position < overlap && !vanished_connections.contains(key),
+                Entry::is_half_open,
+            );
             answered.extend(is_new.then_some((index, server)));
             let in_use =
                 entry.state == "ESTABLISHED" && old.is_some_and(|it| entry.expires >= it.expires);
             // A reset may be a NAT server's refusal.
             if in_use || (is_new && entry.state != "CLOSE") {
-                stats.last_served_at = Some(now);
-                self.states[index].is_probe_filtered |= self.states[index].probe_failures > 0;
+                stats.last_client_served_at = Some(now);
+                self.listener_states[index].is_probe_filtered |=
+                    self.listener_states[index].consecutive_probe_failures > 0;
             }
         }
         for (index, server) in &answered {
-            self.states[*index].servers.entry(*server).or_default().stuck_count = 0;
+            self.listener_states[*index]
+                .servers
+                .entry(*server)
+                .or_default()
+                .stuck_connection_count = 0;
         }
         // These half-open connections may predate the success, so they never count as stuck.
         stuck.extend(
             half_open.into_iter().filter(|(owner, _)| answered.contains(owner)).map(|(_, key)| key),
         );
         let completed = previous.entries.into_iter().filter(|(_, entry)| !entry.is_half_open());
-        let missing =
+        let vanished_connections =
             completed.map(|(key, _)| key).filter(|key| !sample.entries.contains_key(key)).collect();
-        self.previous = Some(PreviousSample { sample, counted: stuck, missing });
+        self.previous_sample =
+            Some(PreviousSample { sample, counted_half_open: stuck, vanished_connections });
     }
 
     fn find_listener_and_server(
@@ -276,10 +287,10 @@ impl Monitor {
     ) -> Option<(usize, SocketAddr)> {
         let candidates = [virtual_address.port(), 0]
             .into_iter()
-            .filter_map(|port| self.by_address.get(&(virtual_address.ip(), port)))
+            .filter_map(|port| self.listener_indexes_by_address.get(&(virtual_address.ip(), port)))
             .flatten();
-        let mut matching =
-            candidates.filter(|index| self.listeners[**index].matches(virtual_address.port()));
+        let mut matching = candidates
+            .filter(|index| self.listeners[**index].matches_tcp_port(virtual_address.port()));
         matching
             .find_map(|&index| Some((index, self.listeners[index].server(destination)?.address)))
     }
@@ -287,15 +298,15 @@ impl Monitor {
     /// Returns whether new client connections to `server` complete.
     #[must_use]
     pub fn clients(&self, now: Mono, index: usize, server: SocketAddr) -> Clients {
-        let state = &self.states[index];
-        let ServerStats { stuck_count, last_stuck_at, last_served_at, .. } =
+        let state = &self.listener_states[index];
+        let ServerStats { stuck_connection_count, last_stuck_at, last_client_served_at, .. } =
             state.servers.get(&server).copied().unwrap_or_default();
         if self.listeners[index].service.passive_check
-            && stuck_count >= FAILURE_THRESHOLD
+            && stuck_connection_count >= FAILURE_THRESHOLD
             && now.since(last_stuck_at) < EVIDENCE_TTL
         {
             Clients::Failing
-        } else if last_served_at.is_some_and(|served_at| {
+        } else if last_client_served_at.is_some_and(|served_at| {
             now.since(served_at) < if state.is_probe_filtered { EVIDENCE_TTL } else { 2 * TICK }
         }) {
             Clients::Served
@@ -312,7 +323,7 @@ impl Monitor {
         index: usize,
         no_listener: impl Fn(&Server) -> bool,
     ) -> Option<Fault> {
-        let (listener, state) = (&self.listeners[index], &self.states[index]);
+        let (listener, state) = (&self.listeners[index], &self.listener_states[index]);
         let fault = |clients_fail: bool, symptom: &str, Diagnosis { hop, cause, fix }| Fault {
             clients_fail,
             message: format!("{symptom} at hop {}: {cause}", hop.name()),
@@ -329,13 +340,13 @@ impl Monitor {
             );
             // DNAT rules and proxies in the kernel answer without a socket.
             let no_listener = stats
-                .is_none_or(|it| it.last_served_at.is_none() && !it.answered_probe)
+                .is_none_or(|it| it.last_client_served_at.is_none() && !it.passed_last_probe)
                 && no_listener(server);
             let (symptom, probe) = match () {
                 () if clients == Clients::Failing => {
                     ("new connections do not complete, probably", probe)
                 }
-                () if state.probe_failures >= FAILURE_THRESHOLD
+                () if state.consecutive_probe_failures >= FAILURE_THRESHOLD
                     && !state.is_probe_filtered
                     && probe.is_some() =>
                 {

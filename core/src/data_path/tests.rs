@@ -76,7 +76,7 @@ fn stuck_connections_cause_fault_and_one_success_clears_it() {
 }
 
 #[test]
-fn fault_expires_and_needs_three_failures_and_passive_check() {
+fn passive_check_raises_temporary_fault_after_three_stuck_connections() {
     for (count, passive_check, ticks) in [(3, true, 12), (1, true, 0), (3, false, 0)] {
         let mut listener = listener_on_port(80);
         listener.service.passive_check = passive_check;
@@ -87,7 +87,7 @@ fn fault_expires_and_needs_three_failures_and_passive_check() {
 }
 
 #[test]
-fn only_clients_served_after_probe_failure_suppress_fault() {
+fn probe_fault_is_suppressed_when_clients_are_served_after_probe_failure() {
     let mut director = Director::new(listener_on_port(80));
     assert_eq!(
         [&STUCK[3..], &[], &[]].map(|new| director.tick(new, DROPPED)),
@@ -137,7 +137,7 @@ fn old_connection_skipped_by_one_sample_does_not_hide_fault() {
 }
 
 #[test]
-fn probe_batches_are_bounded_and_skip_disabled_and_draining_services() {
+fn bounded_probe_batch_omits_disabled_and_draining_services() {
     let mut all: Vec<Listener> = (1..=1000).map(listener_on_port).collect();
     all[0].service.probe = false;
     (all[1].service.persistence.timeout, all[1].draining) = (TICK, true);

@@ -8,16 +8,16 @@ use super::Criterion;
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// Time for which a difference must persist. A fault that all directors share reaches them all within this time.
+/// Time for which another director must stay better before a move. A shared fault reaches all directors within it.
 pub const CONFIRM_DELAY: Duration = Duration::from_millis(700);
 
-/// Time for which a node must hold before real server reachability counts, so that its first health checks are done.
+/// Time after taking the VIPs before real server reachability can move them, so that the first health checks finish.
 const HEALTH_CHECK_WARMUP: Duration = Duration::from_secs(60);
 
-/// Minimum time between moves for real server reachability, because each director may reach a different half.
+/// Minimum time between VIP moves caused by unreachable real servers: each director may reach a different half.
 const MIN_REAL_SERVER_MOVE_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The penalty after one move. Doubles with each further move.
+/// Flap damping delay after one VIP move. Doubles with each further move.
 const MIN_PENALTY: Duration = Duration::from_secs(2);
 const MAX_PENALTY: Duration = Duration::from_secs(32);
 
@@ -30,12 +30,12 @@ const PENALTY_RESET_DELAY: Duration = Duration::from_secs(120);
 struct BetterDirector {
     node: NodeId,
     criterion: Criterion,
-    since: Mono,
+    better_since: Mono,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MoveAttempt {
-    at: Mono,
+    attempted_at: Mono,
     next_penalty: Duration,
 }
 
@@ -45,9 +45,9 @@ pub struct Damping {
     /// Interval between runs of a tracked item.
     pub(crate) track_interval: Duration,
     holding_since: Option<Mono>,
-    /// The director that has been better at every check.
+    /// The director that has outranked this holder without interruption, if any.
     better_director: Option<BetterDirector>,
-    last_attempt: Option<MoveAttempt>,
+    last_move_attempt: Option<MoveAttempt>,
     /// Targets of recent moves that have not held the lease since, each with the time of the last attempt.
     unconfirmed_moves: BTreeMap<NodeId, Mono>,
     /// When each director last recovered from a fault.
@@ -62,7 +62,7 @@ impl Damping {
             track_interval,
             holding_since: None,
             better_director: None,
-            last_attempt: None,
+            last_move_attempt: None,
             unconfirmed_moves: BTreeMap::new(),
             recovered_at: BTreeMap::new(),
         }
@@ -78,7 +78,7 @@ impl Damping {
     }
 
     /// Returns when a handover to `node` last failed, if that was recent.
-    pub(crate) fn last_failure(&self, now: Mono, node: NodeId) -> Option<Mono> {
+    pub(crate) fn last_failed_move_at(&self, now: Mono, node: NodeId) -> Option<Mono> {
         self.unconfirmed_moves.get(&node).copied().filter(|at| now.since(*at) < PENALTY_RESET_DELAY)
     }
 
@@ -94,19 +94,20 @@ impl Damping {
         let previous = self.better_director.take();
         let Some((node, criterion)) = better else { return false };
         let unchanged = previous.filter(|it| it.node == node && it.criterion == criterion);
-        let since = unchanged.map_or(now, |it| it.since);
-        let since_last_attempt = self.last_attempt.map_or(Duration::MAX, |it| now.since(it.at));
+        let better_since = unchanged.map_or(now, |it| it.better_since);
+        let since_last_attempt =
+            self.last_move_attempt.map_or(Duration::MAX, |it| now.since(it.attempted_at));
         let penalty = self
-            .last_attempt
+            .last_move_attempt
             .filter(|_| since_last_attempt < PENALTY_RESET_DELAY)
             .map_or(Duration::ZERO, |it| it.next_penalty);
-        let backoff = self.last_failure(now, node).map_or(Duration::ZERO, |_| penalty);
+        let backoff = self.last_failed_move_at(now, node).map_or(Duration::ZERO, |_| penalty);
         let probation_passed = self
             .recovered_at
             .get(&node)
             .is_none_or(|at| now.since(*at) >= penalty.min(MAX_PROBATION));
         let has_persisted =
-            |delay: Duration| probation_passed && now.since(since) >= delay + backoff;
+            |delay: Duration| probation_passed && now.since(better_since) >= delay + backoff;
         let due = match criterion {
             Criterion::AnyGroup | Criterion::Groups | Criterion::Drained | Criterion::Log => {
                 has_persisted(CONFIRM_DELAY)
@@ -122,9 +123,9 @@ impl Damping {
         if due {
             self.unconfirmed_moves.insert(node, now);
             let next_penalty = (penalty * 2).clamp(MIN_PENALTY, MAX_PENALTY);
-            self.last_attempt = Some(MoveAttempt { at: now, next_penalty });
+            self.last_move_attempt = Some(MoveAttempt { attempted_at: now, next_penalty });
         } else {
-            self.better_director = Some(BetterDirector { node, criterion, since });
+            self.better_director = Some(BetterDirector { node, criterion, better_since });
         }
         due
     }

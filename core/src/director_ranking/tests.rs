@@ -34,7 +34,7 @@ fn parse_fitness(spec: &str) -> Fitness {
 }
 
 #[test]
-fn the_first_criterion_that_differs_decides() {
+fn rank_is_decided_by_the_most_important_differing_criterion() {
     use Criterion::*;
     #[rustfmt::skip]
     let cases = [
@@ -80,9 +80,9 @@ fn equally_good_directors_keep_their_order() {
 }
 
 proptest! {
-    /// Otherwise two directors could hand the VIPs back and forth forever.
+    /// A symmetric deficit would let two directors hand the VIPs back and forth forever.
     #[test]
-    fn deficit_is_asymmetric_and_irreflexive(words in prop::array::uniform2(prop::sample::subsequence(
+    fn two_directors_never_rank_below_each_other(words in prop::array::uniform2(prop::sample::subsequence(
         vec!["-a", "-b", "+a", "!a", "+b", "!b", "fails", "starting", "misses", "reaches", "disk"], 0..6,
     ))) {
         let [one, other] = words.map(|words| parse_fitness(&words.join(" ")));
@@ -92,7 +92,7 @@ proptest! {
 }
 
 /// Returns the milliseconds from `from` until the move is due, checking every 100 ms.
-fn time_until_move(damping: &mut Damping, from: u64, criterion: Criterion) -> u64 {
+fn ms_until_move(damping: &mut Damping, from: u64, criterion: Criterion) -> u64 {
     let better = Some((NodeId(2), criterion));
     let at = |ms: u64| Mono((from + ms) * 1_000_000);
     let delay =
@@ -105,11 +105,11 @@ fn time_until_move(damping: &mut Damping, from: u64, criterion: Criterion) -> u6
 fn each_failed_move_doubles_the_backoff() {
     let mut damping = Damping::new(Duration::from_secs(1));
     let delays = [0, 1, 2, 3, 4, 5, 6, 10]
-        .map(|minute| time_until_move(&mut damping, minute * 60_000, Criterion::Groups));
+        .map(|minute| ms_until_move(&mut damping, minute * 60_000, Criterion::Groups));
     assert_eq!(delays, [700, 2700, 4700, 8700, 16_700, 32_700, 32_700, 700]);
-    assert_eq!(time_until_move(&mut damping, 1_000_000, Criterion::Programs), 1700);
-    assert_eq!(time_until_move(&mut damping, 2_000_000, Criterion::RealServers), 60_000);
-    assert_eq!(time_until_move(&mut damping, 2_060_000, Criterion::RealServers), 300_000);
+    assert_eq!(ms_until_move(&mut damping, 1_000_000, Criterion::Programs), 1700);
+    assert_eq!(ms_until_move(&mut damping, 2_000_000, Criterion::RealServers), 60_000);
+    assert_eq!(ms_until_move(&mut damping, 2_060_000, Criterion::RealServers), 300_000);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn successor_and_a_majority_must_be_able_to_write_their_logs() {
 }
 
 #[test]
-fn without_an_election_only_vrrp_fallback_moves_an_unserved_group() {
+fn unserved_group_moves_without_writable_quorum_only_under_vrrp_fallback() {
     let unclaimable = [("web".to_owned(), "no carrier".to_owned())].into();
     let cut_off = Fitness { unclaimable, ..Fitness::default() };
     let failing = Fitness { programs: Programs::Fail("haproxy".into()), ..Fitness::default() };
@@ -163,7 +163,7 @@ fn director_with_fewer_failing_tracked_items_ranks_higher() {
 }
 
 #[test]
-fn weights_must_outweigh_a_lead_in_priority() {
+fn track_weights_change_the_rank_only_when_they_overcome_a_priority_lead() {
     let with_score = |priority, adjustment| Fitness {
         score: Score { priority, adjustment, ..Score::default() },
         ..Fitness::default()
@@ -184,7 +184,7 @@ fn weights_must_outweigh_a_lead_in_priority() {
 }
 
 #[test]
-fn damping_delays_only_the_return_to_a_recovered_director() {
+fn move_delay_grows_only_when_target_keeps_recovering_from_faults() {
     let delays = |recovers: bool| {
         let mut damping = Damping::new(Duration::ZERO);
         [0, 1, 2, 3, 4].map(|minute: u64| {
@@ -192,7 +192,7 @@ fn damping_delays_only_the_return_to_a_recovered_director() {
             if recovers {
                 damping.record_recovery(Mono(minute * 60_000_000_000), NodeId(2));
             }
-            time_until_move(&mut damping, minute * 60_000, Criterion::Groups)
+            ms_until_move(&mut damping, minute * 60_000, Criterion::Groups)
         })
     };
     assert_eq!(delays(false), [700; 5]);

@@ -16,7 +16,7 @@ use crate::document::reading::{At, Faults, list, nearest, string};
 use crate::document::{Fault, Value};
 use crate::model::RealServer;
 
-/// Limit per file. Exceeds the number that a document can list.
+/// Maximum number of real servers in one file, which is more than a fleet document can list.
 const MAX_REAL_SERVERS: usize = 500_000;
 
 const WEIGHT_RANGE: RangeInclusive<u32> = 0..=65_535;

@@ -13,7 +13,7 @@ use crate::command::{Discovered, SourceStatus};
 use crate::model::{Guard, RealServer, text};
 use crate::time::Mono;
 
-/// Time for weight 0 to reach every kernel and for the last new connections to show in its counters.
+/// Minimum drain time, so that weight 0 reaches every kernel and the last new connections show in its counters.
 const MIN_DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// Interval for re-evaluating draining and flapping real servers.
@@ -28,10 +28,10 @@ const FLAP_WINDOW: Duration = Duration::from_secs(60);
 /// How long a flapping real server must be present before it gets new connections.
 const STABLE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Applies hold-back, draining and flap damping to one pool's discovery results.
+/// Filters one pool's discovery results: delays a sudden shrink, drains removed real servers and damps flapping.
 #[derive(Clone, Debug)]
 pub struct Safeguards {
-    guard: Guard,
+    settings: Guard,
     /// When the source began to return less than half of the pool.
     below_half_since: Option<Mono>,
     /// Real servers that the source no longer returns, with the time they disappeared.
@@ -60,9 +60,9 @@ pub struct SafeguardedResult {
 
 impl Safeguards {
     #[must_use]
-    pub const fn new(guard: Guard) -> Self {
+    pub const fn new(settings: Guard) -> Self {
         Self {
-            guard,
+            settings,
             below_half_since: None,
             draining_since: BTreeMap::new(),
             flap_records: BTreeMap::new(),
@@ -105,7 +105,7 @@ impl Safeguards {
                 next.status = SourceStatus::Stale(format!(
                     "the source returned only {} of {previous_count} real servers; this is accepted if it persists for {}",
                     listed.len(),
-                    text::duration(self.guard.hold_back)
+                    text::duration(self.settings.hold_back)
                 ));
                 next.real_servers = previous;
             } else {
@@ -123,9 +123,9 @@ impl Safeguards {
         next.real_servers.retain(|server| {
             let at = server.socket_addr();
             let Some(&since) = self.draining_since.get(&at) else { return true };
-            let (elapsed, drain_deadline) = (now.since(since), since.after(self.guard.drain));
+            let (elapsed, drain_deadline) = (now.since(since), since.after(self.settings.drain));
             let is_idle = in_use.is_some_and(|in_use| !in_use.contains(&at));
-            let keep = elapsed < self.guard.drain && !(is_idle && elapsed >= MIN_DRAIN_TIME);
+            let keep = elapsed < self.settings.drain && !(is_idle && elapsed >= MIN_DRAIN_TIME);
             if keep {
                 reevaluate_by(now.after(RECHECK_INTERVAL).min(drain_deadline));
             } else {
@@ -136,14 +136,14 @@ impl Safeguards {
         SafeguardedResult { discovered: next, again: reevaluate_at, restless: flapping }
     }
 
-    /// Returns the end of the hold-back period, if a result with `listed_count` real servers is held back.
+    /// Returns until when a result is ignored because it lists less than half of the pool, or `None` if it applies now.
     fn hold_back_until(
         &mut self,
         listed_count: usize,
         previous_count: usize,
         now: Mono,
     ) -> Option<Mono> {
-        let until = self.below_half_since.unwrap_or(now).after(self.guard.hold_back);
+        let until = self.below_half_since.unwrap_or(now).after(self.settings.hold_back);
         if 2 * listed_count < previous_count && until > now {
             self.below_half_since.get_or_insert(now);
             return Some(until);

@@ -8,9 +8,9 @@ use super::finding::{Check, Finding};
 pub const RUN_DIR: &str = "set `run_dir` in agent.toml to a directory below /run";
 
 const MIB: u64 = 1 << 20;
-/// Less free space is a fault. A document with its history may need this much, and is rewritten next to the old copy.
+/// Free space below which the doctor reports a fault. Rewriting a document with its history may need this much.
 const MIN_FREE_BYTES: u64 = 128 * MIB;
-/// Less free space is a warning, because other programs also fill the disk, usually with logs.
+/// Free space below which the doctor warns, because other programs also fill the disk, usually with logs.
 const RECOMMENDED_FREE_BYTES: u64 = 512 * MIB;
 /// Fsync latency that causes a warning. Every change and every election waits for the disks of a majority.
 const SLOW_FSYNC_THRESHOLD: Duration = Duration::from_millis(100);

@@ -23,8 +23,8 @@ pub struct Interface {
     pub mtu: u32,
     /// Whether a route through a gateway uses this interface.
     pub leads_on: bool,
-    /// `Some` if the default route uses this interface. The inner value is the largest packet that the route's `advmss`
-    /// lets clients send, if it is set.
+    /// `None` unless the default route uses this interface. The inner value is the maximum client packet size implied
+    /// by the route's `advmss`, if that is set.
     pub default_route: Option<Option<u32>>,
 }
 
@@ -203,7 +203,7 @@ pub(super) fn check_tunnel_mtu(
             .iter()
             .find_map(|default_link| Some((default_link, default_link.default_route?)))?;
         let max_packet_len = advertised_len.unwrap_or(default_link.mtu).min(TYPICAL_CLIENT_MTU);
-        let headers = gue_overhead + overhead(tunnel);
+        let headers = gue_overhead + tunnel_overhead_bytes(tunnel);
         // IPv6 routes do not expose their `advmss`.
         if !tunnel.ipv4 || max_packet_len + headers <= link.mtu {
             return None;
@@ -224,8 +224,7 @@ pub(super) fn check_tunnel_mtu(
     paths.tunnels.values().filter_map(finding).collect()
 }
 
-/// Returns the size in bytes of a tunnel's outer headers.
-const fn overhead(tunnel: &Tunnel) -> u32 {
+const fn tunnel_overhead_bytes(tunnel: &Tunnel) -> u32 {
     let gre = if tunnel.checksum { 8 } else { 4 };
     match tunnel.kind {
         TunnelKind::Ipip | TunnelKind::Sit => 20,

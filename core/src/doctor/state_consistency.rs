@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remedy_names_the_minority() {
+    fn remedy_names_minority_node_when_states_differ() {
         let comparison = |node: &str, differing: &[&'static str]| Comparison {
             node: node.to_owned(),
             index: 7,

@@ -186,8 +186,8 @@ pub(super) fn validate(path: &str, discovery: &Discovery, guard: Guard, findings
     }
 }
 
-/// Returns the key and the port that a source sets for all real servers; `None` if each is discovered with its own
-/// port.
+/// Returns the port that a discovery source sets for all its real servers, with the name of its key (`dns.port`).
+/// `None` if each real server is discovered with its own port.
 pub(super) const fn fixed_port(discovery: &Discovery) -> Option<(&'static str, u16)> {
     match discovery {
         Discovery::Dns(DnsSource { port: Some(port), .. }) => Some(("dns.port", *port)),

@@ -23,12 +23,12 @@ use crate::model::{
 };
 use crate::version::OLDEST;
 
-/// Returns the keys in use that the oldest release does not support, with their levels, in document order.
+/// Lists the document's keys that the oldest release does not support, each with its feature level, in order.
 #[must_use]
 pub fn needs(document: &Document) -> Vec<Need> {
     let Document { fleet, vips, pools, services } = document;
     let mut needs = Needs::default();
-    add_fleet_needs(fleet, &mut needs);
+    collect_fleet_key_levels(fleet, &mut needs);
     for (index, group) in vips.iter().enumerate() {
         for (key, value) in vip::level_4_keys(group) {
             needs.add(4, format!("vips[{index}].{key}"), value);
@@ -41,10 +41,10 @@ pub fn needs(document: &Document) -> Vec<Need> {
         }
     }
     for (index, pool) in pools.iter().enumerate() {
-        pool::add_pool_needs(index, pool, &mut needs);
+        pool::collect_pool_key_levels(index, pool, &mut needs);
     }
     for (index, service) in services.iter().enumerate() {
-        vip::add_service_needs(index, service, &mut needs);
+        vip::collect_service_key_levels(index, service, &mut needs);
     }
     needs.0
 }
@@ -55,14 +55,14 @@ pub fn level(document: &Document) -> u32 {
     needs(document).iter().map(|need| need.level).max().unwrap_or(OLDEST)
 }
 
-/// Returns the highest-level key that a reader at `level` does not support. The first key wins a tie.
+/// Of the document's keys that need a feature level above `level`, returns the first with the highest level.
 #[must_use]
 pub fn newest_unsupported_key(document: &Document, level: u32) -> Option<Need> {
     let unsupported = needs(document).into_iter().filter(|need| need.level > level);
     unsupported.rev().max_by_key(|need| need.level)
 }
 
-fn add_fleet_needs(fleet: &Fleet, needs: &mut Needs) {
+fn collect_fleet_key_levels(fleet: &Fleet, needs: &mut Needs) {
     let Fleet { name: _, no_quorum: _, failback: _, ipvs: _, notifications, publish } = fleet;
     let Notifications { mail, webhooks } = notifications;
     if *notifications != Notifications::default() {

@@ -58,14 +58,14 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Fleet {
 }
 
 fn read_failback(map: &mut Map<'_, '_>) -> Failback {
-    let keyword = map.keyword("failback", &FAILBACK);
+    let keyword = map.optional_keyword("failback", &FAILBACK);
     let delay = map.optional("failback_delay", duration);
     let [_, delayed, immediate] = Failback::WORDS;
     if keyword == Some(delayed) {
         return Failback::Delayed(delay.unwrap_or(Failback::DELAY));
     }
     // Skip this fault if `failback` is unparsable, because it may be a misspelling of `delayed`.
-    if map.has("failback_delay") && (keyword.is_some() || !map.has("failback")) {
+    if map.contains_key("failback_delay") && (keyword.is_some() || !map.contains_key("failback")) {
         map.reject_key(
             "failback_delay",
             "only valid with `failback: delayed`",
@@ -99,7 +99,7 @@ pub(super) fn validate(fleet: &Fleet, findings: &mut Findings) {
 }
 
 pub(super) fn diff(old: &Fleet, new: &Fleet, difference: &mut Difference) {
-    SETTINGS.diff_all("", old, new, difference);
+    SETTINGS.diff_bound_keys("", old, new, difference);
     difference.compare_field("failback", old.failback.name(), new.failback.name());
     let delay = |fleet: &Fleet| fleet.failback.delay().map_or_else(String::new, text::duration);
     difference.compare_field("failback_delay", delay(old), delay(new));

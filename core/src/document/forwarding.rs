@@ -39,7 +39,7 @@ pub(crate) const TUNNEL_CHECKSUM: Keywords<TunnelChecksum> = Keywords {
 
 /// Reads the `forwarding` and `tunnel` keys.
 pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
-    let forwarding = map.keyword("forwarding", &FORWARDING);
+    let forwarding = map.optional_keyword("forwarding", &FORWARDING);
     let encapsulation = map.optional("tunnel", read_tunnel);
     match (forwarding, encapsulation) {
         (Some(Forwarding::Tunnel(_)), Some(encapsulation)) => {
@@ -59,9 +59,10 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
 
 fn read_tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
     let mut map = Map::open(at, &TUNNEL, faults);
-    let kind = map.keyword("kind", &TUNNEL_KIND).unwrap_or_default();
+    let kind = map.optional_keyword("kind", &TUNNEL_KIND).unwrap_or_default();
     let port = map.optional("port", number(&PORT));
-    let (has_checksum, checksum) = (map.has("checksum"), map.keyword("checksum", &TUNNEL_CHECKSUM));
+    let (has_checksum, checksum) =
+        (map.contains_key("checksum"), map.optional_keyword("checksum", &TUNNEL_CHECKSUM));
     let checksum = checksum.unwrap_or_default();
     if !matches!(kind, Encapsulation::Gue { .. }) && port.is_some() {
         map.reject_key("port", &format!("{} has no port", kind.name()), "remove it");

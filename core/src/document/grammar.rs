@@ -15,7 +15,7 @@ mod write;
 
 pub(super) use change_summary_line::REAL_SERVER_PREFIX;
 pub use change_summary_line::{Change, Detail, Effect};
-pub(super) use compare::{Difference, diff_by_name, format_list};
+pub(super) use compare::{Difference, diff_named_objects, format_list};
 pub use object_declarations::{Enumeration, Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{

@@ -85,13 +85,15 @@ enum_fields!(Through: THROUGH, By: BY);
 pub(crate) const CHECK_KIND: Keywords<CheckKind> =
     Keywords { noun: "check", all: &CheckKind::ALL, name: CheckKind::name, planned: &[] };
 
+/// Values of `through`, which selects the network path of a probe.
 pub(crate) const THROUGH: Keywords<Through> =
     Keywords { noun: "probe path", all: &Through::ALL, name: Through::name, planned: &[] };
 
+/// Values of `by`, which selects the node that sends a probe.
 pub(crate) const BY: Keywords<By> =
     Keywords { noun: "prober", all: &By::ALL, name: By::name, planned: &[] };
 
-/// Predicate for the check kinds that accept a key.
+/// Decides whether a kind of health check accepts a given key.
 type KindPredicate = fn(CheckKind) -> bool;
 
 const KIND_SPECIFIC_KEYS: [(&str, KindPredicate); 23] = [
@@ -141,11 +143,11 @@ const HOST_NAME_LEN: RangeInclusive<usize> = 1..=253;
 
 const GRPC_SERVICE_NAME_LEN: RangeInclusive<usize> = 1..=200;
 
-/// Reads a health check. `fall: N`, as in `[track]` and `HAProxy`, is converted to `retries: N-1`.
+/// Reads a health check. Converts `fall: N` (N consecutive failures, as in `HAProxy`) to `retries: N-1`.
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Check {
-    let Value::Map(entries) = at.value else { return read_keys(at, faults) };
+    let Value::Map(entries) = at.value else { return read_check_without_fall(at, faults) };
     let Some((_, fall)) = entries.iter().find(|(key, _)| key == "fall") else {
-        return read_keys(at, faults);
+        return read_check_without_fall(at, faults);
     };
     let path = format!("{}.fall", at.path);
     if entries.iter().any(|(key, _)| key == "retries") {
@@ -156,11 +158,11 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Check {
         Value::Map(entries.iter().filter(|(key, _)| key != "fall").cloned().collect());
     Check {
         retries: fall.saturating_sub(1),
-        ..read_keys(At { path: at.path, value: &without_fall }, faults)
+        ..read_check_without_fall(At { path: at.path, value: &without_fall }, faults)
     }
 }
 
-fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
+fn read_check_without_fall(at: At<'_>, faults: &mut Faults) -> Check {
     let mut map = Map::open(at, &CHECK, faults);
     let parsed_kind =
         map.required("kind", |at, faults| read_keyword(at, faults, &CHECK_KIND)).flatten();
@@ -195,7 +197,7 @@ fn read_real_server_address(at: At<'_>, faults: &mut Faults) -> Option<SocketAdd
 
 fn reject_keys_of_other_kinds(map: &mut Map<'_, '_>, kind: CheckKind) {
     for (key, applies_to) in KIND_SPECIFIC_KEYS {
-        if map.has(key) && !applies_to(kind) {
+        if map.contains_key(key) && !applies_to(kind) {
             let kinds = CheckKind::ALL.into_iter().filter(|kind| applies_to(*kind));
             let mut names: Vec<String> = kinds.map(|kind| format!("`{}`", kind.name())).collect();
             let last = names.pop().unwrap_or_default();

@@ -90,7 +90,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
         timeouts: map.optional("timeouts", read_timeouts).unwrap_or_default(),
         sync: map.optional("sync", read_sync),
         sysctls: map.optional("sysctls", read_sysctls).unwrap_or_default(),
-        connections: map.keyword("connections", &CONNECTIONS).unwrap_or_default(),
+        connections: map.optional_keyword("connections", &CONNECTIONS).unwrap_or_default(),
     }
 }
 
@@ -107,7 +107,7 @@ fn read_sync(at: At<'_>, faults: &mut Faults) -> Sync {
 
 fn read_sysctls(at: At<'_>, faults: &mut Faults) -> Sysctls {
     let mut map = Map::open(at, &SYSCTLS, faults);
-    let profile = map.keyword("profile", &PROFILE).unwrap_or_default();
+    let profile = map.optional_keyword("profile", &PROFILE).unwrap_or_default();
     let mut values = BTreeMap::new();
     for (path, value) in map.list("values", read_sysctl) {
         let Some((name, value)) = value else { continue };
@@ -122,7 +122,7 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
     let path = at.path.clone();
     let mut map = Map::open(at, &SYSCTL, faults);
     let name = map.required("name", string).unwrap_or_default();
-    let has_value = map.has("value");
+    let has_value = map.contains_key("value");
     let value = map.required("value", integer).flatten();
     let Some(setting) = setting_named(&name) else {
         if !name.is_empty() {
@@ -219,7 +219,7 @@ pub(super) fn validate(ipvs: &Ipvs, findings: &mut Findings) {
 }
 
 pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
-    TIMEOUT_SETTINGS.diff_all("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
+    TIMEOUT_SETTINGS.diff_bound_keys("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
     let sync = |ipvs: &Ipvs| {
         let sync = ipvs.sync.as_ref();
         sync.map(|sync| {

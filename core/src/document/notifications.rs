@@ -86,7 +86,8 @@ fn read_webhook(at: At<'_>, faults: &mut Faults) -> Webhook {
     let mut map = Map::open(at, &WEBHOOK, faults);
     let (token_file, verify) =
         (map.optional("token_file", string), map.optional("verify", boolean).unwrap_or(true));
-    let (tls, format) = (tls::read(&mut map), map.keyword("format", &FORMATS).unwrap_or_default());
+    let (tls, format) =
+        (tls::read(&mut map), map.optional_keyword("format", &FORMATS).unwrap_or_default());
     let Some(file) = map.optional("url_file", string) else {
         let url = WebhookUrl::Inline(map.required("url", string).unwrap_or_default());
         return Webhook { url, token_file, verify, tls, format };

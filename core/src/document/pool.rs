@@ -54,7 +54,7 @@ pub(crate) const ON_FAILURE: Keywords<OnFailure> =
 pub(crate) const NEW_SERVERS: Keywords<NewServers> =
     Keywords { noun: "state", all: &NewServers::ALL, name: NewServers::name, planned: &[] };
 
-/// Valid slow start durations. The minimum leaves the Raft log time to commit each of the ten steps.
+/// Valid slow start durations. The minimum leaves time to commit each of the ten weight increases through Raft.
 const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
 
 /// Valid values of `min_healthy`, the number of real servers that health checks never remove.
@@ -91,7 +91,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
     };
     let checks = map.optional("check", health_check_list::read);
     for key in ["on_failure", "new_servers"] {
-        if checks.is_none() && map.has(key) {
+        if checks.is_none() && map.contains_key(key) {
             let message = "has no effect without a health check";
             map.reject_key(key, message, "add a `check`, or remove it");
         }
@@ -151,7 +151,7 @@ pub(super) fn diff(old: &Pool, new: &Pool, difference: &mut Difference) {
     difference.compare_field("discovery.hold_back", old_hold_back, new_hold_back);
     difference.compare_field("discovery.drain", old_drain, new_drain);
     health_check_list::diff(&old.checks, &new.checks, difference);
-    SETTINGS.diff_all("", old, new, difference);
+    SETTINGS.diff_bound_keys("", old, new, difference);
     sorry_pool::diff(old, new, difference);
 }
 

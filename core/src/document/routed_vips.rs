@@ -168,8 +168,8 @@ pub fn routing_loops<'a>(
     findings.0.into_iter().map(|finding| finding.fault).collect()
 }
 
-/// Returns a fault for each routed group of `document` that leaves an address without a director, although the address
-/// has one in `current`. A new group may name directors that have not joined yet.
+/// Returns a fault for each routed VIP group in `document` that would take the last director from an address that has
+/// one in `current`. A group of new addresses may name directors that have not joined yet.
 pub fn abandoned_groups<'a>(
     document: &Document,
     current: &Document,
@@ -232,7 +232,6 @@ pub(crate) fn routing_loop_message(director: &Member, vip: &Vip) -> String {
     )
 }
 
-/// Maps a pool's name to its index and the pool.
 type PoolsByName<'a> = BTreeMap<&'a str, (usize, &'a Pool)>;
 
 fn pools_by_name(document: &Document) -> PoolsByName<'_> {

@@ -79,13 +79,13 @@ pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Serv
     let vip = map.required("vip", string).unwrap_or_default();
     let addresses = map.list("addresses", address);
     let listen = listen::read(&mut map);
-    let has_scheduler = map.has("scheduler");
-    let scheduler = map.keyword("scheduler", &SCHEDULER);
+    let has_scheduler = map.contains_key("scheduler");
+    let scheduler = map.optional_keyword("scheduler", &SCHEDULER);
     let flags = map.list("flags", |at, faults| read_keyword(at, faults, &FLAG));
     let flags: BTreeSet<_> = flags.into_iter().flatten().collect();
     let (ipvs, routed) = (&document.fleet.ipvs, document.routed().any(|it| it.name == vip));
     let prefers_mh = routed || (ipvs.connections == Connections::Keep && ipvs.sync.is_none());
-    let default_to_mh_port = prefers_mh && !has_scheduler && !map.has("flags");
+    let default_to_mh_port = prefers_mh && !has_scheduler && !map.contains_key("flags");
     let scheduler = match scheduler {
         Some(scheduler) => scheduler,
         None if prefers_mh && !has_scheduler => Scheduler::Mh,

@@ -171,13 +171,13 @@ fn every_fault_is_reported_at_once() {
 }
 
 #[test]
-fn planned_key_is_rejected_as_unsupported() {
+fn unimplemented_key_is_rejected_as_unsupported() {
     let text = faults_after(&[("vips.0.vrrp.auth", tree!({ pass: "1111", hmac: {} }))]);
     assert_snapshot!(text, @r"vips[0].vrrp.auth.hmac: `hmac` is not supported yet; remove it");
 }
 
 #[test]
-fn priority_1_under_no_quorum_auto_and_invalid_arbiters_are_rejected() {
+fn invalid_priority_and_arbiters_for_no_quorum_fallback_are_rejected() {
     let low_priority = [("fleet.no_quorum", tree!("auto")), ("vips.0.vrrp.priority", tree!(1))];
     let arbiters = tree!(["192.0.2.1", "192.0.2.1", "192.0.2.100", "127.0.0.1"]);
     assert_snapshot!(faults_after(&low_priority) + "\n" + &faults_after(&[("vips.0.arbiters", arbiters)]), @r#"
@@ -542,7 +542,7 @@ fn faults_never_contain_the_password() {
 }
 
 #[test]
-fn decode_committed_skips_rules_but_rejects_parse_errors() {
+fn committed_document_is_checked_for_parse_errors_but_not_validation_rules() {
     let mut tree = minimal_tree();
     set_path(&mut tree, "services.0.pool", Some(tree!("gone")));
     assert!(decode(&tree).is_err());

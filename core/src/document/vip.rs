@@ -75,7 +75,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let mut networks = map
         .required("addresses", |at, faults| list(at, faults, read_address_with_prefix))
         .unwrap_or_default();
-    let attach = map.keyword("attach", &ATTACH).unwrap_or_default();
+    let attach = map.optional_keyword("attach", &ATTACH).unwrap_or_default();
     let excluded = if attach == Attach::Routed {
         Vec::new()
     } else {
@@ -87,7 +87,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let prefixes = prefixes.map(|it| (it.addr(), it.prefix_len())).collect();
     if attach == Attach::Routed {
         for (key, reason) in routed_vips::HOLDER_ONLY_KEYS {
-            if map.has(key) {
+            if map.contains_key(key) {
                 map.reject_key(
                     key,
                     &format!("does not apply to a routed group: {reason}"),
@@ -98,7 +98,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         let routed = map.optional("routed", routed_vips::read).unwrap_or_default();
         return Vip { prefixes, routed, ..Vip::new_routed(&name, addresses) };
     }
-    if map.has("routed") {
+    if map.contains_key("routed") {
         map.reject_key(
             "routed",
             "needs `attach: routed`",
@@ -335,7 +335,7 @@ pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
         format_list(&new.preference),
     );
     difference.compare_list("arbiter", &old.arbiters, &new.arbiters, ToString::to_string);
-    GARP_SETTINGS.diff_all("garp.", &old.garp, &new.garp, difference);
+    GARP_SETTINGS.diff_bound_keys("garp.", &old.garp, &new.garp, difference);
     if !old.is_routed() && !new.is_routed() {
         vrrp::diff(&old.vrrp, &new.vrrp, difference);
     }

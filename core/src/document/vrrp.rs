@@ -101,12 +101,12 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vrrp {
 }
 
 fn read_peers(map: &mut Map<'_, '_>) -> Peers {
-    let unicast = map.keyword("peers", &PEERS).unwrap_or_default() == Peers::WORDS[1];
+    let unicast = map.optional_keyword("peers", &PEERS).unwrap_or_default() == Peers::WORDS[1];
     let listed = map.list("unicast_peers", address);
     if unicast {
         return Peers::Unicast(listed);
     }
-    if map.has("unicast_peers") {
+    if map.contains_key("unicast_peers") {
         map.reject_key(
             "unicast_peers",
             "has no effect with multicast adverts",
@@ -230,8 +230,8 @@ pub(super) fn validate_ipv6_only(path: &str, vrrp: &Vrrp, findings: &mut Finding
     }
 }
 
-/// Checks that each priority leaves a lower one for a holder without a lease, so that a holder with a lease outranks
-/// it.
+/// Checks that each VRRP priority is at least 2 unless `no_quorum` is `strict`, because a holder without a lease must
+/// advertise a lower priority.
 pub(super) fn validate_no_quorum_priority(document: &Document, findings: &mut Findings) {
     if document.fleet.no_quorum == NoQuorum::Strict {
         return;

@@ -57,7 +57,7 @@ fn summarize_names(names: &[&str]) -> String {
 }
 
 /// The warning and the remedy for a fleet of two voters under `no_quorum: strict`.
-pub const STRICT_PAIR_WARNING: (&str, &str) = (
+pub const STRICT_TWO_VOTER_WARNING: (&str, &str) = (
     "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down (a clean stop is safe)",
     "add a third voter, or set `no_quorum: auto`",
 );
@@ -69,7 +69,7 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
     document.held().next()?;
     match (document.fleet.no_quorum, voters, directors) {
         (NoQuorum::Strict, 2, _) => {
-            let (warning, remedy) = STRICT_PAIR_WARNING;
+            let (warning, remedy) = STRICT_TWO_VOTER_WARNING;
             Some(format!("{warning}; {remedy}"))
         }
         // With more directors, `auto` behaves like `strict`.
@@ -121,7 +121,7 @@ fn addressless_group_warning(document: &Document) -> Option<String> {
     ))
 }
 
-/// Returns [`advice`], plus warnings that are expected in an incomplete document but suspicious in a finished one.
+/// Returns the document's warnings ([`advice`]), plus those that matter only once the document is complete.
 #[must_use]
 pub fn lint(document: &Document) -> Vec<String> {
     let responders =
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn warns_about_dh_and_weights_that_exceed_hash_slots() {
+    fn warns_if_scheduler_is_dh_or_weights_exceed_hash_slots() {
         let warnings_for = |scheduler, weights: &[u32]| {
             let mut document = document_with_service(Connections::Drop, scheduler, true);
             let server =
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn unchanged_document_repeats_preference_warning_but_not_no_quorum_warning() {
+    fn reapplying_document_omits_no_quorum_warning_but_keeps_other_warnings() {
         let group = |name: &str, vrid: u8| Vip {
             preference: vec![format!("lvs-{vrid}")],
             ..Vip::new(name, "eth0", vrid, vec![[192, 0, 2, vrid].into()])

@@ -9,22 +9,22 @@ use crate::time::Mono;
 /// How long a failure or recovery must persist, so that one failed attempt creates no event.
 const DEBOUNCE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A new leader cannot detect a failure until its first attempt times out, so it reports no recovery before this time.
+/// Time during which a new leader reports no recovery, because its first attempt may not have timed out yet.
 const FIRST_ATTEMPT_GRACE: Duration = Duration::from_secs(40);
 
-/// Tracks which components are failing, on the node that currently runs the integrations.
+/// Debounces the failures and recoveries of components such as discovery sources, registries and webhooks.
 #[derive(Clone, Debug, Default)]
 pub struct FailureTracker {
     started_at: Option<Mono>,
     /// Since when each component's observed state has differed from its recorded state.
-    differs_since: BTreeMap<MonitoredComponent, Mono>,
+    unrecorded_change_since: BTreeMap<MonitoredComponent, Mono>,
     /// Components that this node has itself observed failing.
     observed_failing: BTreeSet<MonitoredComponent>,
 }
 
 impl FailureTracker {
     /// Compares the currently `failing` components with those `recorded` as failing, and returns the changes to record.
-    pub fn observe(
+    pub fn debounce_changes(
         &mut self,
         now: Mono,
         failing: &BTreeMap<MonitoredComponent, String>,
@@ -33,12 +33,12 @@ impl FailureTracker {
         let is_grace_over = now.since(*self.started_at.get_or_insert(now)) >= FIRST_ATTEMPT_GRACE;
         self.observed_failing.retain(|partner| recorded.contains(partner));
         self.observed_failing.extend(failing.keys().cloned());
-        let previous = std::mem::take(&mut self.differs_since);
+        let previous = std::mem::take(&mut self.unrecorded_change_since);
         let mut facts = Vec::new();
         let failing_now: BTreeSet<MonitoredComponent> = failing.keys().cloned().collect();
         for partner in failing_now.symmetric_difference(recorded).cloned() {
             let since = previous.get(&partner).copied().unwrap_or(now);
-            self.differs_since.insert(partner.clone(), since);
+            self.unrecorded_change_since.insert(partner.clone(), since);
             match failing.get(&partner) {
                 _ if now.since(since) < DEBOUNCE_PERIOD => {}
                 Some(reason) => facts.push(Fact::Fails { partner, why: reason.clone() }),
@@ -68,21 +68,24 @@ mod tests {
         let (none, recorded) = (BTreeSet::new(), [partner.clone()].into());
         let mut tracker = FailureTracker::default();
         for (second, observed) in [(0, &failing), (4, &healthy), (5, &failing), (9, &failing)] {
-            assert_eq!(tracker.observe(at(second), observed, &none), []);
+            assert_eq!(tracker.debounce_changes(at(second), observed, &none), []);
         }
         let fails = Fact::Fails { partner: partner.clone(), why: "refused".into() };
-        assert_eq!(tracker.observe(at(10), &failing, &none), [fails]);
-        assert_eq!(tracker.observe(at(11), &failing, &recorded), []);
-        assert_eq!(tracker.observe(at(12), &healthy, &recorded), []);
-        assert_eq!(tracker.observe(at(17), &healthy, &recorded), [Fact::Works(partner)]);
+        assert_eq!(tracker.debounce_changes(at(10), &failing, &none), [fails]);
+        assert_eq!(tracker.debounce_changes(at(11), &failing, &recorded), []);
+        assert_eq!(tracker.debounce_changes(at(12), &healthy, &recorded), []);
+        assert_eq!(tracker.debounce_changes(at(17), &healthy, &recorded), [Fact::Works(partner)]);
     }
 
     #[test]
     fn new_leader_reports_no_recovery_during_grace_period() {
         let partner = MonitoredComponent::Target("mail".into());
         let (mut tracker, recorded) = (FailureTracker::default(), [partner.clone()].into());
-        assert_eq!(tracker.observe(at(0), &BTreeMap::new(), &recorded), []);
-        assert_eq!(tracker.observe(at(39), &BTreeMap::new(), &recorded), []);
-        assert_eq!(tracker.observe(at(40), &BTreeMap::new(), &recorded), [Fact::Works(partner)]);
+        assert_eq!(tracker.debounce_changes(at(0), &BTreeMap::new(), &recorded), []);
+        assert_eq!(tracker.debounce_changes(at(39), &BTreeMap::new(), &recorded), []);
+        assert_eq!(
+            tracker.debounce_changes(at(40), &BTreeMap::new(), &recorded),
+            [Fact::Works(partner)]
+        );
     }
 }

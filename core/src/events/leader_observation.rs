@@ -69,8 +69,8 @@ pub enum Fact {
     },
     /// The component has recovered or was removed from the document.
     Works(MonitoredComponent),
-    /// A notification is about to be sent. Its event range is fixed until delivery, so that after a leader failure the
-    /// same message is resent and nothing else is duplicated.
+    /// A notification is about to be sent. Records its event range, so that a new leader resends exactly the same
+    /// message if this leader fails.
     Sending {
         /// The target's name in [`crate::model::Notifications::targets`].
         target: String,

@@ -51,7 +51,7 @@ pub struct NodeMonitor {
     node_id: NodeId,
     /// Time allowed for several elections. A shorter time without a leader is not a quorum loss.
     election_grace: Duration,
-    silent_since: BTreeMap<NodeId, Mono>,
+    unresponsive_since: BTreeMap<NodeId, Mono>,
     /// Nodes that were members when this node became the leader, or have responded since.
     started_nodes: Option<BTreeSet<NodeId>>,
     no_holder_since: Option<Mono>,
@@ -66,7 +66,7 @@ impl NodeMonitor {
         Self {
             node_id,
             election_grace,
-            silent_since: BTreeMap::new(),
+            unresponsive_since: BTreeMap::new(),
             started_nodes: None,
             no_holder_since: None,
             leaderless_since: None,
@@ -76,11 +76,11 @@ impl NodeMonitor {
     /// Returns the facts that currently hold, or none if this node is not the leader. The caller fills in the reasons
     /// in facts about the VIPs.
     #[must_use]
-    pub fn observe(&mut self, sample: &ClusterSample<'_>) -> Vec<Fact> {
+    pub fn derive_facts(&mut self, sample: &ClusterSample<'_>) -> Vec<Fact> {
         match sample.leads {
             Leadership::Own => {}
             other @ (Leadership::Other | Leadership::Nobody) => {
-                self.silent_since.clear();
+                self.unresponsive_since.clear();
                 self.started_nodes = None;
                 self.no_holder_since = None;
                 self.leaderless_since = match other {
@@ -108,7 +108,7 @@ impl NodeMonitor {
         {
             facts.push(Fact::Unheld { why: String::new() });
         }
-        self.silent_since
+        self.unresponsive_since
             .retain(|node, _| sample.nodes.contains(node) && !sample.heard.contains(node));
         let started = self.started_nodes.get_or_insert_with(|| sample.nodes.clone());
         started.extend(sample.heard);
@@ -117,7 +117,7 @@ impl NodeMonitor {
                 if started.contains(&node) { UNREACHABLE_TIMEOUT } else { FIRST_START_TIMEOUT };
             if sample.heard.contains(&node) {
                 facts.push(Fact::Answers(node));
-            } else if sample.now.since(*self.silent_since.entry(node).or_insert(sample.now))
+            } else if sample.now.since(*self.unresponsive_since.entry(node).or_insert(sample.now))
                 >= timeout
             {
                 facts.push(Fact::Silent(node));
@@ -167,7 +167,7 @@ mod tests {
                 nodes: &[THIS_NODE, OTHER_NODE].into(),
                 heard: &heard.into_iter().collect(),
             };
-            assert_eq!(monitor.observe(&sample), expected, "after {second} s");
+            assert_eq!(monitor.derive_facts(&sample), expected, "after {second} s");
         }
     }
 }

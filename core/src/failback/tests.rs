@@ -5,15 +5,15 @@ use super::*;
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 
-fn at(millis: u64) -> Mono {
+fn at_ms(millis: u64) -> Mono {
     Mono::default().after(Duration::from_millis(millis))
 }
 
-fn eligible(node: NodeId) -> Observation {
+fn eligible_observation(node: NodeId) -> Observation {
     Observation { node, run: 7, fit: Ok(()) }
 }
 
-fn ineligible(node: NodeId) -> Observation {
+fn ineligible_observation(node: NodeId) -> Observation {
     Observation { node, run: 0, fit: Err("it is unreachable".to_owned()) }
 }
 
@@ -21,7 +21,7 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-fn wait_verdict(to: NodeId, until: Until) -> Verdict {
+fn expected_wait(to: NodeId, until: Until) -> Verdict {
     Verdict::Wait(Waiting { to, until })
 }
 
@@ -29,56 +29,75 @@ fn wait_verdict(to: NodeId, until: Until) -> Verdict {
 fn immediate_policy_moves_after_two_consecutive_eligible_polls() {
     let mut machine = Machine::default();
     let mut poll = |millis, observation: Observation| {
-        machine.decide(at(millis), Failback::Immediate, 4, &[observation], true)
+        machine.decide(at_ms(millis), Failback::Immediate, 4, &[observation], true)
     };
-    assert_eq!(poll(0, ineligible(A)), wait_verdict(A, Until::Fit("it is unreachable".to_owned())));
-    assert_eq!(poll(500, eligible(A)), wait_verdict(A, Until::Proven(POLL_INTERVAL)));
-    assert!(matches!(poll(1000, ineligible(A)), Verdict::Wait(_)), "it was too early to be sure");
-    assert_eq!(poll(1500, eligible(A)), wait_verdict(A, Until::Proven(POLL_INTERVAL)));
-    assert_eq!(poll(2000, eligible(A)), Verdict::Move(A));
+    assert_eq!(
+        poll(0, ineligible_observation(A)),
+        expected_wait(A, Until::Fit("it is unreachable".to_owned()))
+    );
+    assert_eq!(poll(500, eligible_observation(A)), expected_wait(A, Until::Proven(POLL_INTERVAL)));
+    assert!(
+        matches!(poll(1000, ineligible_observation(A)), Verdict::Wait(_)),
+        "it was too early to be sure"
+    );
+    assert_eq!(poll(1500, eligible_observation(A)), expected_wait(A, Until::Proven(POLL_INTERVAL)));
+    assert_eq!(poll(2000, eligible_observation(A)), Verdict::Move(A));
 }
 
 #[test]
-fn delayed_policy_waits_and_then_compares_connections_if_sync_is_enabled() {
+fn delayed_failback_compares_connections_after_the_delay_when_sync_is_enabled() {
     let policy = Failback::Delayed(secs(60));
     let mut machine = Machine::default();
     assert_eq!(
-        machine.decide(at(0), policy, 4, &[eligible(A)], true),
-        wait_verdict(A, Until::Proven(secs(60)))
+        machine.decide(at_ms(0), policy, 4, &[eligible_observation(A)], true),
+        expected_wait(A, Until::Proven(secs(60)))
     );
     for second in (0..60).step_by(2) {
         let left = Until::Proven(secs(60 - second));
-        let verdict = machine.decide(at(second * 1000), policy, 4, &[eligible(A)], true);
-        assert_eq!(verdict, wait_verdict(A, left), "{second}");
+        let verdict =
+            machine.decide(at_ms(second * 1000), policy, 4, &[eligible_observation(A)], true);
+        assert_eq!(verdict, expected_wait(A, left), "{second}");
     }
-    assert_eq!(machine.decide(at(60_000), policy, 4, &[eligible(A)], true), Verdict::Compare(A));
+    assert_eq!(
+        machine.decide(at_ms(60_000), policy, 4, &[eligible_observation(A)], true),
+        Verdict::Compare(A)
+    );
     let reason = || "it knows 3 of 9 connections".to_owned();
     assert_eq!(
         machine.on_sync_checked(A, Err(reason())),
-        wait_verdict(A, Until::Synchronised(reason()))
+        expected_wait(A, Until::Synchronised(reason()))
     );
     assert_eq!(machine.on_sync_checked(A, Ok(())), Verdict::Move(A));
-    assert_eq!(machine.decide(at(60_500), policy, 4, &[eligible(A)], false), Verdict::Move(A));
+    assert_eq!(
+        machine.decide(at_ms(60_500), policy, 4, &[eligible_observation(A)], false),
+        Verdict::Move(A)
+    );
 }
 
 #[test]
-fn ineligibility_restart_or_poll_gap_restarts_the_delay() {
+fn failback_delay_resets_when_target_is_ineligible_restarts_or_misses_polls() {
     let policy = Failback::Delayed(secs(10));
     #[rustfmt::skip]
     let cases = [
-        ("seen unfit",       4_500, ineligible(A)),
-        ("another run",      4_500, Observation { run: 8, ..eligible(A) }),
-        ("nobody looked",    9_500, eligible(A)),
+        ("seen unfit",       4_500, ineligible_observation(A)),
+        ("another run",      4_500, Observation { run: 8, ..eligible_observation(A) }),
+        ("nobody looked",    9_500, eligible_observation(A)),
     ];
     for (description, millis, observation) in cases {
         let mut machine = Machine::default();
         for earlier in [0, 4_000] {
-            let _unused = machine.decide(at(earlier), policy, 4, &[eligible(A)], false);
+            let _unused =
+                machine.decide(at_ms(earlier), policy, 4, &[eligible_observation(A)], false);
         }
         let run = observation.run.max(7);
-        let _unused = machine.decide(at(millis), policy, 4, &[observation], false);
-        let verdict =
-            machine.decide(at(10_000), policy, 4, &[Observation { run, ..eligible(A) }], false);
+        let _unused = machine.decide(at_ms(millis), policy, 4, &[observation], false);
+        let verdict = machine.decide(
+            at_ms(10_000),
+            policy,
+            4,
+            &[Observation { run, ..eligible_observation(A) }],
+            false,
+        );
         assert!(
             matches!(verdict, Verdict::Wait(Waiting { until: Until::Proven(_), .. })),
             "{description}: {verdict:?}"
@@ -91,23 +110,45 @@ fn failback_waits_for_the_most_preferred_eligible_director() {
     let policy = Failback::Delayed(secs(10));
     let mut machine = Machine::default();
     for second in 0..8 {
-        let _unused =
-            machine.decide(at(second * 1000), policy, 4, &[ineligible(A), eligible(B)], false);
+        let _unused = machine.decide(
+            at_ms(second * 1000),
+            policy,
+            4,
+            &[ineligible_observation(A), eligible_observation(B)],
+            false,
+        );
     }
     for second in 8..18 {
-        let verdict =
-            machine.decide(at(second * 1000), policy, 4, &[eligible(A), eligible(B)], false);
+        let verdict = machine.decide(
+            at_ms(second * 1000),
+            policy,
+            4,
+            &[eligible_observation(A), eligible_observation(B)],
+            false,
+        );
         assert!(
             matches!(&verdict, Verdict::Wait(Waiting { to: A, until: Until::Proven(_) })),
             "{verdict:?}"
         );
     }
     assert_eq!(
-        machine.decide(at(18_000), policy, 4, &[eligible(A), eligible(B)], false),
+        machine.decide(
+            at_ms(18_000),
+            policy,
+            4,
+            &[eligible_observation(A), eligible_observation(B)],
+            false
+        ),
         Verdict::Move(A)
     );
     assert_eq!(
-        machine.decide(at(18_500), policy, 4, &[ineligible(A), eligible(B)], false),
+        machine.decide(
+            at_ms(18_500),
+            policy,
+            4,
+            &[ineligible_observation(A), eligible_observation(B)],
+            false
+        ),
         Verdict::Move(B)
     );
 }
@@ -117,60 +158,68 @@ fn manual_move_blocks_failback_until_the_target_has_been_ineligible() {
     for announced_before in [true, false] {
         let mut machine = Machine::default();
         if announced_before {
-            machine.announce_manual_move(at(0));
+            machine.announce_manual_move(at_ms(0));
         }
         let poll = |machine: &mut Machine, millis, observation: Observation| {
-            machine.decide(at(millis), Failback::Immediate, 4, &[observation], false)
+            machine.decide(at_ms(millis), Failback::Immediate, 4, &[observation], false)
         };
-        let _unused = poll(&mut machine, 100, eligible(A));
+        let _unused = poll(&mut machine, 100, eligible_observation(A));
         if !announced_before {
             // The operator selects the node that already holds the VIPs.
-            machine.announce_manual_move(at(200));
+            machine.announce_manual_move(at_ms(200));
         }
         for millis in (500..60_000).step_by(500) {
-            let verdict = poll(&mut machine, millis, eligible(A));
-            assert_eq!(verdict, wait_verdict(A, Until::Operator), "after {millis} ms");
+            let verdict = poll(&mut machine, millis, eligible_observation(A));
+            assert_eq!(verdict, expected_wait(A, Until::Operator), "after {millis} ms");
         }
-        let _unused = poll(&mut machine, 60_000, ineligible(A));
+        let _unused = poll(&mut machine, 60_000, ineligible_observation(A));
         assert_eq!(
-            poll(&mut machine, 60_500, eligible(A)),
-            wait_verdict(A, Until::Proven(POLL_INTERVAL))
+            poll(&mut machine, 60_500, eligible_observation(A)),
+            expected_wait(A, Until::Proven(POLL_INTERVAL))
         );
-        assert_eq!(poll(&mut machine, 61_000, eligible(A)), Verdict::Move(A));
+        assert_eq!(poll(&mut machine, 61_000, eligible_observation(A)), Verdict::Move(A));
     }
 }
 
 #[test]
-fn target_restart_between_polls_reenables_failback_after_a_manual_move() {
+fn failback_resumes_after_a_manual_move_when_the_target_restarts() {
     let mut machine = Machine::default();
-    machine.announce_manual_move(at(0));
+    machine.announce_manual_move(at_ms(0));
     let mut poll = |millis, run| {
-        let observation = Observation { run, ..eligible(A) };
-        machine.decide(at(millis), Failback::Immediate, 4, &[observation], false)
+        let observation = Observation { run, ..eligible_observation(A) };
+        machine.decide(at_ms(millis), Failback::Immediate, 4, &[observation], false)
     };
     let _unused = poll(0, 7);
-    assert_eq!(poll(500, 7), wait_verdict(A, Until::Operator));
-    assert_eq!(poll(1000, 8), wait_verdict(A, Until::Proven(POLL_INTERVAL)));
+    assert_eq!(poll(500, 7), expected_wait(A, Until::Operator));
+    assert_eq!(poll(1000, 8), expected_wait(A, Until::Proven(POLL_INTERVAL)));
     assert_eq!(poll(1500, 8), Verdict::Move(A));
 }
 
 #[test]
-fn manual_move_expires_and_applies_only_to_the_next_tenure() {
+fn manual_move_blocks_failback_only_if_next_tenure_begins_before_timeout() {
     let mut machine = Machine::default();
-    machine.announce_manual_move(at(0));
+    machine.announce_manual_move(at_ms(0));
     let late = MANUAL_MOVE_TIMEOUT + secs(1);
-    let _unused =
-        machine.decide(Mono::default().after(late), Failback::Immediate, 4, &[eligible(A)], false);
+    let _unused = machine.decide(
+        Mono::default().after(late),
+        Failback::Immediate,
+        4,
+        &[eligible_observation(A)],
+        false,
+    );
     let then = Mono::default().after(late + POLL_INTERVAL);
-    let verdict = machine.decide(then, Failback::Immediate, 4, &[eligible(A)], false);
+    let verdict = machine.decide(then, Failback::Immediate, 4, &[eligible_observation(A)], false);
     assert_eq!(verdict, Verdict::Move(A), "it went another way");
 
     let mut machine = Machine::default();
-    machine.announce_manual_move(at(0));
-    let _unused = machine.decide(at(100), Failback::Immediate, 4, &[eligible(A)], false);
+    machine.announce_manual_move(at_ms(0));
+    let _unused =
+        machine.decide(at_ms(100), Failback::Immediate, 4, &[eligible_observation(A)], false);
     machine.released();
-    let _unused = machine.decide(at(1_000), Failback::Immediate, 6, &[eligible(A)], false);
-    let verdict = machine.decide(at(1_500), Failback::Immediate, 6, &[eligible(A)], false);
+    let _unused =
+        machine.decide(at_ms(1_000), Failback::Immediate, 6, &[eligible_observation(A)], false);
+    let verdict =
+        machine.decide(at_ms(1_500), Failback::Immediate, 6, &[eligible_observation(A)], false);
     assert_eq!(verdict, Verdict::Move(A), "another tenure");
 }
 
@@ -180,11 +229,18 @@ fn failed_failbacks_back_off_exponentially() {
     let mut now = Mono::default();
     let mut backoffs = Vec::new();
     for tenure in 1..=9 {
-        let _unused = machine.decide(now, Failback::Immediate, tenure, &[eligible(A)], false);
+        let _unused =
+            machine.decide(now, Failback::Immediate, tenure, &[eligible_observation(A)], false);
         let started_at = now;
         loop {
             now = now.after(POLL_INTERVAL);
-            match machine.decide(now, Failback::Immediate, tenure, &[eligible(A)], false) {
+            match machine.decide(
+                now,
+                Failback::Immediate,
+                tenure,
+                &[eligible_observation(A)],
+                false,
+            ) {
                 Verdict::Move(to) => {
                     assert_eq!(to, A);
                     break;
@@ -206,18 +262,24 @@ fn failed_failbacks_back_off_exponentially() {
 
     machine.record_move(A, now);
     now = now.after(FLAP_WINDOW + secs(1));
-    let _unused = machine.decide(now, Failback::Immediate, 20, &[eligible(A)], false);
-    let verdict =
-        machine.decide(now.after(POLL_INTERVAL), Failback::Immediate, 20, &[eligible(A)], false);
+    let _unused = machine.decide(now, Failback::Immediate, 20, &[eligible_observation(A)], false);
+    let verdict = machine.decide(
+        now.after(POLL_INTERVAL),
+        Failback::Immediate,
+        20,
+        &[eligible_observation(A)],
+        false,
+    );
     assert_eq!(verdict, Verdict::Move(A), "it had them long enough");
 }
 
 #[test]
 fn holder_stays_if_no_director_is_preferred_or_policy_is_never() {
     let mut machine = Machine::default();
-    assert_eq!(machine.decide(at(0), Failback::Immediate, 4, &[], false), Verdict::Stay);
+    assert_eq!(machine.decide(at_ms(0), Failback::Immediate, 4, &[], false), Verdict::Stay);
     for millis in [500, 1000] {
-        let verdict = machine.decide(at(millis), Failback::Never, 4, &[eligible(A)], false);
+        let verdict =
+            machine.decide(at_ms(millis), Failback::Never, 4, &[eligible_observation(A)], false);
         assert_eq!(verdict, Verdict::Stay);
     }
 }

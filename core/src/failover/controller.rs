@@ -18,7 +18,7 @@ use crate::vrrp::no_quorum_fallback::{Policy, Takeover};
 pub const TICK: Duration = Duration::from_millis(250);
 /// Interval between test writes to a voter's Raft log.
 pub const DISK_TEST_INTERVAL: Duration = Duration::from_secs(5);
-/// Time allowed for a planned move before the holder lowers its priority.
+/// Time allowed for a handover before a faulty holder lowers its advert priority.
 const MOVE_GRACE: Duration = Duration::from_secs(2);
 /// Time after its start or recovery during which a director does not preempt.
 const PREEMPT_DELAY: Duration = Duration::from_secs(2);
@@ -29,14 +29,14 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A log counts as lagging if it lacks an entry that was committed this long ago.
 const MAX_LOG_LAG: Duration = Duration::from_secs(3);
 
-/// Classifies another member that advertises below the group's configured priority.
+/// Another fleet member that sends VRRP adverts below the group's configured priority, compared with this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rival {
-    /// The member is unfit, and no better than this node.
+    /// The member has a fault, and is no better than this node.
     Unfit,
     /// The member is healthy, but has no lease.
     Healthy,
-    /// The member's priority is higher than this node's would be under a lease.
+    /// The member advertises a higher priority than this node would under a lease.
     Superior,
 }
 
@@ -57,7 +57,7 @@ impl Rival {
 pub struct Local {
     /// The Raft leader, if known.
     pub leader: Option<NodeId>,
-    /// The strongest rival in any VIP group.
+    /// The best other member that advertises below the configured priority in any VIP group.
     pub rival: Option<Rival>,
     /// Whether an interface whose gateway does not answer also receives no frames at all.
     pub deaf: bool,
@@ -81,14 +81,13 @@ pub struct Controller {
     track_interval: Duration,
     damping: Damping,
     move_in_progress: Option<Route>,
-    /// For each director: its last penalty, and the best score that it has reported.
-    history: BTreeMap<NodeId, (Penalty, Score)>,
-    penalty: Penalty,
-    worse_since: Option<Mono>,
-    recovered_at: Mono,
-    outranked_at: Option<Mono>,
-    last_leased_at: Option<Mono>,
-    /// When this node last held the lease during an indirect move.
+    last_penalty_and_best_score: BTreeMap<NodeId, (Penalty, Score)>,
+    advertised_penalty: Penalty,
+    penalty_increase_pending_since: Option<Mono>,
+    self_recovered_at: Mono,
+    outranked_by_rival_at: Option<Mono>,
+    lease_last_held_at: Option<Mono>,
+    /// When this node last held the lease during a handover that goes through another voter or an election.
     indirect_move_at: Option<Mono>,
     /// A commit index that this node has not reached, and when that index was first seen.
     missing_commit: Option<(u64, Mono)>,
@@ -103,12 +102,12 @@ impl Controller {
             track_interval,
             damping: Damping::new(track_interval),
             move_in_progress: None,
-            history: BTreeMap::new(),
-            penalty: Penalty::NONE,
-            worse_since: None,
-            recovered_at: now,
-            outranked_at: None,
-            last_leased_at: None,
+            last_penalty_and_best_score: BTreeMap::new(),
+            advertised_penalty: Penalty::NONE,
+            penalty_increase_pending_since: None,
+            self_recovered_at: now,
+            outranked_by_rival_at: None,
+            lease_last_held_at: None,
             indirect_move_at: None,
             missing_commit: None,
         }
@@ -128,12 +127,12 @@ impl Controller {
     pub fn step(&mut self, now: Mono, view: &FleetView, local: Local) -> Decision {
         let unknown = NodeView::default();
         let own_node = view.nodes.get(&self.local_id).unwrap_or(&unknown);
-        self.update_history(now, view);
+        self.record_director_states(now, view);
         if own_node.hold == Hold::Leased {
-            self.last_leased_at = Some(now);
+            self.lease_last_held_at = Some(now);
         }
         // Rotate through the targets, because the best director may lose every election, for example with a slow disk.
-        let last_failure = |planned: &Move| self.damping.last_failure(now, planned.to);
+        let last_failure = |planned: &Move| self.damping.last_failed_move_at(now, planned.to);
         let better = if own_node.hold == Hold::Leased {
             view.moves_to_better_directors(self.local_id).min_by_key(last_failure)
         } else {
@@ -148,11 +147,12 @@ impl Controller {
                 self.target_penalty(view, own_node, local.deaf),
                 better.is_some(),
             );
-            posture.penalty = self.penalty;
-            posture.defers = self.is_preempted(now, local.rival);
+            posture.penalty = self.advertised_penalty;
+            posture.defers = self.should_defer_to_rival(now, local.rival);
             let actual_penalty =
-                Penalty::from_fitness(&own_node.fitness, local.deaf).max(self.penalty);
-            posture.preempts = self.may_preempt(now, view, own_node).then_some(actual_penalty);
+                Penalty::from_fitness(&own_node.fitness, local.deaf).max(self.advertised_penalty);
+            posture.preempts =
+                self.may_preempt_holder(now, view, own_node).then_some(actual_penalty);
             posture.takeover = self.takeover_rules(now, view, own_node, local.leader);
         }
         let start = self.plan_move(now, own_node, better);
@@ -162,16 +162,19 @@ impl Controller {
     }
 
     /// Records the directors' recoveries and scores, and whether the last move has completed.
-    fn update_history(&mut self, now: Mono, view: &FleetView) {
-        self.history.retain(|id, _| view.directors.contains(id));
+    fn record_director_states(&mut self, now: Mono, view: &FleetView) {
+        self.last_penalty_and_best_score.retain(|id, _| view.directors.contains(id));
         for (id, node) in view.nodes.iter().filter(|(id, _)| view.directors.contains(id)) {
             let (penalty, score) =
                 (Penalty::from_fitness(&node.fitness, false), &node.fitness.score);
-            let (last, best) = self.history.entry(*id).or_insert_with(|| (penalty, score.clone()));
+            let (last, best) = self
+                .last_penalty_and_best_score
+                .entry(*id)
+                .or_insert_with(|| (penalty, score.clone()));
             (best.priority, best.adjustment) =
                 (score.priority, best.adjustment.max(score.adjustment));
             match penalty < std::mem::replace(last, penalty) {
-                true if *id == self.local_id => self.recovered_at = now,
+                true if *id == self.local_id => self.self_recovered_at = now,
                 true => self.damping.record_recovery(now, *id),
                 false => {}
             }
@@ -201,8 +204,8 @@ impl Controller {
         start
     }
 
-    /// Returns the penalty that this node should advertise. A fault that all directors are known to share has none, so
-    /// that a foreign backup does not preempt.
+    /// Returns the penalty by which this node should lower its advert priority. A fault that all directors are known to
+    /// share has no penalty, so that a VRRP backup outside the fleet does not preempt.
     fn target_penalty(
         &self,
         view: &FleetView,
@@ -233,7 +236,7 @@ impl Controller {
         Fitness {
             connected: own_fitness.connected.keys().map(|group| (group.clone(), true)).collect(),
             score: self
-                .history
+                .last_penalty_and_best_score
                 .get(&id)
                 .map_or(Score { adjustment, ..Score::default() }, |(_, best)| best.clone()),
             ..Fitness::default()
@@ -249,33 +252,35 @@ impl Controller {
             + self.track_interval * u32::from(tracked)
             + MOVE_GRACE * u32::from(can_move);
         if own_node.hold == Hold::No
-            || target <= self.penalty
-            || now.since(*self.worse_since.get_or_insert(now)) >= delay
+            || target <= self.advertised_penalty
+            || now.since(*self.penalty_increase_pending_since.get_or_insert(now)) >= delay
         {
-            (self.penalty, self.worse_since) = (target, None);
+            (self.advertised_penalty, self.penalty_increase_pending_since) = (target, None);
         }
     }
 
-    fn is_preempted(&mut self, now: Mono, rival: Option<Rival>) -> bool {
-        self.outranked_at = match rival {
+    fn should_defer_to_rival(&mut self, now: Mono, rival: Option<Rival>) -> bool {
+        self.outranked_by_rival_at = match rival {
             Some(Rival::Superior) => Some(now),
-            Some(Rival::Healthy) => self.outranked_at.filter(|at| now.since(*at) < RETURN_DELAY),
+            Some(Rival::Healthy) => {
+                self.outranked_by_rival_at.filter(|at| now.since(*at) < RETURN_DELAY)
+            }
             Some(Rival::Unfit) | None => None,
         };
-        self.outranked_at.is_some()
+        self.outranked_by_rival_at.is_some()
     }
 
-    fn may_preempt(&self, now: Mono, view: &FleetView, own_node: &NodeView) -> bool {
+    fn may_preempt_holder(&self, now: Mono, view: &FleetView, own_node: &NodeView) -> bool {
         let ranks_below = |holder: &NodeView| {
             view.deficit(own_node, holder).is_some_and(|it| it.criterion <= Criterion::Weights)
         };
         own_node.ineligible.is_none()
             && own_node.fitness.programs != Programs::Unknown
-            && now.since(self.recovered_at) >= PREEMPT_DELAY
+            && now.since(self.self_recovered_at) >= PREEMPT_DELAY
             && !view.holders().any(|(_, holder)| ranks_below(holder))
     }
 
-    /// Returns, for each group, whether this node may take it over when it is unserved although there is a leader.
+    /// Returns, for each VIP group, whether this node may take it over without a lease while a Raft leader exists.
     fn takeover_rules(
         &self,
         now: Mono,
@@ -303,7 +308,7 @@ impl Controller {
             return for_all_groups(Takeover::Allowed);
         }
         // The report may be the last one from the previous holder.
-        let outdated = self.last_leased_at.is_some_and(|at| now.since(at) < REPORT_TTL);
+        let outdated = self.lease_last_held_at.is_some_and(|at| now.since(at) < REPORT_TTL);
         if holder.hold != Hold::Leased || holder.lowered || outdated {
             return for_all_groups(Takeover::IfAdvertsStop);
         }

@@ -18,7 +18,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The leader's observations during a handover.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    /// Whether the entry that records the reason for the move, which the caller proposes first, is no longer pending.
+    /// Whether the log entry with the reason for the move, which the caller proposes first, is no longer pending.
     pub explained: bool,
     /// For each voter that has responded: whether its test write succeeded.
     pub synced: BTreeMap<NodeId, bool>,
@@ -61,7 +61,7 @@ pub enum Step {
 enum Phase {
     RecordingReason,
     TestingDisks,
-    /// Waiting for the reason entry to commit. Raft does not transfer leadership while a slow disk is writing an entry.
+    /// Waiting for the entry with the move's reason to commit. Raft does not transfer leadership during a slow write.
     Committing,
     CatchingUp(u64),
     Done,
@@ -72,7 +72,7 @@ enum Phase {
 pub struct Handover {
     next_leader: NodeId,
     voter_count: usize,
-    tests_disks: bool,
+    should_test_disks: bool,
     phase: Phase,
     phase_started_at: Mono,
     slow_disk_allowance: Duration,
@@ -90,7 +90,7 @@ impl Handover {
         Self {
             next_leader,
             voter_count,
-            tests_disks: true,
+            should_test_disks: true,
             phase,
             phase_started_at: now,
             slow_disk_allowance: Duration::ZERO,
@@ -100,10 +100,10 @@ impl Handover {
     /// Skips the test writes, for a leader that holds no VIPs or is stopping anyway.
     #[must_use]
     pub const fn without_disk_test(self) -> Self {
-        Self { tests_disks: false, slow_disk_allowance: CATCH_UP_TIMEOUT, ..self }
+        Self { should_test_disks: false, slow_disk_allowance: CATCH_UP_TIMEOUT, ..self }
     }
 
-    /// Advances as far as `progress` allows.
+    /// Advances the handover as far as `progress` allows, and returns the caller's next action.
     pub fn step(&mut self, now: Mono, progress: &Progress) -> Step {
         let elapsed = now.since(self.phase_started_at);
         let wait = |timeout: Duration| Step::Wait(now.after(timeout.saturating_sub(elapsed)));
@@ -111,11 +111,11 @@ impl Handover {
             Phase::RecordingReason if !progress.explained && elapsed < REASON_ENTRY_TIMEOUT => {
                 return wait(REASON_ENTRY_TIMEOUT);
             }
-            Phase::RecordingReason if self.tests_disks => {
+            Phase::RecordingReason if self.should_test_disks => {
                 (self.phase, self.phase_started_at) = (Phase::TestingDisks, now);
                 return Step::SyncLogs;
             }
-            Phase::TestingDisks if self.can_elect(progress) => {
+            Phase::TestingDisks if self.can_elect_next_leader(progress) => {
                 self.slow_disk_allowance = elapsed * 2;
                 Phase::Committing
             }
@@ -145,7 +145,7 @@ impl Handover {
         self.step(now, progress)
     }
 
-    fn can_elect(&self, Progress { synced, .. }: &Progress) -> bool {
+    fn can_elect_next_leader(&self, Progress { synced, .. }: &Progress) -> bool {
         synced.get(&self.next_leader) == Some(&true)
             && synced.values().filter(|ok| **ok).count() > self.voter_count / 2
     }

@@ -12,8 +12,8 @@ use crate::vrrp::no_quorum_fallback::Policy;
 pub enum Loss {
     /// The node fails without warning.
     Crash,
-    /// The agent stops cleanly: it hands over, and in a pair gives up its vote. A stop can be postponed, so an
-    /// uncertain result counts as an outage.
+    /// The agent stops cleanly: it hands over the VIPs and, as one of two voters, gives up its vote. An uncertain
+    /// result counts as an outage, because a stop can be postponed.
     Stop,
 }
 
@@ -28,7 +28,7 @@ pub enum Outage {
     NoMajority,
     /// The best successor has this fault.
     Unfit(String),
-    /// The node may be a second holder, serving clients that the other holder cannot.
+    /// The node may hold the VIPs alongside another holder, and serve clients that the other cannot reach.
     SecondHolder,
     /// The holder is about to get a lease, which it needs to hand over without a gap.
     Electing,
@@ -95,7 +95,7 @@ impl FleetView {
             loss == Loss::Stop && self.voters.len() > 2 && holder.hold == Hold::Leased;
         let is_ready =
             |other: NodeId| self.is_electable(other) && self.has_grpc_link(holder_id, other);
-        let successors = view_after.candidates().filter(|(other, _)| {
+        let successors = view_after.takeover_candidates().filter(|(other, _)| {
             *other != holder_id && (!needs_direct_handover || is_ready(*other))
         });
         successors

@@ -11,7 +11,7 @@ pub struct Penalty(u8);
 
 impl Penalty {
     pub(super) const NONE: Self = Self(0);
-    /// The penalty for lowered weights alone.
+    /// The smallest penalty, for a director whose only fault is that tracked items' weights lower its priority.
     pub(super) const MIN_NONZERO: Self = Self(1);
     const MAX: u8 = 23;
 
@@ -28,7 +28,7 @@ impl Penalty {
         )
     }
 
-    /// Returns the highest priority of an unfit director in a group whose `vrrp.priority` is `configured`.
+    /// Returns the highest advert priority of a faulty director, in a group whose `vrrp.priority` is `configured`.
     #[must_use]
     pub fn ceiling(configured: u8) -> u8 {
         Self::MAX.min(configured / 2)
@@ -43,8 +43,8 @@ impl Penalty {
     }
 }
 
-/// The [`Controller`](super::Controller)'s directives for the lease thread. With the default, only the lease moves
-/// VIPs.
+/// The advert priority and takeover rules that the [`Controller`](super::Controller) sets for the lease thread. With
+/// the default, only the lease moves VIPs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Posture {
     /// The penalty that lowers this node's advert priority.
@@ -55,7 +55,7 @@ pub struct Posture {
     pub(super) preempts: Option<Penalty>,
     /// The takeover rule of each VIP group.
     pub(super) takeover: BTreeMap<String, Takeover>,
-    /// See [`FleetView::preemptive`](super::FleetView::preemptive).
+    /// Whether all members send fitness reports, and preempt a faulty holder under `vrrp-fallback`.
     pub(super) preemptive: bool,
 }
 

@@ -17,11 +17,11 @@ struct Entry<T> {
     report: T,
 }
 
-/// Reports of type `T` by sender.
+/// The latest report from each node, kept until it expires.
 #[derive(Clone, Debug, Default)]
 pub struct Reports<T> {
     entries: BTreeMap<NodeId, Entry<T>>,
-    /// When each sender's last unrelayed report arrived.
+    /// When each node's last report arrived directly, rather than relayed by another node.
     direct_received_at: BTreeMap<NodeId, Mono>,
 }
 
@@ -36,13 +36,11 @@ impl<T> Reports<T> {
         }
     }
 
-    /// Drops expired reports.
     pub fn expire(&mut self, now: Mono) {
         self.entries.retain(|_, entry| now.since(entry.received_at) < REPORT_TTL);
         self.direct_received_at.retain(|_, received_at| now.since(*received_at) < REPORT_TTL);
     }
 
-    /// Iterates over the stored reports.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &T)> {
         self.entries.iter().map(|(id, entry)| (*id, &entry.report))
     }
@@ -57,8 +55,7 @@ impl<T> Reports<T> {
             .collect()
     }
 
-    /// Returns the reports to relay to `to`, which does not receive them directly. A relayed report is not relayed
-    /// again.
+    /// Returns the reports to relay to `to`, which does not receive them directly. Excludes relayed reports.
     pub fn missed_by(&self, to: NodeId, view: &FleetView) -> impl Iterator<Item = &T> {
         let unheard = view.nodes.get(&to).into_iter().flat_map(|node| &node.unheard);
         unheard

@@ -18,7 +18,7 @@ const TRACK_FAILING: Fault = |node| node.fitness.programs = Programs::Fail("prox
 const DISK_FULL: Fault = |node| node.fitness.log = Some("full".into());
 const GATEWAY_SILENT: Fault = |node| node.fitness.connected = [("web".into(), false)].into();
 
-const fn at(ms: u64) -> Mono {
+const fn at_ms(ms: u64) -> Mono {
     Mono(ms * 1_000_000)
 }
 
@@ -39,14 +39,17 @@ fn pair_view(holder_fault: Fault, standby_fault: Fault) -> FleetView {
 }
 
 /// Returns the first time in ms, within a minute, at which the holder's decision satisfies `predicate`.
-fn first_time_ms(view: &FleetView, predicate: fn(&Decision) -> bool) -> Option<u64> {
-    let mut controller = Controller::new(HOLDER, Duration::from_secs(1), at(0));
-    (0..60_000).step_by(100).find(|ms| predicate(&controller.step(at(*ms), view, Local::default())))
+fn first_matching_decision_ms(view: &FleetView, predicate: fn(&Decision) -> bool) -> Option<u64> {
+    let mut controller = Controller::new(HOLDER, Duration::from_secs(1), at_ms(0));
+    (0..60_000)
+        .step_by(100)
+        .find(|ms| predicate(&controller.step(at_ms(*ms), view, Local::default())))
 }
 
 #[test]
-fn a_holder_lowers_its_priority_only_for_a_director_that_may_be_better() {
-    let lowered_at_ms = |view: &FleetView| first_time_ms(view, |it| it.posture.is_lowered());
+fn holder_lowers_its_priority_only_when_another_director_may_be_better() {
+    let lowered_at_ms =
+        |view: &FleetView| first_matching_decision_ms(view, |it| it.posture.is_lowered());
     assert_eq!(lowered_at_ms(&pair_view(TRACK_FAILING, DISK_FULL)), Some(1700));
     assert_eq!(
         lowered_at_ms(&pair_view(TRACK_FAILING, HEALTHY)),
@@ -68,7 +71,7 @@ fn a_holder_lowers_its_priority_only_for_a_director_that_may_be_better() {
 #[test]
 fn healthy_holder_hands_over_to_a_standby_with_a_raised_weight() {
     let view = pair_view(HEALTHY, |node| node.fitness.score.adjustment = 50);
-    assert_eq!(first_time_ms(&view, |it| it.start.is_some()), Some(1700));
+    assert_eq!(first_matching_decision_ms(&view, |it| it.start.is_some()), Some(1700));
 }
 
 #[test]
@@ -79,9 +82,9 @@ fn after_a_failed_handover_the_holder_tries_the_other_directors_in_turn() {
         view.voters.insert(id);
         view.directors.push(id);
     }
-    let mut controller = Controller::new(HOLDER, Duration::from_secs(1), at(0));
+    let mut controller = Controller::new(HOLDER, Duration::from_secs(1), at_ms(0));
     let attempts = (0..60_000).step_by(100).filter_map(|ms| {
-        let target = controller.step(at(ms), &view, Local::default()).start?.to;
+        let target = controller.step(at_ms(ms), &view, Local::default()).start?.to;
         controller.move_ended();
         Some((ms, target.0))
     });
@@ -96,7 +99,9 @@ fn after_a_failed_handover_the_holder_tries_the_other_directors_in_turn() {
 #[test]
 fn a_stopping_director_does_not_preempt_its_successor() {
     let preempts_at_ms = |fault: Fault| {
-        first_time_ms(&pair_view(fault, TRACK_FAILING), |it| it.posture.preempts.is_some())
+        first_matching_decision_ms(&pair_view(fault, TRACK_FAILING), |it| {
+            it.posture.preempts.is_some()
+        })
     };
     assert_eq!(
         (preempts_at_ms(HEALTHY), preempts_at_ms(|node| node.ineligible = Some("stopping".into()))),
@@ -107,10 +112,13 @@ fn a_stopping_director_does_not_preempt_its_successor() {
 #[test]
 fn log_is_reported_lagging_after_three_seconds() {
     assert_eq!(
-        first_time_ms(&pair_view(HEALTHY, |node| node.commit = 9), |it| it.lagging),
+        first_matching_decision_ms(&pair_view(HEALTHY, |node| node.commit = 9), |it| it.lagging),
         Some(3000)
     );
-    assert_eq!(first_time_ms(&pair_view(|node| node.commit = 9, HEALTHY), |it| it.lagging), None);
+    assert_eq!(
+        first_matching_decision_ms(&pair_view(|node| node.commit = 9, HEALTHY), |it| it.lagging),
+        None
+    );
 }
 
 #[test]
@@ -139,7 +147,7 @@ fn stopping_the_holder_is_an_outage_while_its_standby_is_not_ready() {
 }
 
 #[test]
-fn stopping_the_standby_is_an_outage_only_with_silent_explicit_arbiters() {
+fn stopping_the_standby_is_an_outage_only_when_configured_arbiters_do_not_answer() {
     let view = pair_view(GATEWAY_SILENT, GATEWAY_SILENT);
     assert_eq!(view.outage(STANDBY, Loss::Stop), None);
     let arbitrated = FleetView { arbitrated: ["web".into()].into(), ..view };
@@ -147,7 +155,7 @@ fn stopping_the_standby_is_an_outage_only_with_silent_explicit_arbiters() {
 }
 
 #[test]
-fn the_next_holder_of_a_pair_depends_on_the_policy() {
+fn no_quorum_policy_decides_whether_the_survivor_of_a_pair_holds() {
     let next = |policy: Policy| {
         [STANDBY, HOLDER].map(|dead| {
             let mut view = FleetView { policy, ..pair_view(HEALTHY, HEALTHY) };
@@ -161,7 +169,7 @@ fn the_next_holder_of_a_pair_depends_on_the_policy() {
 }
 
 #[test]
-fn lowered_priorities_are_valid_and_ordered() {
+fn worse_penalty_gives_a_lower_but_nonzero_advert_priority() {
     let failing =
         Fitness { programs: Programs::Fail(String::new()), drained: true, ..Fitness::default() };
     for configured in 4..=254 {
@@ -176,7 +184,8 @@ fn a_handover_needs_working_disks_and_a_complete_log() {
     let run_handover = |test_write_ok: bool, matched: u64| {
         let mut progress =
             Progress { commit: 7, matched: [(STANDBY, matched)].into(), ..Progress::default() };
-        let (mut handover, mut now) = (Handover::new(at(0), STANDBY, Route::Direct, 3), at(0));
+        let (mut handover, mut now) =
+            (Handover::new(at_ms(0), STANDBY, Route::Direct, 3), at_ms(0));
         loop {
             match handover.step(now, &progress) {
                 Step::Wait(until) => now = until,
@@ -189,20 +198,20 @@ fn a_handover_needs_working_disks_and_a_complete_log() {
         }
     };
     let (mut hung, no_progress) =
-        (Handover::new(at(0), STANDBY, Route::Direct, 3), Progress::default());
-    let steps = [500, 4499, 4500].map(|ms| hung.step(at(ms), &no_progress));
-    assert_eq!(steps, [Step::SyncLogs, Step::Wait(at(4500)), Step::Refuse(Refusal::Disks)]);
-    assert_eq!(run_handover(true, 7), (Step::Abdicate(STANDBY), at(500)));
-    assert_eq!(run_handover(true, 6), (Step::Refuse(Refusal::Behind(7)), at(2500)));
-    assert_eq!(run_handover(false, 7), (Step::Refuse(Refusal::Disks), at(500)));
+        (Handover::new(at_ms(0), STANDBY, Route::Direct, 3), Progress::default());
+    let steps = [500, 4499, 4500].map(|ms| hung.step(at_ms(ms), &no_progress));
+    assert_eq!(steps, [Step::SyncLogs, Step::Wait(at_ms(4500)), Step::Refuse(Refusal::Disks)]);
+    assert_eq!(run_handover(true, 7), (Step::Abdicate(STANDBY), at_ms(500)));
+    assert_eq!(run_handover(true, 6), (Step::Refuse(Refusal::Behind(7)), at_ms(2500)));
+    assert_eq!(run_handover(false, 7), (Step::Refuse(Refusal::Disks), at_ms(500)));
 }
 
 #[test]
-fn an_older_report_neither_replaces_nor_prolongs_a_newer_one() {
+fn report_is_ignored_when_its_sequence_number_is_older() {
     let mut reports = Reports::default();
-    reports.insert(at(0), STANDBY, 5, false, "new");
-    reports.insert(at(1900), STANDBY, 4, true, "old");
+    reports.insert(at_ms(0), STANDBY, 5, false, "new");
+    reports.insert(at_ms(1900), STANDBY, 4, true, "old");
     assert_eq!(reports.iter().next(), Some((STANDBY, &"new")));
-    reports.expire(at(2000));
+    reports.expire(at_ms(2000));
     assert_eq!(reports.iter().next(), None);
 }

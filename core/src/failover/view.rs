@@ -30,7 +30,7 @@ pub struct NodeView {
     pub hold: Hold,
     /// Whether the node advertises, or would advertise, a lowered priority.
     pub lowered: bool,
-    /// Whether the node has the lease but another machine has the addresses of a group.
+    /// Whether the node has the lease but does not claim a VIP group, because another machine has its addresses.
     pub yielding: bool,
     /// The node's Raft commit index.
     pub commit: u64,
@@ -58,7 +58,7 @@ pub struct FleetView {
     pub arbitrated: BTreeSet<String>,
     /// The `no_quorum` policy.
     pub policy: Policy,
-    /// Whether all members send fitness reports, and preempt an unfit holder under `vrrp-fallback`.
+    /// Whether all members send fitness reports, and preempt a faulty holder under `vrrp-fallback`.
     pub preemptive: bool,
 }
 
@@ -154,7 +154,7 @@ impl FleetView {
         ranked.into_iter().map(|(director, _)| director).collect()
     }
 
-    fn is_linked(
+    fn are_mutually_reachable(
         &self,
         first: NodeId,
         second: NodeId,
@@ -167,32 +167,36 @@ impl FleetView {
     }
 
     pub(super) fn has_grpc_link(&self, first: NodeId, second: NodeId) -> bool {
-        self.is_linked(first, second, |node| &node.unreachable)
+        self.are_mutually_reachable(first, second, |node| &node.unreachable)
     }
 
     fn can_write_log(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.fitness.log.is_none())
     }
 
-    fn is_majority(&self, predicate: impl Fn(NodeId) -> bool) -> bool {
+    fn voter_majority_satisfies(&self, predicate: impl Fn(NodeId) -> bool) -> bool {
         self.voters.iter().filter(|id| predicate(**id)).count() > self.voters.len() / 2
     }
 
     /// Returns whether a majority would acknowledge the lease heartbeats of `id`. That needs neither gRPC nor a disk.
     pub(super) fn can_renew_lease(&self, id: NodeId) -> bool {
-        self.is_majority(|voter| self.is_linked(id, voter, |node| &node.unheard))
+        self.voter_majority_satisfies(|voter| {
+            self.are_mutually_reachable(id, voter, |node| &node.unheard)
+        })
     }
 
     /// Returns whether node `id` can win an election and a lease.
     #[must_use]
     pub fn is_electable(&self, id: NodeId) -> bool {
         self.can_write_log(id)
-            && self.is_majority(|voter| self.can_write_log(voter) && self.has_grpc_link(id, voter))
+            && self.voter_majority_satisfies(|voter| {
+                self.can_write_log(voter) && self.has_grpc_link(id, voter)
+            })
             && self.can_renew_lease(id)
     }
 
     /// Returns the directors that could take over if there were no holder, the best first.
-    pub(super) fn candidates(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
+    pub(super) fn takeover_candidates(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
         self.ranked()
             .into_iter()
             .filter(|(id, _)| self.policy == Policy::Vrrp || self.is_electable(*id))
@@ -205,7 +209,7 @@ impl FleetView {
             Some(holder) => Some(
                 self.moves_to_better_directors(holder).next().map_or(holder, |planned| planned.to),
             ),
-            None => self.candidates().next().map(|(id, _)| id),
+            None => self.takeover_candidates().next().map(|(id, _)| id),
         }
     }
 

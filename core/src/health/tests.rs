@@ -73,7 +73,7 @@ fn postponed_probe_does_not_change_health() {
 }
 
 #[test]
-fn server_is_up_after_rise_consecutive_successes() {
+fn server_is_up_when_consecutive_successes_reach_rise_setting() {
     let settings = Arc::new(model::Check { rise: 3, ..tcp_check(0) });
     let mut check = Check::new(Arc::clone(&settings), Some("off"), T0);
     let results = [Ok(()), Ok(()), refused(), Ok(()), Ok(()), Ok(()), Ok(())];
@@ -122,7 +122,7 @@ fn fault_is_updated_when_new_failure_reason_persists() {
 }
 
 #[test]
-fn early_result_counts_only_if_it_confirms_current_state() {
+fn result_of_other_pools_probe_counts_only_if_it_confirms_current_state() {
     let later = T0.after(SECOND);
     let check = |known_fault| Check::new(tcp_check(0).into(), known_fault, T0);
     #[rustfmt::skip]

@@ -29,7 +29,7 @@ pub(super) fn services_using_pool<'a>(
 
 /// Returns the distinct paths to a real server, sorted. Skips VIPs of the other IP version, because the agent has no
 /// source address to probe them from.
-pub(super) fn to_real_server(
+pub(super) fn paths_to_real_server(
     services: &[(&Service, &Vip)],
     real_server: &RealServer,
 ) -> Vec<Option<ForwardingPath>> {

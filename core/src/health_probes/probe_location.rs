@@ -12,7 +12,7 @@ use crate::state::State;
 pub struct Delegate {
     /// The agent's gRPC address.
     pub at: SocketAddr,
-    /// Whether this agent is the only prober, so that only its failure to respond reveals a dead machine.
+    /// Whether no director also probes the machine. If so, an unresponsive agent counts as a failed health check.
     pub alone: bool,
 }
 
@@ -25,7 +25,7 @@ pub(super) struct ProbeRequest<'a> {
     pub(super) port: Option<u16>,
     /// The check without its port and probe location, so that pools can share the probe.
     pub(super) settings: Arc<Check>,
-    pub(super) by: By,
+    pub(super) run_by: By,
 }
 
 /// Returns the probes that `pool` requires, in the order of its checks, with intervals multiplied by `interval_factor`.
@@ -34,14 +34,14 @@ pub(super) fn probe_requests(pool: &Pool, interval_factor: u32) -> Vec<ProbeRequ
         let interval = check.interval.saturating_mul(interval_factor);
         let settings =
             Check { port: None, only: Vec::new(), by: By::default(), interval, ..check.clone() };
-        let new_request = move |by, through| {
+        let new_request = move |run_by, through| {
             let mut settings = Check { through, ..settings.clone() };
-            if by != By::Director {
+            if run_by != By::Director {
                 // A probe of the local machine is not routed, so it needs no source address or fwmark.
                 (settings.source, settings.fwmark) = (None, None);
             }
             let settings = Arc::new(settings);
-            ProbeRequest { check, port: check.port, settings, by }
+            ProbeRequest { check, port: check.port, settings, run_by }
         };
         match check.by {
             By::Director => vec![new_request(By::Director, check.through)],
@@ -58,13 +58,13 @@ pub(super) fn probe_requests(pool: &Pool, interval_factor: u32) -> Vec<ProbeRequ
 impl ProbeRequest<'_> {
     /// Whether this probe applies to `real_server`, whose agent, if any, is at `agent`.
     pub(super) fn applies_to(&self, real_server: SocketAddr, agent: Option<SocketAddr>) -> bool {
-        self.check.is_for(real_server) && (self.by != By::Both || agent.is_some())
+        self.check.is_for(real_server) && (self.run_by != By::Both || agent.is_some())
     }
 
     /// Returns the agent that runs this probe, or `None` if the local machine runs it.
-    pub(super) fn delegate(&self, agent: Option<SocketAddr>) -> Option<Delegate> {
-        let alone = self.by == By::Agent;
-        agent.filter(|_| self.by != By::Director).map(|at| Delegate { at, alone })
+    pub(super) fn delegate_agent(&self, agent: Option<SocketAddr>) -> Option<Delegate> {
+        let alone = self.run_by == By::Agent;
+        agent.filter(|_| self.run_by != By::Director).map(|at| Delegate { at, alone })
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Query {
 pub fn queries(state: &State, pool: &str, real_server: SocketAddr) -> Option<Vec<Query>> {
     let pool = state.document().pool(pool)?;
     let server = *state.real_servers(pool).iter().find(|it| it.socket_addr() == real_server)?;
-    let paths = forwarding_paths::to_real_server(
+    let paths = forwarding_paths::paths_to_real_server(
         &forwarding_paths::services_using_pool(state.document(), pool),
         &server,
     );
@@ -49,7 +49,7 @@ pub(super) fn build_queries<'a>(
     agent: Option<SocketAddr>,
 ) -> impl Iterator<Item = Query> + 'a {
     requests.iter().filter(move |it| it.applies_to(real_server, agent)).flat_map(move |request| {
-        let (settings, agent) = (&request.settings, request.delegate(agent));
+        let (settings, agent) = (&request.settings, request.delegate_agent(agent));
         let port = request.port.unwrap_or(real_server.port());
         let target =
             SocketAddr::new(real_server.ip(), if settings.kind.has_port() { port } else { 0 });

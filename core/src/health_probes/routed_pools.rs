@@ -14,7 +14,7 @@ pub(crate) struct RoutedPool {
 }
 
 /// Returns the pools that routed VIP groups use, by name, including sorry pools.
-pub(crate) fn from_document(document: &Document) -> BTreeMap<String, RoutedPool> {
+pub(crate) fn routed_pools_by_name(document: &Document) -> BTreeMap<String, RoutedPool> {
     let routed: BTreeSet<&String> = document.routed().map(|vip| &vip.name).collect();
     let mut routed_pools = BTreeMap::<String, RoutedPool>::new();
     if routed.is_empty() {

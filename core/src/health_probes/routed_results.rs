@@ -37,9 +37,9 @@ pub enum Reach {
 struct PoolCounts<'a> {
     /// The first real server that fails locally, and the reason.
     first_failure: Option<(SocketAddr, &'a str)>,
-    healthy: usize,
-    passed: usize,
-    unreachable: usize,
+    healthy_in_replicated_state: usize,
+    passing_locally: usize,
+    persistently_failing_locally: usize,
 }
 
 impl HealthViewTracker {
@@ -63,7 +63,7 @@ impl HealthViewTracker {
             }
             // Also record failures of a server that is down, so that it gets no traffic if it recovers for other
             // directors first.
-            let fault = server.checks.iter().find_map(|(_, check)| check.own_fault());
+            let fault = server.checks.iter().find_map(|(_, check)| check.locally_observed_fault());
             let passed = server.checks.iter().all(|(_, check)| check.health() == Health::Up);
             let fault = fault.or_else(|| {
                 previous_failures.get(&**pool)?.get(address)?.failure().filter(|_| !passed)
@@ -78,21 +78,34 @@ impl HealthViewTracker {
                 continue;
             }
             let counts = pool_counts.entry(pool).or_default();
-            counts.healthy += 1;
+            counts.healthy_in_replicated_state += 1;
             if let Some(fault) = fault {
                 counts.first_failure.get_or_insert((*address, fault));
-                counts.unreachable +=
-                    usize::from(self.is_persistent(scheduler, pool, *address, now));
+                counts.persistently_failing_locally +=
+                    usize::from(self.is_disagreement_persistent(scheduler, pool, *address, now));
             } else if passed {
-                counts.passed += 1;
+                counts.passing_locally += 1;
             }
         }
-        for (pool, PoolCounts { first_failure, healthy, passed, unreachable }) in pool_counts {
+        for (
+            pool,
+            PoolCounts {
+                first_failure,
+                healthy_in_replicated_state,
+                passing_locally,
+                persistently_failing_locally,
+            },
+        ) in pool_counts
+        {
             let reach = match first_failure {
-                Some((address, fault)) if unreachable * 2 >= healthy => Reach::CutOff(format!(
-                    "it does not reach {unreachable} of {healthy} real servers of pool {pool}, such as {address}: {fault}"
-                )),
-                _ if passed * 2 <= healthy => {
+                Some((address, fault))
+                    if persistently_failing_locally * 2 >= healthy_in_replicated_state =>
+                {
+                    Reach::CutOff(format!(
+                        "it does not reach {persistently_failing_locally} of {healthy_in_replicated_state} real servers of pool {pool}, such as {address}: {fault}"
+                    ))
+                }
+                _ if passing_locally * 2 <= healthy_in_replicated_state => {
                     Reach::Pending(format!("its health checks of pool {pool} have not passed yet"))
                 }
                 _ => continue,

@@ -46,7 +46,7 @@ const LOW_PRIORITY_DIVISOR: usize = 2;
 pub struct ProbeScheduler {
     pub(super) servers: BTreeMap<ServerKey, ProbedServer>,
     /// The real servers that use each probe's result. Derived from `servers`.
-    subscribers: BTreeMap<Query, Vec<ServerKey>>,
+    servers_by_query: BTreeMap<Query, Vec<ServerKey>>,
     /// Probes that are not in flight, ordered by deadline.
     queue: Queue,
     /// Probes in flight, each with the queue that it came from.
@@ -55,7 +55,7 @@ pub struct ProbeScheduler {
     max_in_flight: usize,
     /// Health changes that have not been proposed yet. `None` marks a recovery.
     pending_changes: BTreeMap<ServerKey, Option<Unhealthy>>,
-    /// Probe rounds skipped after each probe. Zero on the leader.
+    /// Number of check intervals skipped after each probe, which lowers a standby's probe rate. Zero on the leader.
     skipped_rounds: u32,
     /// Routed pools by name. Derived from `state`.
     pub(super) routed_pools: BTreeMap<String, RoutedPool>,
@@ -105,7 +105,7 @@ impl ProbedServer {
 
     /// Returns the local result if it differs from the replicated state. `Some(None)` is a recovery, which requires all
     /// checks to pass. While a check is undecided, the replicated state applies.
-    fn pending_change(&self) -> Option<Option<Unhealthy>> {
+    fn unreplicated_health_change(&self) -> Option<Option<Unhealthy>> {
         let mut faults =
             self.checks.iter().filter_map(|(query, check)| Some((query, check.fault()?)));
         let to_unhealthy = |(query, fault): (&Query, &str)| match query.agent {
@@ -134,7 +134,7 @@ impl ProbeScheduler {
     pub fn with_max_in_flight(max_in_flight: usize) -> Self {
         Self {
             servers: BTreeMap::new(),
-            subscribers: BTreeMap::new(),
+            servers_by_query: BTreeMap::new(),
             queue: Queue::default(),
             in_flight: BTreeMap::new(),
             low_priority_in_flight: 0,
@@ -159,7 +159,7 @@ impl ProbeScheduler {
         let previous_state = self.state.replace(Arc::clone(state));
         if let Some(previous_state) = previous_state
             && Arc::ptr_eq(previous_state.document(), state.document())
-            && previous_state.discoveries().eq(state.discoveries())
+            && previous_state.discovery_results().eq(state.discovery_results())
             && previous_state.members().eq(state.members())
         {
             return self.apply_health_changes(&previous_state, state, now);
@@ -171,7 +171,7 @@ impl ProbeScheduler {
         let previous_checks = previous_servers.values().flat_map(|server| &server.checks);
         let down_checks: BTreeMap<Query, Check> =
             previous_checks.filter(|(_, check)| check.health() == Health::Down).cloned().collect();
-        self.routed_pools = routed_pools::from_document(state.document());
+        self.routed_pools = routed_pools::routed_pools_by_name(state.document());
         for pool in &state.document().pools {
             let skipped_rounds =
                 if self.routed_pools.contains_key(&pool.name) { 0 } else { self.skipped_rounds };
@@ -183,7 +183,7 @@ impl ProbeScheduler {
             let services = forwarding_paths::services_using_pool(state.document(), pool);
             for configured in state.real_servers(pool).iter() {
                 let real_server = configured.socket_addr();
-                let paths = forwarding_paths::to_real_server(&services, configured);
+                let paths = forwarding_paths::paths_to_real_server(&services, configured);
                 let agent = agents.get(&real_server.ip()).copied();
                 let key = (Arc::clone(&name), real_server);
                 let replicated_fault = state.health_fault(&name, real_server).cloned();
@@ -225,7 +225,7 @@ impl ProbeScheduler {
     fn apply_health_changes(&mut self, previous_state: &State, state: &State, now: Mono) {
         let mut changed: Vec<ServerKey> = Vec::new();
         for (left, right) in [(previous_state, state), (state, previous_state)] {
-            let faults = left.faults();
+            let faults = left.health_faults();
             let faults = faults.filter(|(pool, address, fault)| {
                 right.health_fault(pool, *address) != Some(*fault)
             });
@@ -234,11 +234,11 @@ impl ProbeScheduler {
         for key in changed {
             let Some(server) = self.servers.get_mut(&key) else { continue };
             server.replicated_fault = state.health_fault(&key.0, key.1).cloned();
-            if self.skipped_rounds > 0 && server.pending_change().is_some() {
+            if self.skipped_rounds > 0 && server.unreplicated_health_change().is_some() {
                 // The local result is stale: the server may have changed for this director too.
                 self.reprobe_now(&key, now);
             }
-            match self.servers.get(&key).and_then(ProbedServer::pending_change) {
+            match self.servers.get(&key).and_then(ProbedServer::unreplicated_health_change) {
                 Some(change) => self.pending_changes.insert(key, change),
                 None => self.pending_changes.remove(&key),
             };
@@ -260,7 +260,7 @@ impl ProbeScheduler {
                     .and_then(Unhealthy::failure)
                     .map(str::to_owned);
                 if let Some(check) = server.check_mut(&query) {
-                    if !is_routed || check.own_fault().is_none() {
+                    if !is_routed || check.locally_observed_fault().is_none() {
                         *check =
                             Check::new(Arc::clone(&query.settings), known_failure.as_deref(), now);
                     } else if check.deadline().is_some() {
@@ -303,17 +303,17 @@ impl ProbeScheduler {
 
     /// Rebuilds the subscribers, pending changes and queue from `servers`.
     fn rebuild_indexes(&mut self) {
-        self.subscribers.clear();
+        self.servers_by_query.clear();
         self.pending_changes.clear();
         for (key, server) in &self.servers {
             for (query, _) in &server.checks {
-                self.subscribers.entry(query.clone()).or_default().push(key.clone());
+                self.servers_by_query.entry(query.clone()).or_default().push(key.clone());
             }
             self.pending_changes
-                .extend(server.pending_change().map(|change| (key.clone(), change)));
+                .extend(server.unreplicated_health_change().map(|change| (key.clone(), change)));
         }
         self.queue = Queue::default();
-        let idle = self.subscribers.keys().filter(|query| !self.in_flight.contains_key(query));
+        let idle = self.servers_by_query.keys().filter(|query| !self.in_flight.contains_key(query));
         for query in idle.cloned().collect::<Vec<_>>() {
             self.enqueue(&query);
         }
@@ -322,7 +322,7 @@ impl ProbeScheduler {
     /// Queues a probe that is not in flight.
     fn enqueue(&mut self, query: &Query) {
         let Some(due) = self.query_deadline(query) else { return };
-        let queue = if self.is_up(query) {
+        let queue = if self.is_probe_target_up(query) {
             &mut self.queue.high_priority
         } else {
             &mut self.queue.low_priority
@@ -331,15 +331,15 @@ impl ProbeScheduler {
     }
 
     /// Whether any check that uses `query` has the real server up.
-    fn is_up(&self, query: &Query) -> bool {
-        let subscribers = self.subscribers.get(query).into_iter().flatten();
+    fn is_probe_target_up(&self, query: &Query) -> bool {
+        let subscribers = self.servers_by_query.get(query).into_iter().flatten();
         let mut checks =
             subscribers.filter_map(|key| self.servers.get(key)).flat_map(|it| &it.checks);
         checks.any(|(candidate, check)| candidate == query && check.health() == Health::Up)
     }
 
     /// Returns the earliest deadline of a probe that may start, and that probe's priority. `High` wins a tie.
-    fn peek_next(&self) -> Option<(Mono, Priority)> {
+    fn peek_next_probe(&self) -> Option<(Mono, Priority)> {
         let due = |queue: &BTreeSet<(Mono, Query)>| queue.first().map(|(due, _)| *due);
         let low_priority = due(&self.queue.low_priority).filter(|_| {
             self.low_priority_in_flight < self.max_in_flight.div_ceil(LOW_PRIORITY_DIVISOR)
@@ -350,7 +350,7 @@ impl ProbeScheduler {
 
     /// Returns the earliest deadline among the checks that use `query`.
     fn query_deadline(&self, query: &Query) -> Option<Mono> {
-        let subscribers = self.subscribers.get(query)?.iter();
+        let subscribers = self.servers_by_query.get(query)?.iter();
         let checks = subscribers.filter_map(|key| self.servers.get(key)).flat_map(|it| &it.checks);
         checks
             .filter(|(candidate, _)| candidate == query)
@@ -361,7 +361,7 @@ impl ProbeScheduler {
     /// Returns when the next probe is due, or `None` if the scheduler only waits for results.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
-        self.peek_next().map(|(due, _)| due)
+        self.peek_next_probe().map(|(due, _)| due)
     }
 
     /// Starts and returns at most `limit` due probes. One [`ProbeScheduler::record`] or [`ProbeScheduler::postpone`]
@@ -369,7 +369,7 @@ impl ProbeScheduler {
     pub fn start(&mut self, now: Mono, limit: usize) -> Vec<Query> {
         let mut started = Vec::new();
         while started.len() < limit
-            && let Some((_, priority)) = self.peek_next().filter(|(due, _)| *due <= now)
+            && let Some((_, priority)) = self.peek_next_probe().filter(|(due, _)| *due <= now)
         {
             let queue = match priority {
                 Priority::High => &mut self.queue.high_priority,
@@ -389,7 +389,7 @@ impl ProbeScheduler {
     }
 
     fn for_each_check(&mut self, query: &Query, mut update: impl FnMut(&mut Check)) {
-        for key in self.subscribers.get(query).into_iter().flatten() {
+        for key in self.servers_by_query.get(query).into_iter().flatten() {
             if let Some(check) =
                 self.servers.get_mut(key).and_then(|server| server.check_mut(query))
             {
@@ -402,16 +402,17 @@ impl ProbeScheduler {
     /// any more.
     pub fn record(&mut self, query: &Query, result: &Result<(), String>, now: Mono) -> Vec<Change> {
         let mut changes = Vec::new();
-        for key in self.subscribers.get(query).into_iter().flatten() {
+        for key in self.servers_by_query.get(query).into_iter().flatten() {
             let Some(server) = self.servers.get_mut(key) else { continue };
-            let (before, has_multiple_checks) = (server.pending_change(), server.checks.len() > 1);
+            let (before, has_multiple_checks) =
+                (server.unreplicated_health_change(), server.checks.len() > 1);
             let Some(check) = server.check_mut(query) else { continue };
             let kind_name = query.settings.kind.name();
             let label_error = |reason: &String| {
                 if has_multiple_checks { format!("{kind_name}: {reason}") } else { reason.clone() }
             };
             check.record(result.as_ref().copied().map_err(label_error), now);
-            let pending = server.pending_change();
+            let pending = server.unreplicated_health_change();
             if pending == before {
                 continue;
             }
@@ -431,7 +432,7 @@ impl ProbeScheduler {
     #[must_use]
     pub fn weight_changes(&self, query: &Query, weight: Option<u32>) -> Vec<DynamicWeight> {
         let (true, Some(state)) = (query.settings.dynamic, &self.state) else { return Vec::new() };
-        let subscribers = self.subscribers.get(query).into_iter().flatten();
+        let subscribers = self.servers_by_query.get(query).into_iter().flatten();
         let changed = subscribers
             .filter(|(pool, address)| state.dynamic_weights().get(pool, *address) != weight);
         changed
@@ -481,7 +482,9 @@ impl ProbeScheduler {
     pub fn requeue_changes(&mut self, changes: Vec<HealthChange>) {
         for change in changes {
             let key = (change.pool.into(), change.real_server);
-            if let Some(pending) = self.servers.get(&key).and_then(ProbedServer::pending_change) {
+            if let Some(pending) =
+                self.servers.get(&key).and_then(ProbedServer::unreplicated_health_change)
+            {
                 self.pending_changes.insert(key, pending);
             }
         }
@@ -505,7 +508,7 @@ impl ProbeScheduler {
     }
 
     /// Returns how much later than this director the leader may detect a failure in `pool`.
-    pub(super) fn max_leader_lag(&self, pool: &str) -> Duration {
+    pub(super) fn max_leader_detection_lag(&self, pool: &str) -> Duration {
         let lag_of_check = match self.routed_pools.contains_key(pool) {
             // Both probe at the same rate.
             true => |check: &model::Check| check.interval.saturating_add(check.timeout),
@@ -523,7 +526,7 @@ impl ProbeScheduler {
         for ((pool, _), server) in &self.servers {
             let has_unknown =
                 server.checks.iter().any(|(_, check)| check.health() == Health::Unknown);
-            if has_unknown || server.pending_change().is_some() {
+            if has_unknown || server.unreplicated_health_change().is_some() {
                 *pools.entry(pool.to_string()).or_default() += 1;
             }
         }
@@ -531,8 +534,12 @@ impl ProbeScheduler {
     }
 
     /// Returns the pools and real servers that use the result of `query`.
-    pub fn subscribers(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
-        self.subscribers.get(query).into_iter().flatten().map(|(pool, address)| (&**pool, *address))
+    pub fn servers_using_query(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
+        self.servers_by_query
+            .get(query)
+            .into_iter()
+            .flatten()
+            .map(|(pool, address)| (&**pool, *address))
     }
 
     /// Returns every probed real server, once per pool.
@@ -542,7 +549,7 @@ impl ProbeScheduler {
 
     /// Returns the check settings of all scheduled probes.
     pub fn settings(&self) -> impl Iterator<Item = &Arc<model::Check>> {
-        self.subscribers.keys().map(|query| &query.settings)
+        self.servers_by_query.keys().map(|query| &query.settings)
     }
 }
 

@@ -35,7 +35,7 @@ impl ProbeScheduler {
             return None;
         }
         let mut groups = BTreeSet::new();
-        for (pool, _) in self.subscribers(query) {
+        for (pool, _) in self.servers_using_query(query) {
             groups.extend(&self.routed_pools.get(pool).filter(|it| !it.has_unrouted_group)?.groups);
         }
         let vips = groups.into_iter().filter_map(|group| state.document().vip(group));
@@ -45,7 +45,7 @@ impl ProbeScheduler {
         });
         let directors: BTreeSet<SocketAddr> = others.map(|it| it.member.grpc).collect();
         let (pool, real_server) =
-            self.subscribers(query).next().filter(|_| !directors.is_empty())?;
+            self.servers_using_query(query).next().filter(|_| !directors.is_empty())?;
         let checks = &self.servers.get(&(pool.into(), real_server))?.checks;
         let position = checks.iter().position(|(other, _)| other == query)?;
         Some(SecondOpinion { pool: pool.to_owned(), real_server, position, directors })

@@ -45,7 +45,7 @@ impl HealthViewTracker {
             let key = (pool.to_owned(), address);
             let since = previous.remove(&key).unwrap_or(now);
             self.0.insert(key, since);
-            if !self.is_persistent(scheduler, pool, address, now) {
+            if !self.is_disagreement_persistent(scheduler, pool, address, now) {
                 continue;
             }
             match disagreement {
@@ -68,7 +68,7 @@ impl HealthViewTracker {
     }
 
     /// Whether the real server's result has differed for longer than the leader needs to detect a change.
-    pub(super) fn is_persistent(
+    pub(super) fn is_disagreement_persistent(
         &self,
         scheduler: &ProbeScheduler,
         pool: &str,
@@ -76,14 +76,14 @@ impl HealthViewTracker {
         now: Mono,
     ) -> bool {
         let since = self.0.get(&(pool.to_owned(), address));
-        since.is_some_and(|since| now.since(*since) >= scheduler.max_leader_lag(pool))
+        since.is_some_and(|since| now.since(*since) >= scheduler.max_leader_detection_lag(pool))
     }
 }
 
 impl HealthView {
-    /// Subtracts the holder's uncommitted health changes, so that the view compares with the holder's results instead
-    /// of the log.
-    pub fn subtract_uncommitted(&mut self, uncommitted: &[Command]) {
+    /// Removes the differences that the holder's uncommitted health changes explain, because the log does not have
+    /// those changes yet.
+    pub fn subtract_uncommitted_changes(&mut self, uncommitted: &[Command]) {
         let changes = uncommitted.iter().flat_map(|command| {
             if let Command::Health(changes) = command { changes.as_slice() } else { &[] }
         });

@@ -170,7 +170,7 @@ fn ping_is_shared_by_all_ports_of_a_machine() {
 }
 
 #[test]
-fn brief_outage_counts_once_while_pools_are_added() {
+fn brief_outage_does_not_mark_server_down_while_pools_are_added() {
     let make_pools = |count: u32| {
         (0..count).map(|it| pool_with_check(&format!("p{it}"), tcp_check(3), &[80])).collect()
     };
@@ -181,7 +181,7 @@ fn brief_outage_counts_once_while_pools_are_added() {
         fleet.advance(Duration::from_millis(100), |_| Some("refused"));
     }
     fleet.advance(9 * SECOND, |_| None);
-    assert_eq!(fleet.state.faults().count(), 0);
+    assert_eq!(fleet.state.health_faults().count(), 0);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn all_checks_must_pass_and_fault_names_failing_check() {
 }
 
 #[test]
-fn new_servers_down_keeps_server_down_until_checks_pass() {
+fn new_server_stays_down_until_checks_pass_when_pool_requires_it() {
     let starts_down_pool = |name: &str, retries, ports: &[u16]| {
         let check = model::Check { rise: 3, ..tcp_check(retries) };
         Pool { new_servers: NewServers::Down, ..pool_with_check(name, check, ports) }
@@ -346,7 +346,7 @@ proptest! {
 }
 
 #[test]
-fn through_vip_check_probes_every_vip_and_all_must_pass() {
+fn check_through_vip_passes_only_when_every_vip_passes() {
     let check = model::Check { through: Through::Vip, ..tcp_check(0) };
     let mut fleet = TestFleet::new(vec![pool_with_check("web", check, &[80])]);
     assert_eq!(fleet.scheduler.deadline(), None, "no service has the pool");
@@ -384,7 +384,7 @@ fn through_vip_check_probes_every_vip_and_all_must_pass() {
 }
 
 #[test]
-fn probe_is_delegated_to_agent_for_by_agent_and_by_both() {
+fn probe_is_delegated_to_real_server_agent_when_check_selects_it() {
     let by = |by, port| model::Check { by, port: Some(port), ..tcp_check(0) };
     let mut pool = pool_with_check("web", by(By::Agent, 1), &[80]);
     pool.checks.extend([by(By::Both, 2), by(By::Director, 3)]);

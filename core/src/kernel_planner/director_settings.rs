@@ -95,14 +95,14 @@ pub(super) fn plan_director_settings(
 /// sync at the first (`ip_vs_sync_conn_needed`). The kernel requires a value below `sync_period`
 /// (`proc_do_sync_threshold`).
 fn sync_threshold(keep_connections: bool, sysctls: &BTreeMap<&'static str, i64>) -> Option<i64> {
-    let threshold = if keep_connections { 2 } else { kernel_default("sync_threshold") };
+    let threshold = if keep_connections { 2 } else { ipvs_sysctl_default("sync_threshold") };
     let period =
-        sysctls.get("sync_period").copied().unwrap_or_else(|| kernel_default("sync_period"));
+        sysctls.get("sync_period").copied().unwrap_or_else(|| ipvs_sysctl_default("sync_period"));
     let clamped = if period == 0 { threshold } else { threshold.min(period - 1) };
-    (clamped != kernel_default("sync_threshold")).then_some(clamped)
+    (clamped != ipvs_sysctl_default("sync_threshold")).then_some(clamped)
 }
 
-fn kernel_default(name: &str) -> i64 {
+fn ipvs_sysctl_default(name: &str) -> i64 {
     setting_named(name).map_or(0, |setting| setting.default)
 }
 

@@ -28,7 +28,7 @@ impl Named for Service {
     }
 }
 
-/// A list with lookup by name. The index is built lazily, because a caller with a correct position hint never needs it.
+/// A list with lookup by name. The name index is built lazily, because a lookup by position often suffices.
 pub(super) struct ByName<'a, T> {
     list: &'a [T],
     index: OnceCell<BTreeMap<&'a str, &'a T>>,
@@ -79,8 +79,7 @@ impl<'a> DocumentIndex<'a> {
         self.vips.get_with_hint(0, &service.vip)
     }
 
-    /// Returns `pool` followed by its sorry pools, in fallback order.
-    pub(super) fn tiers(&self, pool: &'a Pool) -> impl Iterator<Item = &'a Pool> {
+    pub(super) fn pool_and_sorry_pools(&self, pool: &'a Pool) -> impl Iterator<Item = &'a Pool> {
         tiers(pool, |name| self.pools.get(name))
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Assessment<'a> {
     pub(super) real_server: RealServer,
     /// The real server's node, or `None` if the real server is unmanaged.
     pub(super) node: Option<&'a Member>,
-    /// Whether the real server is in the IPVS table when its pool is active.
+    /// Whether the real server is in the IPVS table, provided that its pool is the one that gets new connections.
     pub(super) serving: bool,
     /// Whether the real server serves despite a failing health check.
     pub(super) kept_by_min_healthy: bool,
@@ -106,11 +106,12 @@ pub(super) fn assess_real_servers<'a>(
     let mixed = allows_mixed_families(state.document(), real_servers, vip);
     let routed_group = lookup.document_index.vip_group(service).filter(|group| group.is_routed());
     for listed in real_servers {
-        let listed = state.dynamic_weights().apply_to(&pool.name, listed);
+        let listed = state.dynamic_weights().with_dynamic_weight(&pool.name, listed);
         let name = Some(service.name.as_str());
         let drained = state.drained(&listed, name);
         let active_override = state.overridden(&listed);
-        let real_server = RealServer { weight: state.weight_of(&listed, name), ..listed };
+        let real_server =
+            RealServer { weight: state.weight_after_overrides(&listed, name), ..listed };
         let forwarding = service.forwarding_to(&real_server);
         if !can_serve_vip(service, &real_server, vip, mixed) {
             continue;
@@ -189,7 +190,7 @@ pub(super) fn assess_real_servers<'a>(
         // Removing the real server would make this director's hash order differ from the other directors'.
         let keeps_hash_position = routed_group.is_some()
             && !service.is_udp()
-            && state.is_checked_locally(&pool.name, assessment.real_server.socket_addr());
+            && state.has_no_replicated_fault(&pool.name, assessment.real_server.socket_addr());
         if missing > 0 && assessment.real_server.weight > 0 {
             (assessment.serving, assessment.kept_by_min_healthy) = (true, true);
             missing -= 1;
@@ -234,9 +235,9 @@ fn service_incompatibility(
 
 /// Returns why the node is not ready to serve `vip` as this real server, or `None` if it is ready.
 ///
-/// Only the items that this service needs are considered. A report without items for an earlier revision still confirms
-/// the settings that both revisions require. Otherwise, adding a VIP would empty every pool until each node has
-/// reported again.
+/// Only the settings that this service needs are considered. A readiness report for an earlier revision that has no
+/// per-setting results still confirms the settings that both revisions require. Otherwise, adding a VIP would empty
+/// every pool until each node has reported again.
 fn readiness_obstacle(
     lookup: &mut LookupCache<'_>,
     service: &Service,
@@ -281,7 +282,7 @@ fn readiness_obstacle(
     })
 }
 
-/// Returns why the node cannot be this real server with any local configuration, or `None` if it can.
+/// Returns why `node` cannot act as this real server however it is configured, or `None` if it can.
 fn node_incompatibility(
     lookup: &mut LookupCache<'_>,
     service: &Service,

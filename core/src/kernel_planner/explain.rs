@@ -24,7 +24,7 @@ pub struct ServiceView {
     pub scheduler: &'static str,
     /// All real servers of the primary pool, in pool order.
     pub real_servers: Vec<RealServerView>,
-    /// Describes the primary pool's available weight, if the pool serves below its quorum on at least one address.
+    /// Message with the primary pool's available and required weight, if it serves below its quorum on any address.
     pub shortage: Option<String>,
     /// The sorry pools, in fallback order.
     pub sorry: Vec<SorryView>,
@@ -58,7 +58,7 @@ pub struct RealServerView {
     /// One line on why the real server does not serve, serves despite a failing health check, or gets fewer or no new
     /// connections. Otherwise describes its override, if any.
     pub reason: Option<String>,
-    /// Whether the state is intentional: `reason`, if any, describes an operator's action and not a failure.
+    /// Whether the state is intended, such as a drain or override by an operator, and not caused by a failure.
     pub meant: bool,
     pub drained: bool,
 }
@@ -101,13 +101,13 @@ pub fn explain(state: &State) -> Vec<ServiceView> {
         let Some((vip, pool)) = lookup.document_index.vip_and_pool(index, service) else {
             continue;
         };
-        let pools: Vec<&Pool> = lookup.document_index.tiers(pool).collect();
+        let pools: Vec<&Pool> = lookup.document_index.pool_and_sorry_pools(pool).collect();
         let mut listings: Vec<(PoolViewBuilder, Option<String>)> =
             pools.iter().map(|_| (PoolViewBuilder::default(), None)).collect();
         let mut primary_shortage = None;
         for address in service.served(vip) {
             let tiers = sorry_pools::assess_tiers(&mut lookup, service, pool, address);
-            let shortage = tiers.first().map(sorry_pools::Tier::shortage_reason);
+            let shortage = tiers.first().map(sorry_pools::Tier::quorum_shortage_message);
             if tiers.first().is_some_and(|primary| primary.is_active && primary.is_below_quorum()) {
                 primary_shortage = primary_shortage.or_else(|| shortage.clone());
             }
@@ -201,7 +201,7 @@ pub fn real_server_availability(state: &State) -> Vec<RealServerAvailability> {
     availability
 }
 
-/// Merges a pool's per-address assessments into one view per real server.
+/// Merges the eligibility results for each of a service's addresses into one status per real server.
 #[derive(Default)]
 struct PoolViewBuilder {
     views: Vec<RealServerView>,
@@ -209,7 +209,7 @@ struct PoolViewBuilder {
 }
 
 impl PoolViewBuilder {
-    /// Adds the assessment for one service address. A failure on one address marks the real server as not serving.
+    /// Adds a real server's result for one service address. A failure on any address marks it as not serving.
     fn add(&mut self, assessment: Assessment<'_>) {
         let Assessment { real_server, node, serving, reason, is_intentional, inputs, .. } =
             assessment;

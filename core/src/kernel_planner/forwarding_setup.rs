@@ -174,7 +174,7 @@ pub(super) fn nat_sysctls(
     let mut sysctls = BTreeMap::new();
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
-        if !uses_nat(state, service, document_index.tiers(pool)) {
+        if !uses_nat(state, service, document_index.pool_and_sorry_pools(pool)) {
             continue;
         }
         let mut require = |name: String, value| sysctls.insert(Sysctl(name), Want::Exactly(value));

@@ -9,7 +9,7 @@ use crate::model::{NodeId, Vip};
 use crate::plan::{NodePlan, RealServerConfig, Table};
 use crate::state::State;
 
-/// Computes the desired kernel state of `node`. `is_holder` is true while its tenure is being prepared or is running.
+/// Computes the desired kernel state of `node`. `is_holder` is also true while the node prepares to take over.
 ///
 /// The plan of a non-member is empty, but callers must not tear anything down because of that: `lvs-agent leave` cleans
 /// up a removed machine, and a node with an empty log has no desired state yet. For repeated planning, use

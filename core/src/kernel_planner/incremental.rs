@@ -70,7 +70,6 @@ impl Change {
         self.revision |= later.revision;
     }
 
-    /// Whether the plan is unchanged.
     #[must_use]
     pub fn is_none(&self) -> bool {
         self.services.is_empty() && !self.others && !self.revision
@@ -100,7 +99,7 @@ impl IncrementalPlanner {
     /// Updates the plan to match [`plan_node`](super::plan_node()) for `state`, and returns what changed.
     pub fn update(&mut self, state: &Arc<State>, is_holder: bool) -> Change {
         if let Some(cached) = &mut self.cached
-            && let Some(change) = cached.try_update(self.node_id, state, is_holder)
+            && let Some(change) = cached.try_update_incrementally(self.node_id, state, is_holder)
         {
             return change;
         }
@@ -108,7 +107,7 @@ impl IncrementalPlanner {
         let plan =
             Arc::new(self.interfaces.plan(plan_from_scratch(&mut lookup, self.node_id, is_holder)));
         let nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index);
-        let (real_server_configs, reported) = lookup.into_results();
+        let (real_server_configs, reported) = lookup.into_configs_and_report_status();
         let unconfirmed_nodes = reported.into_iter().filter(|(_, is_current)| !is_current);
         let unconfirmed_nodes = unconfirmed_nodes.map(|(node, _)| node).collect();
         let change = self.cached.as_ref().map_or(
@@ -147,7 +146,7 @@ fn differs_outside_table(old: &NodePlan, new: &NodePlan) -> bool {
 impl CachedPlan {
     /// Applies a change that affects only individual services. Returns `None` if the change may affect more. The plan
     /// is then unchanged and must be recomputed from scratch.
-    fn try_update(
+    fn try_update_incrementally(
         &mut self,
         node_id: NodeId,
         state: &Arc<State>,
@@ -162,12 +161,12 @@ impl CachedPlan {
         let globals_unchanged = (is_holder == self.is_holder
             || self.plan.real_server.addresses.is_empty())
             && old_state.has_same_members(state)
-            && old_state.is_same_view(state)
+            && old_state.has_same_local_overlay(state)
             && old_document.vips == new_document.vips
             && old_document.fleet == new_document.fleet;
         let is_director = state.member(node_id).filter(|_| globals_unchanged)?.is_director();
 
-        let known_changes = changed_names_since(state, old_document);
+        let known_changes = changed_pools_and_services(state, old_document);
         let services = ServiceIndexes {
             old: ByName::new(&old_document.services),
             new: ByName::new(&new_document.services),
@@ -176,10 +175,10 @@ impl CachedPlan {
             old: ByName::new(&old_document.pools),
             new: ByName::new(&new_document.pools),
         };
-        let touched = self.touched_pools(&old_state, state, &pools, is_director);
+        let touched = self.possibly_changed_pools(&old_state, state, &pools, is_director);
         let same_document = Arc::ptr_eq(old_document, new_document);
         if same_document && touched.is_empty() {
-            return Some(self.apply_update(
+            return Some(self.replace_services(
                 state,
                 is_holder,
                 is_director,
@@ -194,8 +193,9 @@ impl CachedPlan {
         };
 
         // Changes to managed real servers need a full plan, because a node's configuration depends on all services.
-        let mut lookup = LookupCache::with_configs(state, self.real_server_configs.take());
-        let managed_addresses = lookup.managed_addresses();
+        let mut lookup =
+            LookupCache::with_real_server_configs(state, self.real_server_configs.take());
+        let managed_addresses = lookup.real_server_node_addresses();
         let mut old_keys: BTreeSet<ServiceKey> = BTreeSet::new();
         let mut table = Table::new();
         let mut affected_services: Vec<(usize, &Service)> = Vec::new();
@@ -263,7 +263,7 @@ impl CachedPlan {
         if affects_nat {
             self.nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index);
         }
-        let (real_server_configs, reported) = lookup.into_results();
+        let (real_server_configs, reported) = lookup.into_configs_and_report_status();
         self.real_server_configs = real_server_configs;
         for (node, is_current) in reported {
             match is_current {
@@ -271,12 +271,12 @@ impl CachedPlan {
                 false => self.unconfirmed_nodes.insert(node),
             };
         }
-        Some(self.apply_update(state, is_holder, is_director, table, &old_keys))
+        Some(self.replace_services(state, is_holder, is_director, table, &old_keys))
     }
 
     /// Replaces the services in `old_keys` with those in `table`, updates the director settings and returns what
     /// changed.
-    fn apply_update(
+    fn replace_services(
         &mut self,
         state: &Arc<State>,
         is_holder: bool,
@@ -316,8 +316,8 @@ impl CachedPlan {
         }
     }
 
-    /// Returns the names of the pools in which any real server's inputs may have changed.
-    fn touched_pools<'a>(
+    /// Returns the names of the pools in which a real server's eligibility or weight may have changed.
+    fn possibly_changed_pools<'a>(
         &self,
         old_state: &'a State,
         state: &'a State,
@@ -327,7 +327,7 @@ impl CachedPlan {
         let (old_document, new_document) = (old_state.document(), state.document());
         let mut touched = BTreeSet::new();
         if !Arc::ptr_eq(old_document, new_document) {
-            match changed_names_since(state, old_document) {
+            match changed_pools_and_services(state, old_document) {
                 Some((changed, _)) => touched.extend(changed.iter().map(String::as_str)),
                 None => {
                     let changed = new_document.pools.iter().enumerate().filter(|(index, pool)| {
@@ -338,14 +338,14 @@ impl CachedPlan {
             }
         }
         for (left, right) in [(old_state, state), (state, old_state)] {
-            let discovered = left.discoveries().filter(|(pool, discovery)| {
+            let discovered = left.discovery_results().filter(|(pool, discovery)| {
                 right.discovered(pool).is_none_or(|it| {
                     (&it.real_servers, &it.unhealthy)
                         != (&discovery.real_servers, &discovery.unhealthy)
                 })
             });
             touched.extend(discovered.map(|(pool, _)| pool));
-            let faults = left.faults().filter(|(pool, real_server, fault)| {
+            let faults = left.health_faults().filter(|(pool, real_server, fault)| {
                 right.health_fault(pool, *real_server) != Some(fault)
             });
             touched.extend(faults.map(|(pool, ..)| pool));
@@ -404,13 +404,12 @@ impl CachedPlan {
     }
 }
 
-/// Returns the names of the pools and of the services that changed since `old_document`, if the state recorded that
-/// step.
-fn changed_names_since<'a>(
+/// Returns the names of the changed pools and services, or `None` if `state` has no diff from `old_document`.
+fn changed_pools_and_services<'a>(
     state: &'a State,
     old_document: &Arc<Document>,
 ) -> Option<(&'a BTreeSet<String>, &'a BTreeSet<String>)> {
-    state.document_diff().since(old_document)
+    state.document_diff().changed_pools_and_services(old_document)
 }
 
 struct ServiceIndexes<'a> {
@@ -438,8 +437,8 @@ fn pool_tiers<'a>(
 #[derive(PartialEq, Eq)]
 struct ManagedRealServers {
     real_servers: Vec<(RealServerEndpoint, Forwarding)>,
-    /// Whether the pool has IPv4 and IPv6 real servers. A VIP uses real servers of the other version only if the pool
-    /// has none of the VIP's version.
+    /// Whether the pool has real servers of each IP version, as `[IPv4, IPv6]`. A VIP uses those of the other version
+    /// only if the pool has none of its own.
     has_ip_version: [bool; 2],
 }
 

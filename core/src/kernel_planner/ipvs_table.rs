@@ -45,8 +45,8 @@ pub(super) fn service_key(service: &Service, address: IpAddr) -> ServiceKey {
     }
 }
 
-/// `keep_connections` is true if connections must survive a failover or drain. `has_zero_weight` is true if any real
-/// server has weight 0.
+/// Builds the IPVS scheduler, flags and persistence settings of a service. `keep_connections` is true if connections
+/// must survive a failover or drain, `has_zero_weight` if any real server has weight 0.
 fn service_spec(
     service: &Service,
     address: IpAddr,
@@ -82,8 +82,8 @@ fn service_spec(
     }
 }
 
-/// Returns the IPVS destinations and their resting weights. Real servers of inactive pools and unhealthy real servers
-/// have weight 0 if they stay for their open connections.
+/// Returns the IPVS destinations, and the weights that `mh` hashes with for those of weight 0. Unhealthy real servers
+/// and those of inactive pools have weight 0 if they stay for their open connections.
 fn plan_destinations<'a>(
     lookup: &mut LookupCache<'a>,
     service: &Service,

@@ -27,7 +27,7 @@ pub fn required_listen_addresses(state: &State, member: &Member) -> BTreeSet<Lis
     {
         let Listen::Port { protocol, port: 1.. } = service.listen else { continue };
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
-        for pool in document_index.tiers(pool) {
+        for pool in document_index.pool_and_sorry_pools(pool) {
             let real_servers = state.real_servers(pool);
             for real_server in real_servers
                 .iter()

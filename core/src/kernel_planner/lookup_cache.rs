@@ -16,8 +16,8 @@ use crate::state::{Revision, State};
 pub(super) struct LookupCache<'a> {
     pub(super) state: &'a State,
     pub(super) document_index: DocumentIndex<'a>,
-    real_server_nodes: BTreeMap<IpAddr, &'a Member>,
-    directors: BTreeMap<IpAddr, &'a Member>,
+    real_server_nodes_by_address: BTreeMap<IpAddr, &'a Member>,
+    directors_by_address: BTreeMap<IpAddr, &'a Member>,
     /// The configuration that each node's readiness report refers to. Filled lazily.
     reported_configs: BTreeMap<NodeId, ReportedConfig>,
     /// The required configuration of every real server node. Computed on first use.
@@ -38,31 +38,31 @@ pub(super) enum ReportedConfig {
 
 impl<'a> LookupCache<'a> {
     pub(super) fn new(state: &'a State) -> Self {
-        Self::with_configs(state, None)
+        Self::with_real_server_configs(state, None)
     }
 
     /// Creates a cache that reuses configurations from an earlier pass. They must still be valid for the current
     /// document.
-    pub(super) fn with_configs(
+    pub(super) fn with_real_server_configs(
         state: &'a State,
         real_server_configs: Option<RealServerConfigs>,
     ) -> Self {
-        let mut real_server_nodes = BTreeMap::new();
+        let mut real_server_nodes_by_address = BTreeMap::new();
         for member in state.members().filter(|member| member.is_real_server()) {
             for &address in &member.addresses {
-                real_server_nodes.entry(address).or_insert(member);
+                real_server_nodes_by_address.entry(address).or_insert(member);
             }
         }
         let document_index = DocumentIndex::new(state.document());
         let directors = state.members().filter(|member| member.is_director());
-        let directors = directors
+        let directors_by_address = directors
             .flat_map(|it| it.addresses.iter().map(move |address| (*address, it)))
             .collect();
         Self {
             state,
             document_index,
-            real_server_nodes,
-            directors,
+            real_server_nodes_by_address,
+            directors_by_address,
             reported_configs: BTreeMap::new(),
             real_server_configs,
             previous_revision: None,
@@ -71,11 +71,11 @@ impl<'a> LookupCache<'a> {
 
     /// Returns the node with the real server role that owns `address`.
     pub(super) fn real_server_node_at(&self, address: IpAddr) -> Option<&'a Member> {
-        self.real_server_nodes.get(&address).copied()
+        self.real_server_nodes_by_address.get(&address).copied()
     }
 
     pub(super) fn director_at(&self, address: IpAddr) -> Option<&'a Member> {
-        self.directors.get(&address).copied()
+        self.directors_by_address.get(&address).copied()
     }
 
     /// Returns the real server configuration that the current document requires of `node`.
@@ -101,9 +101,11 @@ impl<'a> LookupCache<'a> {
         &self.reported_configs[&node.id]
     }
 
-    /// Returns the results for reuse in the next pass: the real server configurations, and whether each readiness
-    /// report that was looked up is current.
-    pub(super) fn into_results(self) -> (Option<RealServerConfigs>, BTreeMap<NodeId, bool>) {
+    /// Returns the real server configurations for reuse and, for each node that was looked up, whether its readiness
+    /// report matches the current document.
+    pub(super) fn into_configs_and_report_status(
+        self,
+    ) -> (Option<RealServerConfigs>, BTreeMap<NodeId, bool>) {
         let reported = self
             .reported_configs
             .into_iter()
@@ -111,9 +113,8 @@ impl<'a> LookupCache<'a> {
         (self.real_server_configs, reported.collect())
     }
 
-    /// Returns the addresses of all members with the real server role.
-    pub(super) fn managed_addresses(&self) -> BTreeSet<IpAddr> {
-        self.real_server_nodes.keys().copied().collect()
+    pub(super) fn real_server_node_addresses(&self) -> BTreeSet<IpAddr> {
+        self.real_server_nodes_by_address.keys().copied().collect()
     }
 
     /// Returns the configuration with `digest` that an earlier revision required of `node`, if any.

@@ -44,7 +44,7 @@ pub(super) fn plan_real_server_configs<'a>(
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         // Real servers of a sorry pool must be ready before the pool becomes active.
-        for pool in document_index.tiers(pool) {
+        for pool in document_index.pool_and_sorry_pools(pool) {
             let real_servers = state.real_servers(pool);
             for real_server in real_servers {
                 let owners = owners.get(&real_server.address).into_iter().flatten();

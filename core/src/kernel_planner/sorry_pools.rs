@@ -14,7 +14,7 @@ pub(super) struct Tier<'a> {
     pub(super) pool: &'a Pool,
     /// Whether this pool gets the new connections.
     pub(super) is_active: bool,
-    /// The pool's real servers, adjusted for whether the pool is active.
+    /// The eligibility and weight of each real server, adjusted for whether the pool is active.
     pub(super) assessments: Vec<Assessment<'a>>,
     /// Total weight of the real servers that are up and accept new connections.
     available_weight: u64,
@@ -44,11 +44,11 @@ pub(super) fn assess_tiers<'a>(
     pool: &'a Pool,
     vip: IpAddr,
 ) -> Vec<Tier<'a>> {
-    let pools: Vec<&Pool> = lookup.document_index.tiers(pool).collect();
+    let pools: Vec<&Pool> = lookup.document_index.pool_and_sorry_pools(pool).collect();
     let mut tiers: Vec<Tier<'_>> =
         pools.into_iter().map(|pool| Tier::new(lookup, service, pool, vip)).collect();
     // `min_by_key` returns the first of equally ranked pools.
-    let best = tiers.iter().enumerate().min_by_key(|(_, tier)| tier.rank());
+    let best = tiers.iter().enumerate().min_by_key(|(_, tier)| tier.health_rank());
     let best = best.map_or(0, |(index, _)| index);
     for (index, tier) in tiers.iter_mut().enumerate() {
         if index == best {
@@ -72,7 +72,7 @@ impl<'a> Tier<'a> {
         Self { pool, is_active: false, assessments, available_weight, quorum_weight }
     }
 
-    fn rank(&self) -> PoolRank {
+    fn health_rank(&self) -> PoolRank {
         if self.available_weight >= self.quorum_weight {
             PoolRank::Quorate
         } else if self.available_weight > 0 {
@@ -85,16 +85,15 @@ impl<'a> Tier<'a> {
     }
 
     pub(super) fn is_quorate(&self) -> bool {
-        self.rank() == PoolRank::Quorate
+        self.health_rank() == PoolRank::Quorate
     }
 
     /// Whether some real servers are up, but too few for the quorum.
     pub(super) fn is_below_quorum(&self) -> bool {
-        self.rank() == PoolRank::BelowQuorum
+        self.health_rank() == PoolRank::BelowQuorum
     }
 
-    /// Describes why the pool lacks its quorum.
-    pub(super) fn shortage_reason(&self) -> String {
+    pub(super) fn quorum_shortage_message(&self) -> String {
         let Self { pool, available_weight, quorum_weight, .. } = self;
         let name = &pool.name;
         match available_weight {
@@ -132,7 +131,7 @@ impl<'a> Tier<'a> {
     /// Stops new connections to the pool. With `keep_connections`, real servers stay in the table with weight 0.
     /// `drains_on_failure` extends that to unhealthy ones.
     fn deactivate(&mut self, keep_connections: bool, drains_on_failure: bool) {
-        let shortage = self.shortage_reason();
+        let shortage = self.quorum_shortage_message();
         for assessment in &mut self.assessments {
             let was_ready = assessment.serving
                 && assessment.is_intentional

@@ -292,7 +292,7 @@ fn real_server_gets_vip_on_lo_and_arp_sysctls() {
 }
 
 #[test]
-fn dual_role_node_forwards_its_lo_vips_only_as_holder() {
+fn dual_role_node_forwards_vips_it_serves_only_when_it_is_holder() {
     let mut document = reference_document();
     document.vips.push(vip("mail", &[110], &[]));
     document.pools.push(pool("mail", &[real_server_at(3, 1)]));
@@ -478,7 +478,7 @@ fn adding_vip_keeps_existing_services_populated() {
 }
 
 #[test]
-fn readiness_survives_revision_with_same_real_server_config() {
+fn real_servers_stay_ready_when_revision_does_not_change_their_config() {
     let mut fleet = TestFleet::with_ready_nodes(reference_document());
     let mut document = reference_document();
     document.services[0].scheduler = Scheduler::Rr;
@@ -502,7 +502,7 @@ fn real_server_is_ready_only_when_all_group_addresses_are_confirmed() {
 }
 
 #[test]
-fn each_address_family_gets_services_except_link_local_addresses() {
+fn ipv4_and_ipv6_vips_get_ipvs_services_unless_link_local() {
     let v6 = |last: u16| IpAddr::from([0xfd00, 3, 0, 0, 0, 0, 0, last]);
     let mut document = reference_document();
     document.vips[0].addresses.push(v6(0x100));
@@ -589,7 +589,7 @@ fn election_rank_orders_by_preference_then_id_with_witnesses_last() {
 }
 
 #[test]
-fn real_server_config_digest_is_stable_and_distinct() {
+fn real_server_config_digest_is_stable_and_differs_between_configs() {
     let fleet = TestFleet::new(reference_document());
     let config = plan_node(&fleet.state, WEB_1, false).real_server;
     assert_eq!(format!("{:016x}", config.digest()), "41df73f257a2e0f3", "log entries hold it");
@@ -604,8 +604,8 @@ fn real_server_config_digest_is_stable_and_distinct() {
     assert_eq!(digests.len(), configs.len());
 }
 
-/// This applies to holders and standbys, whether or not they are real servers. The real server configuration is
-/// unaffected, and loop prevention still applies only to real servers.
+/// Holders and standbys both get the VIPs on `lo`. Their real server configuration and IPVS table are the same as with
+/// `attach: address`.
 #[test]
 fn responder_mode_puts_vips_on_lo_of_every_director() {
     let mut document = reference_document();

@@ -46,7 +46,7 @@ pub struct WeightExplanation {
 /// One condition that a real server must meet to get new connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExplanationStep {
-    /// The kind of step: `weight`, `drain`, `override`, `check`, `agent`, `pool` or `vip`.
+    /// The condition that is examined: `weight`, `drain`, `override`, `check`, `agent`, `pool` or `vip`.
     pub name: &'static str,
     /// Whether this step blocks new connections.
     pub holds_back: bool,
@@ -77,7 +77,7 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
     let mut lookup = LookupCache::new(state);
     let (index, service) = find_service(state, service)?;
     let (vip, pool) = lookup.document_index.vip_and_pool(index, service)?;
-    let pools: Vec<&Pool> = lookup.document_index.tiers(pool).collect();
+    let pools: Vec<&Pool> = lookup.document_index.pool_and_sorry_pools(pool).collect();
     let mut explanations: Vec<(PoolExplanation, BTreeMap<SocketAddr, WeightExplanation>)> =
         Vec::new();
     for address in service.served(vip) {
@@ -85,9 +85,9 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
         let active_index = tiers.iter().position(|tier| tier.is_active).unwrap_or_default();
         for (position, tier) in tiers.iter().enumerate() {
             let reason = match position.cmp(&active_index) {
-                std::cmp::Ordering::Less => tier.shortage_reason(),
+                std::cmp::Ordering::Less => tier.quorum_shortage_message(),
                 std::cmp::Ordering::Equal if position == 0 => String::new(),
-                std::cmp::Ordering::Equal => tiers[0].shortage_reason(),
+                std::cmp::Ordering::Equal => tiers[0].quorum_shortage_message(),
                 std::cmp::Ordering::Greater => {
                     format!("pool {} is active", tiers[active_index].pool.name)
                 }
@@ -122,7 +122,7 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
                 by_address.remove(&real_server.socket_addr()).unwrap_or_else(|| {
                     let socket_addr = real_server.socket_addr();
                     let links = vec![
-                        weight_step(state, pool, real_server.weight, socket_addr),
+                        explain_weight_source(state, pool, real_server.weight, socket_addr),
                         ExplanationStep::blocking("vip", family_mismatch_reason(socket_addr), ""),
                     ];
                     WeightExplanation { address: socket_addr, node: None, weight: None, links }
@@ -216,19 +216,19 @@ fn explain_real_server(
     let weight = match verdict {
         Some(Verdict::Weight(_)) => ExplanationStep::passing(
             "weight",
-            weight_step(state, tier.pool, inputs.listed_weight, socket_addr).what,
+            explain_weight_source(state, tier.pool, inputs.listed_weight, socket_addr).what,
         ),
         Some(Verdict::Up | Verdict::Down) | None => {
-            weight_step(state, tier.pool, inputs.listed_weight, socket_addr)
+            explain_weight_source(state, tier.pool, inputs.listed_weight, socket_addr)
         }
     };
     let active_override = inputs.active_override.zip(state.overridden_at(real_server));
     let mut links = vec![weight, drain];
     links.extend(
         active_override
-            .map(|(active_override, place)| override_step(active_override, &place.to_string())),
+            .map(|(active_override, place)| explain_override(active_override, &place.to_string())),
     );
-    links.push(health_check_step(
+    links.push(explain_health_checks(
         state,
         tier,
         inputs.health_failure,
@@ -236,7 +236,7 @@ fn explain_real_server(
         verdict,
         (socket_addr, node.is_some()),
     ));
-    links.push(agent_step(state, inputs.obstacle.as_ref(), node.map(|node| &node.name)));
+    links.push(explain_machine_setup(state, inputs.obstacle.as_ref(), node.map(|node| &node.name)));
     links.push(pool);
     WeightExplanation {
         address: socket_addr,
@@ -254,7 +254,7 @@ fn describe_drain(drain: &Drain, service: Option<&str>) -> String {
     format!("drained{scope} by {author} at {}{message_suffix}", text::time(*unix_ms))
 }
 
-fn override_step(active_override: &Override, target: &str) -> ExplanationStep {
+fn explain_override(active_override: &Override, target: &str) -> ExplanationStep {
     match active_override.verdict {
         Verdict::Weight(0) | Verdict::Down => {
             let remedy = format!("clear it with `lvsctl override {target} --clear`");
@@ -266,8 +266,12 @@ fn override_step(active_override: &Override, target: &str) -> ExplanationStep {
     }
 }
 
-/// Returns the step that describes the source of the weight.
-fn weight_step(state: &State, pool: &Pool, weight: u32, address: SocketAddr) -> ExplanationStep {
+fn explain_weight_source(
+    state: &State,
+    pool: &Pool,
+    weight: u32,
+    address: SocketAddr,
+) -> ExplanationStep {
     let (origin, remedy) = match &pool.source {
         _ if state.dynamic_weights().get(&pool.name, address) == Some(weight) => (
             "from the exit status of its health check".to_owned(),
@@ -317,7 +321,7 @@ fn down_since_suffix(state: &State, matches_event: impl Fn(&Event) -> bool) -> S
     down_event.map_or_else(String::new, |event| format!(", since {}", text::time(event.unix_ms)))
 }
 
-/// Formats a health check's kind and, unless only directors run it, its runner: `tcp by its agent`.
+/// Formats a health check's kind and, unless only directors run it, where it runs: `tcp by its agent`.
 fn describe_check(check: &Check, has_agent: bool) -> String {
     let runner = match check.by {
         By::Agent if has_agent => " by its agent",
@@ -327,8 +331,8 @@ fn describe_check(check: &Check, has_agent: bool) -> String {
     format!("{}{runner}", check.kind.name())
 }
 
-/// Returns the step for the pool's health checks. `verdict` is an operator's override, which may replace the result.
-fn health_check_step(
+/// Explains a real server's health check result. `verdict` is an operator's override, which may replace it.
+fn explain_health_checks(
     state: &State,
     tier: &Tier<'_>,
     fault: Option<&Unhealthy>,
@@ -389,8 +393,7 @@ fn health_check_step(
     }
 }
 
-/// Returns the step that reports whether the real server's machine is set up.
-fn agent_step(
+fn explain_machine_setup(
     state: &State,
     obstacle: Option<&Obstacle>,
     node: Option<&NodeName>,

@@ -8,12 +8,12 @@ use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, RealServer, Scheduler, Service};
 use crate::state::State;
 
-/// Scales the weights of one pool in one service.
+/// Converts one pool's configured weights to IPVS weights, allowing for slow start and the scheduler's hash size.
 pub(super) struct WeightScaler<'a> {
     state: &'a State,
     pool: &'a Pool,
-    /// Numerator and denominator applied to a weight in tenths.
-    scale: (u64, u64),
+    /// `(numerator, denominator)` that converts a weight times its slow start tenths to an IPVS weight.
+    scale_ratio: (u64, u64),
     max_listed_weight: u32,
 }
 
@@ -33,7 +33,7 @@ impl<'a> WeightScaler<'a> {
         };
         // Use a quarter of the hash table, so that the last, incomplete round has little effect.
         let scale_to_fit = |slots: u64| (slots, slots.max(total_tenths()));
-        let scale = if pool.slow_start.is_none()
+        let scale_ratio = if pool.slow_start.is_none()
             || (service.scheduler == Scheduler::Sh && !has_slow_start_in_progress())
         {
             (1, FULL_WEIGHT_TENTHS.into())
@@ -44,7 +44,7 @@ impl<'a> WeightScaler<'a> {
         } else {
             (1, 1)
         };
-        Self { state, pool, scale, max_listed_weight: listed_weights().max().unwrap_or(0) }
+        Self { state, pool, scale_ratio, max_listed_weight: listed_weights().max().unwrap_or(0) }
     }
 
     /// Returns the real server's IPVS weight for when its pool is active.
@@ -53,21 +53,21 @@ impl<'a> WeightScaler<'a> {
         if real_server.weight == 0 {
             0
         } else {
-            self.scaled(real_server.weight, share.unwrap_or(FULL_WEIGHT_TENTHS))
+            self.scale_weight(real_server.weight, share.unwrap_or(FULL_WEIGHT_TENTHS))
         }
     }
 
     /// Returns the weight that `mh` hashes with for a real server of weight 0. This is its weight before the drain, so
     /// that no other client moves. If `listed_weight` is 0, uses the pool's highest weight.
     pub(super) fn resting_weight(&self, listed_weight: u32) -> u32 {
-        self.scaled(
+        self.scale_weight(
             if listed_weight == 0 { self.max_listed_weight } else { listed_weight },
             FULL_WEIGHT_TENTHS,
         )
     }
 
-    fn scaled(&self, weight: u32, tenths: u8) -> u32 {
-        let (numerator, denominator) = self.scale;
+    fn scale_weight(&self, weight: u32, tenths: u8) -> u32 {
+        let (numerator, denominator) = self.scale_ratio;
         let scaled = u64::from(weight) * u64::from(tenths) * numerator / denominator;
         u32::try_from(scaled).unwrap_or(u32::MAX).clamp(1, i32::MAX.unsigned_abs())
     }

@@ -25,18 +25,18 @@ const LATE_RENEWAL_WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct RenewalHistory {
-    /// Start of the lease that the last heartbeat found nearly expired. Its renewal is still outstanding.
-    low_lease_granted_at: Option<Mono>,
+    /// When the current lease was granted, if the last heartbeat found it nearly expired and not yet renewed.
+    expiring_lease_granted_at: Option<Mono>,
     /// Time of the last late renewal that has not yet led to a longer promise.
-    late_renewal_at: Option<Mono>,
+    last_late_renewal_at: Option<Mono>,
     /// Start of the window over which `max_lease_age` is measured. `None`: it starts at the next heartbeat.
     window_started_at: Option<Mono>,
     /// Highest age of the lease at any heartbeat in the current window.
     max_lease_age: Duration,
     /// The last term in which the lease expired or was never won.
-    pub(super) expired_term: u64,
+    pub(super) last_expired_term: u64,
     /// The last term whose expiry lengthened the promise. One delay makes many ACKs late, so each term counts once.
-    lengthened_term: u64,
+    last_lengthened_term: u64,
 }
 
 impl RenewalHistory {
@@ -51,11 +51,11 @@ impl RenewalHistory {
         let window_start = *self.window_started_at.get_or_insert(now);
         self.max_lease_age = self.max_lease_age.max(now.since(granted_at));
         if expires_at.remaining(now) < span.lease * LATE_RENEWAL_PERCENT / 100 {
-            let previous_grant = self.low_lease_granted_at.replace(granted_at);
+            let previous_grant = self.expiring_lease_granted_at.replace(granted_at);
             let renewed = previous_grant.is_some_and(|previous_grant| previous_grant < granted_at);
             return if renewed { self.record_late_renewal(now, span, limits) } else { None };
         }
-        if self.low_lease_granted_at.take().is_some() {
+        if self.expiring_lease_granted_at.take().is_some() {
             return self.record_late_renewal(now, span, limits);
         }
         let shorter = Span::from_promise((span.promise * 9 / 10).max(limits.floor));
@@ -64,21 +64,21 @@ impl RenewalHistory {
             return None;
         }
         let has_headroom = self.max_lease_age <= shorter.lease / 2;
-        self.reset_window();
+        self.reset_lease_age_window();
         has_headroom.then_some(shorter)
     }
 
     fn record_late_renewal(&mut self, now: Mono, span: Span, limits: Adaptive) -> Option<Span> {
-        self.reset_window();
-        let Some(previous_at) = self.late_renewal_at else {
-            self.late_renewal_at = Some(now);
+        self.reset_lease_age_window();
+        let Some(previous_at) = self.last_late_renewal_at else {
+            self.last_late_renewal_at = Some(now);
             return None;
         };
         if now < previous_at.after(span.lease) {
             // Both late renewals belong to one disturbance.
             return None;
         }
-        self.late_renewal_at = Some(now);
+        self.last_late_renewal_at = Some(now);
         if now <= previous_at.after(LATE_RENEWAL_WINDOW) {
             self.lengthen_promise(span, limits)
         } else {
@@ -87,41 +87,41 @@ impl RenewalHistory {
     }
 
     /// Records that a delay, not a cut link, made the lease of `term` expire. Returns the new durations, if any.
-    pub(super) fn record_late_expiry(
+    pub(super) fn record_expiry_caused_by_delay(
         &mut self,
         term: u64,
         span: Span,
         limits: Adaptive,
     ) -> Option<Span> {
-        let previous_term = std::mem::replace(&mut self.lengthened_term, term);
+        let previous_term = std::mem::replace(&mut self.last_lengthened_term, term);
         if previous_term < term { self.lengthen_promise(span, limits) } else { None }
     }
 
     fn lengthen_promise(&mut self, span: Span, limits: Adaptive) -> Option<Span> {
-        let Self { expired_term, lengthened_term, .. } = *self;
-        *self = Self { expired_term, lengthened_term, ..Self::default() };
+        let Self { last_expired_term, last_lengthened_term, .. } = *self;
+        *self = Self { last_expired_term, last_lengthened_term, ..Self::default() };
         let longer = (span.promise * 3 / 2).min(limits.ceiling);
         (longer > span.promise).then(|| Span::from_promise(longer))
     }
 
-    fn reset_window(&mut self) {
+    fn reset_lease_age_window(&mut self) {
         (self.window_started_at, self.max_lease_age) = (None, Duration::ZERO);
     }
 
     /// Records that an expired lease was renewed, so that another expiry in the same term counts again.
-    pub(super) fn record_resume(&mut self) {
-        (self.expired_term, self.lengthened_term) = (0, 0);
+    pub(super) fn record_renewal_after_expiry(&mut self) {
+        (self.last_expired_term, self.last_lengthened_term) = (0, 0);
     }
 
     /// Discards the lease ages measured in earlier tenures.
     pub(super) fn begin_tenure(&mut self) {
-        self.reset_window();
-        self.low_lease_granted_at = None;
+        self.reset_lease_age_window();
+        self.expiring_lease_granted_at = None;
     }
 
     /// Records that the lease of `term` expired or was never won.
     pub(super) fn record_expiry(&mut self, term: u64) {
-        self.expired_term = term;
+        self.last_expired_term = term;
     }
 }
 
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_is_never_longer_than_the_ceiling() {
+    fn promise_never_grows_beyond_the_configured_maximum() {
         let late = [1_999, 25].into_iter().cycle().take(100);
         // An age of 1999 ms is late even for the longest lease, 1790 ms.
         let (span, changes) = run_heartbeats(late, Span::from_promise(ms(200)));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_quiet_minutes_shorten_the_promise_step_by_step_to_the_floor() {
+    fn promise_shrinks_towards_the_minimum_after_each_ten_minutes_of_early_renewals() {
         let minutes = |minutes: u64, age: u64| {
             let beats = 60_000 * minutes / 25;
             std::iter::repeat_n(age, usize::try_from(beats).unwrap())
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_is_not_shortened_below_twice_the_highest_observed_age() {
+    fn lease_duration_stays_at_least_twice_the_longest_time_between_renewals() {
         let minutes = 60_000 * 300 / 12;
         // An occasional age of 60 ms requires L of at least 120 ms, and so P of at least 145 ms.
         let ages = (0..minutes).map(|beat| if beat % 4_000 == 0 { 60 } else { 25 });
@@ -223,12 +223,18 @@ mod tests {
     fn expiry_caused_by_delay_lengthens_the_promise_once_per_term() {
         let mut history = RenewalHistory::default();
         let span = Span::from_promise(ms(200));
-        assert_eq!(history.record_late_expiry(7, span, LIMITS), Some(Span::from_promise(ms(300))));
         assert_eq!(
-            history.record_late_expiry(7, span, LIMITS),
+            history.record_expiry_caused_by_delay(7, span, LIMITS),
+            Some(Span::from_promise(ms(300)))
+        );
+        assert_eq!(
+            history.record_expiry_caused_by_delay(7, span, LIMITS),
             None,
             "once for all that came late"
         );
-        assert_eq!(history.record_late_expiry(8, Span::from_promise(LIMITS.ceiling), LIMITS), None);
+        assert_eq!(
+            history.record_expiry_caused_by_delay(8, Span::from_promise(LIMITS.ceiling), LIMITS),
+            None
+        );
     }
 }

@@ -7,26 +7,27 @@ use super::{Effect, Effects, Lease};
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// Whether the thread was stalled: it woke more than P/20 after `due`.
+/// Whether the thread was stalled: it woke more than a twentieth of the promise duration after `due`.
 pub(super) fn was_stalled(due: Mono, now: Mono, promise: Duration) -> bool {
     now.since(due) > promise / 20
 }
 
 impl Lease {
-    /// The P that scales election timers: this node's, or the last holder's if longer. Slow links slow elections.
+    /// The promise duration that scales election timers: this node's, or the last holder's if that is longer.
     fn effective_promise_duration(&self) -> Duration {
         self.span().promise.max(self.campaign_timers.holder_promise_duration)
     }
 
     /// Extra delay before this node campaigns, so that more preferred nodes go first.
-    fn campaign_stagger(&self) -> Duration {
+    fn campaign_delay_for_rank(&self) -> Duration {
         let timing = &self.config.timing;
         let mut stagger = timing.stagger_first;
         if self.campaign_timers.successor_hint != Some(self.config.id) {
             let successor_offset = u32::from(self.campaign_timers.successor_hint.is_some());
-            stagger += timing.stagger_step * (u32::from(self.standing.rank) + successor_offset);
+            stagger += timing.stagger_step
+                * (u32::from(self.eligibility_and_rank.rank) + successor_offset);
         }
-        if !self.standing.eligible {
+        if !self.eligibility_and_rank.eligible {
             stagger += timing.stagger_witness;
         }
         stagger
@@ -35,20 +36,22 @@ impl Lease {
     /// Returns the time of this node's next campaign, or `None` if it is the leader or not a voter.
     pub(super) fn next_campaign_at(&self) -> Option<Mono> {
         let me = self.config.id;
-        if !self.voters.contains(me) || self.raft.leader == Some(me) || self.tenure.is_some() {
+        if !self.voters.contains(me) || self.raft_view.leader == Some(me) || self.tenure.is_some() {
             return None;
         }
-        let promised_until = self.promise.map_or(Mono(0), |promise| promise.until);
+        let promised_until = self.granted_promise.map_or(Mono(0), |promise| promise.until);
         let mut at = self
             .campaign_timers
             .earliest_campaign_at
             .max(promised_until)
             .max(self.restart_wait_until);
-        if !self.standing.eligible {
+        if !self.eligibility_and_rank.eligible {
             // Campaign only if there is no leader, so that a fleet with no eligible director keeps a stable one.
-            let leader_timeout_at =
-                self.campaign_timers.leader_contact_at.after(self.effective_promise_duration());
-            at = at.max(leader_timeout_at.after(self.campaign_stagger()));
+            let leader_timeout_at = self
+                .campaign_timers
+                .last_leader_contact_at
+                .after(self.effective_promise_duration());
+            at = at.max(leader_timeout_at.after(self.campaign_delay_for_rank()));
         }
         Some(at)
     }
@@ -56,7 +59,7 @@ impl Lease {
     pub(super) fn campaign_if_due(&mut self, now: Mono, out: &mut Effects) {
         let Some(at) = self.next_campaign_at().filter(|at| *at <= now) else { return };
         if was_stalled(at, now, self.effective_promise_duration())
-            && !std::mem::replace(&mut self.campaign_timers.stall_wait_used, true)
+            && !std::mem::replace(&mut self.campaign_timers.skip_wait_after_stall, true)
         {
             // The hypervisor may have paused the holder too, so missing HOLDs prove nothing. Wait once more: a holder
             // that resumes now sends a HOLD immediately.
@@ -66,7 +69,8 @@ impl Lease {
         }
         if self.voters.is_sole_voter(self.config.id) {
             // Raft elects a sole voter in one step that never reaches the vote gate, so record the campaign as a vote.
-            self.voted_term = self.voted_term.max(self.raft.term.saturating_add(1));
+            self.highest_voted_term =
+                self.highest_voted_term.max(self.raft_view.term.saturating_add(1));
         }
         self.campaign_timers.successor_hint = None;
         self.delay_campaign(now, self.campaign_backoff());
@@ -74,7 +78,7 @@ impl Lease {
     }
 
     /// Delays the next campaign while this node collects votes, after a pre-vote or a leadership transfer. Its voters
-    /// wait for P, and writing their votes to disk may take much of that.
+    /// wait for one promise duration, and writing their votes to disk may take much of that.
     pub(super) fn delay_campaign_while_candidate(&mut self, now: Mono) {
         self.delay_campaign(
             now,
@@ -86,8 +90,9 @@ impl Lease {
     /// that are slow to persist and send their votes would never elect a leader. The interval therefore doubles, up to
     /// 16-fold, with each term since the last holder's term or this node's start.
     fn campaign_backoff(&self) -> Duration {
-        let last_held_term = self.promise.map_or(0, |promise| promise.term).max(self.config.term);
-        let failed_terms = self.raft.term.saturating_sub(last_held_term).min(4);
+        let last_held_term =
+            self.granted_promise.map_or(0, |promise| promise.term).max(self.config.term);
+        let failed_terms = self.raft_view.term.saturating_sub(last_held_term).min(4);
         self.config.timing.retry.max(self.effective_promise_duration() / 5) * (1 << failed_terms)
     }
 
@@ -99,9 +104,9 @@ impl Lease {
         successor_hint: Option<NodeId>,
     ) {
         self.campaign_timers.holder_promise_duration = promise;
-        self.campaign_timers.stall_wait_used = false;
+        self.campaign_timers.skip_wait_after_stall = false;
         self.campaign_timers.successor_hint = successor_hint;
-        self.campaign_timers.earliest_campaign_at = until.after(self.campaign_stagger());
+        self.campaign_timers.earliest_campaign_at = until.after(self.campaign_delay_for_rank());
     }
 
     /// Schedules an early campaign because the holder has relinquished its lease.
@@ -116,10 +121,10 @@ impl Lease {
     ) {
         self.campaign_timers.successor_hint = successor.or(self.campaign_timers.successor_hint);
         // The holder has stopped, so waiting for its HOLD after a stall is pointless.
-        self.campaign_timers.stall_wait_used = true;
+        self.campaign_timers.skip_wait_after_stall = true;
         let delay = match successor {
-            Some(_) => self.effective_promise_duration() / 2 + self.campaign_stagger(),
-            None => self.campaign_stagger() / 5,
+            Some(_) => self.effective_promise_duration() / 2 + self.campaign_delay_for_rank(),
+            None => self.campaign_delay_for_rank() / 5,
         };
         self.campaign_timers.earliest_campaign_at = now.after(delay);
     }
@@ -135,13 +140,13 @@ impl Lease {
     }
 
     /// Delays the next campaign because a voter has deferred this node's vote request.
-    pub(super) fn delay_campaign_after_busy(&mut self, now: Mono, remaining: Duration) {
+    pub(super) fn delay_campaign_after_deferred_vote(&mut self, now: Mono, remaining: Duration) {
         self.delay_campaign(now, remaining.min(self.config.timing.promise_max));
     }
 
     /// Delays the campaign of a new voter or newly eligible node by two heartbeats, to detect a live holder.
     pub(super) fn delay_first_campaign(&mut self, now: Mono) {
-        if self.standing.eligible {
+        if self.eligibility_and_rank.eligible {
             self.delay_campaign(now, self.config.timing.span.beat * 2);
         }
     }
@@ -150,10 +155,10 @@ impl Lease {
         self.campaign_timers.earliest_campaign_at = self
             .campaign_timers
             .earliest_campaign_at
-            .max(now.after(delay).after(self.campaign_stagger()));
+            .max(now.after(delay).after(self.campaign_delay_for_rank()));
     }
 
     pub(super) fn record_leader_contact(&mut self, now: Mono) {
-        self.campaign_timers.leader_contact_at = now;
+        self.campaign_timers.last_leader_contact_at = now;
     }
 }

@@ -11,7 +11,7 @@ pub struct LeaseConfig {
     /// The VIP group that the lease covers. Messages for other groups are ignored.
     pub group: u32,
     pub timing: Timing,
-    /// Raft's *persisted* term at startup. It covers earlier runs' votes: older HOLDs are refused (ADR 0002 rule 7).
+    /// Raft's *persisted* term at startup. HOLDs of older terms are refused, even after a restart (ADR 0002 rule 7).
     pub term: u64,
     /// Has no effect without the `fault-injection` feature.
     #[doc(hidden)]
@@ -25,12 +25,12 @@ impl LeaseConfig {
         Self { id, group: 0, timing, term, faults: Faults::default() }
     }
 
-    /// Returns the faults that are in effect. All lease code reads them here, so other builds have none.
+    /// Returns the injected faults, or none in a build without the `fault-injection` feature.
     pub(super) fn injected_faults(&self) -> Faults {
         if cfg!(feature = "fault-injection") { self.faults } else { Faults::default() }
     }
 
-    /// Returns how long the holder relies on a promise that it requested with `span`.
+    /// Returns the lease duration for `span`: how long the holder may rely on a voter's promise.
     pub(super) fn lease_duration(&self, span: Span) -> Duration {
         if self.injected_faults().lease_outlives_promise { span.promise * 2 } else { span.lease }
     }

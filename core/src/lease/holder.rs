@@ -22,22 +22,22 @@ const MAX_CLAIM_TIMEOUT_DOUBLINGS: u8 = 6;
 impl Lease {
     /// Starts a tenure if Raft has made this node the leader of a term in which it may hold.
     pub(super) fn begin_tenure_if_leader(&mut self, now: Mono) {
-        if !self.is_leader_awaiting_tenure() || self.raft.term < self.highest_known_term() {
+        if !self.is_leader_awaiting_tenure() || self.raft_view.term < self.highest_known_term() {
             return;
         }
         self.voters.forget_promises();
         self.pending_relinquish = None;
         self.renewal_history.begin_tenure();
         self.tenure = Some(Tenure {
-            term: self.raft.term,
+            term: self.raft_view.term,
             phase: Phase::Asking,
             lease_until: None,
-            carried_over_until: Mono(0),
-            reconfigured_at: now,
+            carried_over_lease_until: Mono(0),
+            voters_changed_at: now,
             next_hold_at: now,
-            give_up_at: now.after(self.desired_span.promise * 2),
-            stall_extensions: 0,
-            requested: RequestedDurations::new(now, self.desired_span),
+            give_up_at: now.after(self.desired_durations.promise * 2),
+            stall_extension_count: 0,
+            requested_durations: RequestedDurations::new(now, self.desired_durations),
         });
     }
 
@@ -45,18 +45,18 @@ impl Lease {
     /// higher term (ADR 0002 rule 11). If Raft cast that vote, stepping down changes nothing. Otherwise no node could
     /// hold while this one leads. It campaigns again later, and Raft's next term is high enough.
     pub(super) fn step_down_if_term_superseded(&mut self, out: &mut Effects) {
-        if self.is_leader_awaiting_tenure() && self.raft.term < self.highest_known_term() {
-            self.last_spent_term = self.raft.term;
-            out.push(Effect::StepDown { term: self.raft.term });
+        if self.is_leader_awaiting_tenure() && self.raft_view.term < self.highest_known_term() {
+            self.hold_forbidden_through_term = self.raft_view.term;
+            out.push(Effect::StepDown { term: self.raft_view.term });
         }
     }
 
     /// Whether this node is an eligible voter, and leads a term in which it has not yet had a tenure.
     fn is_leader_awaiting_tenure(&self) -> bool {
-        let is_term_spent =
-            self.last_spent_term >= self.raft.term && !self.config.injected_faults().term_reused;
-        let is_leader = self.raft.leader == Some(self.config.id);
-        let may_hold = self.standing.eligible && self.voters.contains(self.config.id);
+        let is_term_spent = self.hold_forbidden_through_term >= self.raft_view.term
+            && !self.config.injected_faults().term_reused;
+        let is_leader = self.raft_view.leader == Some(self.config.id);
+        let may_hold = self.eligibility_and_rank.eligible && self.voters.contains(self.config.id);
         self.tenure.is_none() && is_leader && may_hold && !is_term_spent
     }
 
@@ -77,14 +77,14 @@ impl Lease {
         if self.config.injected_faults().kept_after_relinquishing && reason == Loss::Abdicated {
             self.tenure = Some(tenure);
         } else {
-            self.last_spent_term = tenure.term;
+            self.hold_forbidden_through_term = tenure.term;
         }
         let successor = successor.filter(|node| *node != self.config.id);
-        if tenure.requested.has_sent_hold() {
+        if tenure.requested_durations.has_sent_hold() {
             let sends_left = self.config.timing.relinquish_times;
             let relinquish = PendingRelinquish {
                 term: tenure.term,
-                last_seq: self.last_hold_seq,
+                last_hold_seq: self.last_hold_seq,
                 successor,
                 sends_left,
                 next_send_at: now,
@@ -105,11 +105,12 @@ impl Lease {
             let successor =
                 successor.or_else(|| self.voters.choose_successor(self.config.id, acked_since));
             self.end_tenure(now, Loss::Abdicated, successor, out);
-        } else if self.raft.leader == Some(self.config.id) {
-            self.last_spent_term = self.last_spent_term.max(self.raft.term);
+        } else if self.raft_view.leader == Some(self.config.id) {
+            self.hold_forbidden_through_term =
+                self.hold_forbidden_through_term.max(self.raft_view.term);
             self.delay_campaign_after_tenure(now);
             let successor = successor.filter(|node| *node != self.config.id);
-            out.push(hand_over_or_step_down(self.raft.term, successor));
+            out.push(hand_over_or_step_down(self.raft_view.term, successor));
         }
     }
 
@@ -126,17 +127,19 @@ impl Lease {
         };
         let stamp =
             if self.config.injected_faults().lease_from_arrival { now } else { ack.echoed_stamp };
-        let Some(until) = tenure.requested.ack_valid_until(stamp, &self.config) else { return };
+        let Some(until) = tenure.requested_durations.ack_valid_until(stamp, &self.config) else {
+            return;
+        };
         if let Some(voter) = self.voters.get_mut(from) {
-            voter.acked_stamp = voter.acked_stamp.max(Some(stamp));
-            voter.valid_until = voter.valid_until.max(until);
+            voter.acked_hold_sent_at = voter.acked_hold_sent_at.max(Some(stamp));
+            voter.promise_valid_until = voter.promise_valid_until.max(until);
             voter.applied_index = ack.applied_index;
             voter.eligible = ack.eligible;
         }
     }
 
     /// Recomputes the lease, then moves the tenure to its next phase or ends it.
-    pub(super) fn advance_tenure(&mut self, now: Mono, out: &mut Effects) {
+    pub(super) fn advance_tenure_phase(&mut self, now: Mono, out: &mut Effects) {
         let Some(previous_until) = self.tenure.as_ref().map(|tenure| tenure.lease_until) else {
             return;
         };
@@ -146,8 +149,9 @@ impl Lease {
         if tenure.should_give_up(now) {
             self.renewal_history.record_expiry(epoch);
             if tenure.phase == Phase::Asking && tenure.lease_until.is_some() {
-                self.campaign_timers.uncommitted_tenures =
-                    (self.campaign_timers.uncommitted_tenures + 1).min(MAX_CLAIM_TIMEOUT_DOUBLINGS);
+                self.campaign_timers.consecutive_commit_timeouts =
+                    (self.campaign_timers.consecutive_commit_timeouts + 1)
+                        .min(MAX_CLAIM_TIMEOUT_DOUBLINGS);
             }
             // A leader without a lease must also stop sending HOLDs. If it can send but not receive, it would otherwise
             // renew the voters' promises forever while it holds nothing.
@@ -158,18 +162,19 @@ impl Lease {
             out.push(Effect::Lapse);
         }
         let Some(until) = tenure.lease_until else { return };
-        if tenure.phase == Phase::Asking && self.raft.settled {
+        if tenure.phase == Phase::Asking && self.raft_view.settled {
             tenure.phase = Phase::Preparing { ready: false };
-            self.campaign_timers.uncommitted_tenures = 0;
+            self.campaign_timers.consecutive_commit_timeouts = 0;
             out.push(Effect::Prepare { epoch });
         } else if tenure.phase == (Phase::Preparing { ready: true })
-            && until.remaining(now) > tenure.requested.span.claim_slack()
+            && until.remaining(now)
+                > tenure.requested_durations.current_durations.min_lease_left_to_claim()
         {
             tenure.phase = Phase::Holding;
             out.push(Effect::Claim { epoch, until });
         } else if tenure.phase == Phase::Holding && previous_until.is_none() {
             out.push(Effect::Resume { until });
-            self.renewal_history.record_resume();
+            self.renewal_history.record_renewal_after_expiry();
         } else if tenure.phase == Phase::Holding && Some(until) > previous_until {
             out.push(Effect::Extend { until });
         }
@@ -178,24 +183,25 @@ impl Lease {
     /// Recomputes the lease's expiry from the promises, and updates the deadline for giving up.
     fn update_lease_expiry(&mut self, now: Mono) {
         let Some(tenure) = self.tenure.as_mut() else { return };
-        let (timing, span) = (&self.config.timing, tenure.requested.span);
+        let (timing, span) = (&self.config.timing, tenure.requested_durations.current_durations);
         // After a lapse, require the claim slack. Otherwise a round trip that takes most of a lease would make the
         // holder alternate between emitting and lapsing.
         let min_remaining =
-            if tenure.has_lapsed() { span.claim_slack() } else { self.release_margin };
+            if tenure.has_lapsed() { span.min_lease_left_to_claim() } else { self.release_margin };
         let promised_until = tenure.compute_lease_expiry(&self.voters, &self.config, now);
         let usable_until = promised_until.filter(|until| *until > now.after(min_remaining));
         let previous_until = std::mem::replace(&mut tenure.lease_until, usable_until);
         if previous_until.is_none() && usable_until.is_some() {
-            tenure.give_up_at =
-                now.after(timing.patience * (1 << self.campaign_timers.uncommitted_tenures));
+            tenure.give_up_at = now
+                .after(timing.patience * (1 << self.campaign_timers.consecutive_commit_timeouts));
         }
         let just_expired = previous_until.is_some() && usable_until.is_none();
         let lateness = now.since(tenure.next_hold_at);
         let extend_for_stall = was_stalled(tenure.next_hold_at, now, span.promise)
-            && tenure.stall_extensions < MAX_STALL_EXTENSIONS;
+            && tenure.stall_extension_count < MAX_STALL_EXTENSIONS;
         if just_expired || tenure.has_lapsed() && extend_for_stall {
-            tenure.stall_extensions = if just_expired { 0 } else { tenure.stall_extensions + 1 };
+            tenure.stall_extension_count =
+                if just_expired { 0 } else { tenure.stall_extension_count + 1 };
             // With a zero release margin, each emission checks the lease, so nothing must be done before expiry. The
             // promises outlast the lease, so allow that long for a renewal. Count it from now, because a stalled holder
             // could not send earlier (ADR 0002 rule 5).
@@ -212,7 +218,7 @@ impl Lease {
         }
     }
 
-    /// Sets how long before expiry the VIPs are released. A nonzero margin ends a lapsed tenure immediately.
+    /// Sets how long before lease expiry the VIPs are released. A nonzero margin ends a tenure whose lease has expired.
     pub(super) fn set_release_margin(&mut self, now: Mono, margin: Duration) {
         self.release_margin = margin;
         if let Some(tenure) = self.tenure.as_mut().filter(|tenure| tenure.has_lapsed())
@@ -228,10 +234,12 @@ impl Lease {
         }
         self.adapt_promise_duration(now);
         let Some(tenure) = self.tenure.as_mut() else { return };
-        if let Some(cap) = tenure.requested.record_hold(now, self.desired_span, &self.config) {
+        if let Some(cap) =
+            tenure.requested_durations.record_hold(now, self.desired_durations, &self.config)
+        {
             tenure.cap_promises(cap, &mut self.voters);
         }
-        let span = tenure.requested.span;
+        let span = tenure.requested_durations.current_durations;
         tenure.next_hold_at = now.after(span.beat);
         self.last_hold_seq += 1;
         let message = Message::Hold {
@@ -258,7 +266,7 @@ impl Lease {
             group: self.config.group,
             epoch: relinquish.term,
             term: relinquish.term,
-            last_seq: relinquish.last_seq,
+            last_seq: relinquish.last_hold_seq,
             successor: relinquish.successor,
             by: RelinquishSender::Agent,
         };
@@ -289,25 +297,29 @@ impl Lease {
         if self.voters.is_sole_voter(self.config.id) {
             return;
         }
-        let granted_at = self.voters.majority_acked_stamp(self.config.id, now);
+        let granted_at = self.voters.majority_acked_hold_time(self.config.id, now);
         let (Some(granted_at), Some(until)) = (granted_at, tenure.lease_until) else { return };
-        if granted_at < tenure.requested.span_since() {
+        if granted_at < tenure.requested_durations.current_durations_since() {
             return;
         }
         let next = self.renewal_history.record_heartbeat(
             now,
             (granted_at, until),
-            tenure.requested.span,
+            tenure.requested_durations.current_durations,
             limits,
         );
-        self.desired_span = next.unwrap_or(self.desired_span);
+        self.desired_durations = next.unwrap_or(self.desired_durations);
     }
 
     /// Lengthens the promise because a delay made the lease of `term` expire. Only with the adaptive profile.
     pub(super) fn lengthen_promise_after_expiry(&mut self, term: u64) {
         if let Some(limits) = self.config.timing.adaptive {
-            let next = self.renewal_history.record_late_expiry(term, self.desired_span, limits);
-            self.desired_span = next.unwrap_or(self.desired_span);
+            let next = self.renewal_history.record_expiry_caused_by_delay(
+                term,
+                self.desired_durations,
+                limits,
+            );
+            self.desired_durations = next.unwrap_or(self.desired_durations);
         }
     }
 
@@ -317,8 +329,8 @@ impl Lease {
     pub(super) fn handle_ack_after_expiry(&mut self, now: Mono, ack: Ack) {
         let Some(limits) = self.config.timing.adaptive else { return };
         let age = now.since(ack.echoed_stamp);
-        let too_late = age >= self.desired_span.lease * LATE_ACK_PERCENT / 100;
-        let expired = ack.term == self.renewal_history.expired_term;
+        let too_late = age >= self.desired_durations.lease * LATE_ACK_PERCENT / 100;
+        let expired = ack.term == self.renewal_history.last_expired_term;
         if expired && too_late && age <= Span::from_promise(limits.ceiling).lease {
             self.lengthen_promise_after_expiry(ack.term);
         }

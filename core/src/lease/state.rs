@@ -17,23 +17,25 @@ use crate::time::Mono;
 pub struct Lease {
     pub(super) config: LeaseConfig,
     pub(super) voters: VoterSet,
-    pub(super) standing: Standing,
-    pub(super) raft: RaftView,
+    pub(super) eligibility_and_rank: Standing,
+    pub(super) raft_view: RaftView,
     pub(super) applied_index: u64,
-    /// The highest term in which the vote gate has passed a vote, or the persisted term at startup (ADR 0002 rule 2).
-    pub(super) voted_term: u64,
-    pub(super) promise: Option<Promise>,
-    /// Until then, promises of earlier runs may be valid, so this node neither votes nor campaigns (ADR 0002 rule 7).
+    /// The highest term in which this node may have voted, initially Raft's persisted term (ADR 0002 rule 2).
+    pub(super) highest_voted_term: u64,
+    pub(super) granted_promise: Option<Promise>,
+    /// Before this time the node neither votes nor campaigns, because pre-restart promises may be valid (ADR 0002 rule
+    /// 7).
     pub(super) restart_wait_until: Mono,
-    pub(super) deferred_requests: DeferredRequests,
+    pub(super) deferred_vote_requests: DeferredRequests,
     pub(super) tenure: Option<Tenure>,
     pub(super) last_hold_seq: u64,
-    /// This node never holds in this term or an earlier one again (ADR 0002 rule 6).
-    pub(super) last_spent_term: u64,
+    /// This node may hold the VIPs only in a later term, because it gave up this one or restarted in it (ADR 0002 rule
+    /// 6).
+    pub(super) hold_forbidden_through_term: u64,
     pub(super) pending_relinquish: Option<PendingRelinquish>,
     pub(super) campaign_timers: CampaignTimers,
     /// The durations that the next HOLD requests.
-    pub(super) desired_span: Span,
+    pub(super) desired_durations: Span,
     pub(super) renewal_history: RenewalHistory,
     /// How long before its expiry an unrenewed lease is released.
     pub(super) release_margin: Duration,
@@ -51,20 +53,20 @@ impl Lease {
         Self {
             config,
             voters: VoterSet::default(),
-            standing: Standing::default(),
-            raft: RaftView { term: config.term, leader: None, settled: false },
+            eligibility_and_rank: Standing::default(),
+            raft_view: RaftView { term: config.term, leader: None, settled: false },
             applied_index: 0,
-            voted_term: config.term,
-            promise: None,
+            highest_voted_term: config.term,
+            granted_promise: None,
             restart_wait_until,
-            deferred_requests: DeferredRequests::default(),
+            deferred_vote_requests: DeferredRequests::default(),
             tenure: None,
             last_hold_seq: 0,
             // Raft restarts as a follower, and never leads a term from before the restart.
-            last_spent_term: config.term,
+            hold_forbidden_through_term: config.term,
             pending_relinquish: None,
             campaign_timers: CampaignTimers::default(),
-            desired_span: config.timing.span,
+            desired_durations: config.timing.span,
             renewal_history: RenewalHistory::default(),
             release_margin: config.timing.release_margin,
         }
@@ -79,23 +81,25 @@ impl Lease {
     /// Returns the newest promise to another node, which may have expired.
     #[must_use]
     pub fn promise(&self) -> Option<Promise> {
-        self.promise
+        self.granted_promise
     }
 
-    /// Returns until when this node is bound by a promise, by its own lease, or by an earlier run (ADR 0002 rule 7).
+    /// Returns when this node's promise, its own lease and its post-restart wait have all ended (ADR 0002 rule 7).
     ///
     /// The next run must not vote before this time, so record it before performing the effects of the step that changed
     /// it. The node's own lease counts because a crashed holder's VIPs may still be on its interfaces.
     #[must_use]
     pub fn bound_until(&self) -> Mono {
-        let promised_until = self.promise.map_or(Mono(0), |promise| promise.until);
+        let promised_until = self.granted_promise.map_or(Mono(0), |promise| promise.until);
         promised_until.max(self.lease_until().unwrap_or_default()).max(self.restart_wait_until)
     }
 
     /// Returns the durations that this node's HOLDs request, or would request if it were the leader.
     #[must_use]
     pub fn span(&self) -> Span {
-        self.tenure.as_ref().map_or(self.desired_span, |tenure| tenure.requested.span)
+        self.tenure
+            .as_ref()
+            .map_or(self.desired_durations, |tenure| tenure.requested_durations.current_durations)
     }
 
     #[must_use]
@@ -105,8 +109,8 @@ impl Lease {
 
     /// Returns the highest term from Raft, a vote or a promise. HOLDs of older terms are refused (ADR 0002 rule 1).
     pub(super) fn highest_known_term(&self) -> u64 {
-        let promised_term = self.promise.map_or(0, |promise| promise.term);
-        self.raft.term.max(self.voted_term).max(promised_term)
+        let promised_term = self.granted_promise.map_or(0, |promise| promise.term);
+        self.raft_view.term.max(self.highest_voted_term).max(promised_term)
     }
 }
 
@@ -122,7 +126,7 @@ pub struct Promise {
     pub until: Mono,
 }
 
-/// Vote gate requests that wait for a promise to expire: the newest of each candidate, in order of arrival.
+/// Vote requests that are deferred until a promise expires: the newest of each candidate, in order of arrival.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct DeferredRequests {
     requests: [Option<GateRequest>; VOTERS_MAX],
@@ -161,15 +165,15 @@ impl DeferredRequests {
 pub(super) struct CampaignTimers {
     pub(super) earliest_campaign_at: Mono,
     /// When Raft last received a message from the current leader.
-    pub(super) leader_contact_at: Mono,
+    pub(super) last_leader_contact_at: Mono,
     /// The node that the last holder named to campaign first.
     pub(super) successor_hint: Option<NodeId>,
     /// The promise duration P that the last holder requested.
     pub(super) holder_promise_duration: Duration,
-    /// Whether the one extra wait after a stall is used up. Each new promise resets it.
-    pub(super) stall_wait_used: bool,
+    /// Whether a thread stall no longer postpones the campaign. Set by a stall or RELINQUISH, reset by each promise.
+    pub(super) skip_wait_after_stall: bool,
     /// Number of consecutive tenures that won a lease but did not commit their first entry in time.
-    pub(super) uncommitted_tenures: u8,
+    pub(super) consecutive_commit_timeouts: u8,
 }
 
 /// A leader's progress towards holding the VIPs.
@@ -195,15 +199,15 @@ pub(super) struct Tenure {
     pub(super) lease_until: Option<Mono>,
     /// Lease expiry granted by a majority of the previous voter configuration. It remains valid because majorities of
     /// consecutive configurations intersect (ADR 0002 rule 8).
-    pub(super) carried_over_until: Mono,
+    pub(super) carried_over_lease_until: Mono,
     /// When the voters last changed, or else when the tenure began.
-    pub(super) reconfigured_at: Mono,
+    pub(super) voters_changed_at: Mono,
     pub(super) next_hold_at: Mono,
     /// Deadline for the next milestone: winning the lease, claiming the VIPs, or renewing a lapsed lease.
     pub(super) give_up_at: Mono,
     /// How often a stall has postponed `give_up_at` since the lease expired.
-    pub(super) stall_extensions: u8,
-    pub(super) requested: RequestedDurations,
+    pub(super) stall_extension_count: u8,
+    pub(super) requested_durations: RequestedDurations,
 }
 
 impl Tenure {
@@ -215,10 +219,10 @@ impl Tenure {
         config: &LeaseConfig,
         now: Mono,
     ) {
-        self.carried_over_until =
-            majority_lease_expiry(&self.requested, previous_voters, config, now)
+        self.carried_over_lease_until =
+            majority_lease_expiry(&self.requested_durations, previous_voters, config, now)
                 .unwrap_or_default();
-        self.reconfigured_at = now;
+        self.voters_changed_at = now;
         self.next_hold_at = now;
     }
 
@@ -229,8 +233,8 @@ impl Tenure {
         config: &LeaseConfig,
         now: Mono,
     ) -> Option<Mono> {
-        let promised_until = majority_lease_expiry(&self.requested, voters, config, now);
-        promised_until.max(Some(self.carried_over_until).filter(|carried| *carried > now))
+        let promised_until = majority_lease_expiry(&self.requested_durations, voters, config, now);
+        promised_until.max(Some(self.carried_over_lease_until).filter(|carried| *carried > now))
     }
 
     /// Whether the VIPs are claimed but the lease has expired. The holder then emits nothing and tries to renew.
@@ -250,16 +254,16 @@ impl Tenure {
     /// Limits the lease and all promises received so far to `cap`.
     pub(super) fn cap_promises(&mut self, cap: Mono, voters: &mut VoterSet) {
         voters.cap_promises(cap);
-        self.carried_over_until = self.carried_over_until.min(cap);
+        self.carried_over_lease_until = self.carried_over_lease_until.min(cap);
         self.lease_until = self.lease_until.map(|until| until.min(cap));
     }
 
     /// Calls `f` on each deadline, for normalization. Disables `give_up_at`, because the exhaustive search lets a
     /// leader give up at any time.
     pub(super) fn for_each_deadline(&mut self, f: &mut impl FnMut(&mut Mono)) {
-        (self.give_up_at, self.stall_extensions) = (Mono(u64::MAX), 0);
+        (self.give_up_at, self.stall_extension_count) = (Mono(u64::MAX), 0);
         self.lease_until.iter_mut().for_each(&mut *f);
-        [&mut self.carried_over_until, &mut self.reconfigured_at, &mut self.next_hold_at]
+        [&mut self.carried_over_lease_until, &mut self.voters_changed_at, &mut self.next_hold_at]
             .into_iter()
             .for_each(f);
     }
@@ -268,7 +272,7 @@ impl Tenure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct PendingRelinquish {
     pub(super) term: u64,
-    pub(super) last_seq: u64,
+    pub(super) last_hold_seq: u64,
     pub(super) successor: Option<NodeId>,
     pub(super) sends_left: u8,
     pub(super) next_send_at: Mono,

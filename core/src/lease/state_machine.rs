@@ -28,7 +28,7 @@ pub struct Status {
     pub silent_until: Mono,
     /// The durations that this node's HOLDs request, or would request if it were the leader.
     pub span: Span,
-    /// The shortest durations that the current lease may be based on. An unrenewed lease may expire after their L.
+    /// The shortest durations that the current lease may be based on. Without renewal it may expire that soon.
     pub in_force: Span,
 }
 
@@ -37,7 +37,7 @@ impl Lease {
     #[must_use]
     pub fn has_promised(&self, node: NodeId, now: Mono) -> bool {
         let has_valid_promise =
-            |voter: &Voter| voter.acked_stamp.is_some() && voter.valid_until > now;
+            |voter: &Voter| voter.acked_hold_sent_at.is_some() && voter.promise_valid_until > now;
         self.tenure.is_some() && self.voters.get(node).is_some_and(has_valid_promise)
     }
 
@@ -56,19 +56,19 @@ impl Lease {
                 self.handle_voter_change(now, next, out);
             }
             Input::Applied(index) => self.applied_index = index,
-            Input::Standing(standing) => self.handle_standing(now, standing, out),
-            Input::Gate(request) => self.handle_gate_request(now, request, out),
+            Input::Standing(standing) => self.handle_eligibility_and_rank(now, standing, out),
+            Input::Gate(request) => self.handle_vote_gate_request(now, request, out),
             Input::TableReady { epoch } => self.handle_table_ready(epoch),
             Input::Abdicate { successor } => self.abdicate(now, successor, out),
-            Input::Ask(span) => self.desired_span = span,
+            Input::Ask(span) => self.desired_durations = span,
             Input::ReleaseMargin(margin) => self.set_release_margin(now, margin),
             Input::Suspended => self.end_tenure(now, Loss::Suspended, None, out),
         }
         self.begin_tenure_if_leader(now);
-        self.advance_tenure(now, out);
+        self.advance_tenure_phase(now, out);
         self.send_hold_if_due(now, out);
         self.send_relinquish_if_due(now, out);
-        self.pass_unblocked_requests(now, out);
+        self.allow_unblocked_vote_requests(now, out);
         self.step_down_if_term_superseded(out);
         self.campaign_if_due(now, out);
     }
@@ -83,11 +83,19 @@ impl Lease {
             return;
         }
         match message {
-            Message::Hold { group: _, epoch, term, seq, stamp, promise, hint: successor_hint } => {
+            Message::Hold {
+                group: _,
+                epoch,
+                term,
+                seq,
+                stamp: sent_at,
+                promise: promise_duration,
+                hint: successor_hint,
+            } => {
                 self.handle_hold(
                     now,
                     from,
-                    Hold { epoch, term, seq, stamp, promise, successor_hint },
+                    Hold { epoch, term, seq, sent_at, promise_duration, successor_hint },
                     out,
                 );
             }
@@ -102,7 +110,9 @@ impl Lease {
             Message::Relinquish { term, last_seq, successor, .. } => {
                 self.handle_relinquish(now, from, (term, last_seq), successor);
             }
-            Message::Busy { remaining, .. } => self.delay_campaign_after_busy(now, remaining),
+            Message::Busy { remaining, .. } => {
+                self.delay_campaign_after_deferred_vote(now, remaining)
+            }
         }
     }
 
@@ -114,11 +124,11 @@ impl Lease {
         if view.leader.is_some() && !is_leader {
             self.record_leader_contact(now);
         }
-        self.raft = view;
+        self.raft_view = view;
     }
 
-    fn handle_standing(&mut self, now: Mono, standing: Standing, out: &mut Effects) {
-        let previous = std::mem::replace(&mut self.standing, standing);
+    fn handle_eligibility_and_rank(&mut self, now: Mono, standing: Standing, out: &mut Effects) {
+        let previous = std::mem::replace(&mut self.eligibility_and_rank, standing);
         if standing.eligible && !previous.eligible {
             self.delay_first_campaign(now);
         } else if previous.eligible && !standing.eligible {
@@ -134,16 +144,16 @@ impl Lease {
             [Some(tenure.next_hold_at), release_at, tenure.give_up_deadline()]
         });
         let deferred = self
-            .deferred_requests
+            .deferred_vote_requests
             .iter()
-            .map(|deferred| self.blocked_until(deferred.candidate, Mono(0)));
+            .map(|deferred| self.vote_blocked_until(deferred.candidate, Mono(0)));
         let relinquish = self.pending_relinquish.as_ref().map(|relinquish| relinquish.next_send_at);
         let other_deadlines = [relinquish, self.next_campaign_at()].into_iter();
         tenure.chain(deferred).chain(other_deadlines).flatten().min().unwrap_or(Mono(u64::MAX))
     }
 
-    /// Whether this node may answer for the VIPs at `now`. Call it immediately before every emission, with a fresh
-    /// clock reading (ADR 0002 rule 4).
+    /// Whether this node may send adverts, ARP or NDP for the VIPs at `now`. Call it immediately before every send,
+    /// with a fresh clock reading (ADR 0002 rule 4).
     #[must_use]
     pub fn may_emit(&self, now: Mono) -> bool {
         let holding = self.tenure.as_ref().is_some_and(|tenure| tenure.phase == Phase::Holding);
@@ -154,7 +164,7 @@ impl Lease {
     #[must_use]
     pub fn status(&self, now: Mono) -> Status {
         let tenure = self.tenure.as_ref();
-        let promised_since = self.voters.majority_acked_stamp(self.config.id, now);
+        let promised_since = self.voters.majority_acked_hold_time(self.config.id, now);
         Status {
             phase: tenure.map(|tenure| tenure.phase),
             epoch: tenure.map_or(0, |tenure| tenure.term),
@@ -162,13 +172,14 @@ impl Lease {
             until: self.lease_until(),
             confirmed: tenure.is_some_and(|tenure| {
                 promised_since
-                    .is_some_and(|promised_since| promised_since >= tenure.reconfigured_at)
+                    .is_some_and(|promised_since| promised_since >= tenure.voters_changed_at)
             }),
-            voted_term: self.voted_term,
+            voted_term: self.highest_voted_term,
             silent_until: self.restart_wait_until,
             span: self.span(),
-            in_force: tenure
-                .map_or(self.desired_span, |tenure| tenure.requested.shortest_in_force(now)),
+            in_force: tenure.map_or(self.desired_durations, |tenure| {
+                tenure.requested_durations.shortest_durations_in_force(now)
+            }),
         }
     }
 
@@ -189,18 +200,18 @@ impl Lease {
         self.campaign_timers = CampaignTimers::default();
         self.renewal_history = RenewalHistory::default();
         map_deadline(&mut self.restart_wait_until);
-        self.voted_term = self.highest_known_term();
-        if self.last_spent_term < self.raft.term {
-            self.last_spent_term = 0;
+        self.highest_voted_term = self.highest_known_term();
+        if self.hold_forbidden_through_term < self.raft_view.term {
+            self.hold_forbidden_through_term = 0;
         }
-        if let Some(promise) = self.promise.as_mut() {
+        if let Some(promise) = self.granted_promise.as_mut() {
             map_deadline(&mut promise.until);
             map_seq(promise.to, &mut promise.seq);
         }
-        self.promise = self.promise.filter(|promise| promise.until > now);
+        self.granted_promise = self.granted_promise.filter(|promise| promise.until > now);
         if let Some(tenure) = self.tenure.as_mut() {
             tenure.for_each_deadline(&mut map_deadline);
-            tenure.requested.normalize(now, &mut map_stamp);
+            tenure.requested_durations.normalize(now, &mut map_stamp);
             self.voters.for_each_deadline(&mut map_deadline);
             self.voters.for_each_stamp(&mut map_stamp);
         } else {
@@ -209,7 +220,7 @@ impl Lease {
         map_seq(self.config.id, &mut self.last_hold_seq);
         if let Some(relinquish) = self.pending_relinquish.as_mut() {
             map_deadline(&mut relinquish.next_send_at);
-            map_seq(self.config.id, &mut relinquish.last_seq);
+            map_seq(self.config.id, &mut relinquish.last_hold_seq);
         }
     }
 }

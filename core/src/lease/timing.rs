@@ -125,7 +125,7 @@ pub enum RuleBroken {
 }
 
 impl Span {
-    /// Derives the default durations from P: `L = 0.9 P - 10 ms`, and a heartbeat every P/8.
+    /// Derives the defaults from the promise duration P: a lease of `0.9 P - 10 ms`, and a heartbeat every P/8.
     #[must_use]
     pub fn from_promise(promise: Duration) -> Self {
         let lease = (promise * 9 / 10).saturating_sub(Duration::from_millis(10));
@@ -156,8 +156,8 @@ impl Span {
         Ok(self)
     }
 
-    /// Returns the largest L that satisfies `L / (1 - d) + a <= P / (1 + d)`. For this long after a HOLD was sent, its
-    /// promises cannot have expired, even with maximum clock drift and emission delay.
+    /// Returns the longest safe lease L for the promise P: `L / (1 - drift) + send delay <= P / (1 + drift)`. For this
+    /// long after a HOLD was sent, its promises cannot have expired.
     #[must_use]
     pub fn longest_lease(self) -> Duration {
         let safe_real_time = (self.promise * 100 / (100 + MAX_CLOCK_DRIFT_PERCENT))
@@ -166,7 +166,7 @@ impl Span {
     }
 
     /// The time that must remain on a lease to claim the VIPs. With less, the leader waits for the next renewal.
-    pub(super) fn claim_slack(self) -> Duration {
+    pub(super) fn min_lease_left_to_claim(self) -> Duration {
         self.lease / 4
     }
 }
@@ -175,7 +175,7 @@ fn truncate_to_millis(duration: Duration) -> Duration {
     Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Limits of the adaptive profile, in which the holder chooses P from the time left on its lease at each renewal.
+/// Limits of the adaptive profile, in which the holder adjusts the promise duration to how late its renewals are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Adaptive {
     /// Minimum promise duration.
@@ -208,7 +208,7 @@ pub struct Timing {
     pub release_margin: Duration,
     /// Claim timeout: a leader that has not claimed the VIPs this long after winning a lease steps down.
     pub patience: Duration,
-    /// Extra time beyond P - L for renewing an expired lease. Zero except in the exhaustive search.
+    /// Extra time to renew an expired lease, beyond promise minus lease duration. Zero except in the exhaustive search.
     pub grace: Duration,
     /// Delay from the expiry of a promise to the campaign of the most preferred director.
     pub stagger_first: Duration,
@@ -218,7 +218,8 @@ pub struct Timing {
     pub stagger_witness: Duration,
     /// Initial backoff after a failed campaign.
     pub retry: Duration,
-    /// Retransmission interval of RELINQUISH. It is not acknowledged, and a loss delays the successor by up to P.
+    /// Retransmission interval of RELINQUISH, which is not acknowledged. A loss delays the successor by up to a
+    /// promise.
     pub relinquish_every: Duration,
     /// Total number of times that a RELINQUISH is sent; at least 1.
     pub relinquish_times: u8,

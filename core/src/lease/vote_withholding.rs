@@ -10,7 +10,7 @@ use crate::time::Mono;
 
 impl Lease {
     /// Returns until when this node must not help elect `candidate`, or `None` if it may do so now.
-    pub(super) fn blocked_until(&self, candidate: NodeId, now: Mono) -> Option<Mono> {
+    pub(super) fn vote_blocked_until(&self, candidate: NodeId, now: Mono) -> Option<Mono> {
         let faults = self.config.injected_faults();
         if faults.gate_open {
             return None;
@@ -18,7 +18,7 @@ impl Lease {
         let restart_wait_until =
             if faults.silence_ignored { Mono(0) } else { self.restart_wait_until };
         let promised_until = self
-            .promise
+            .granted_promise
             .filter(|promise| promise.to != candidate)
             .filter(|_| !(faults.campaign_under_promise && candidate == self.config.id))
             .map_or(Mono(0), |promise| promise.until);
@@ -30,22 +30,23 @@ impl Lease {
     }
 
     /// Passes or defers a Raft step that could elect a leader. It replaces any deferred step for the same candidate.
-    pub(super) fn handle_gate_request(
+    pub(super) fn handle_vote_gate_request(
         &mut self,
         now: Mono,
         request: GateRequest,
         out: &mut Effects,
     ) {
-        if let Some(older) =
-            self.deferred_requests.remove_first(|deferred| deferred.candidate == request.candidate)
+        if let Some(older) = self
+            .deferred_vote_requests
+            .remove_first(|deferred| deferred.candidate == request.candidate)
         {
             out.push(Effect::Drop(older.ticket));
         }
-        let Some(until) = self.blocked_until(request.candidate, now) else {
-            self.pass_request(now, request, out);
+        let Some(until) = self.vote_blocked_until(request.candidate, now) else {
+            self.allow_vote_request(now, request, out);
             return;
         };
-        if let Err(refused) = self.deferred_requests.try_push(request) {
+        if let Err(refused) = self.deferred_vote_requests.try_push(request) {
             out.push(Effect::Drop(refused.ticket));
         } else if request.candidate != self.config.id {
             let (group, remaining) = (self.config.group, until.remaining(now));
@@ -54,27 +55,27 @@ impl Lease {
         }
     }
 
-    /// Passes the deferred requests that are no longer blocked, in order of arrival.
-    pub(super) fn pass_unblocked_requests(&mut self, now: Mono, out: &mut Effects) {
+    /// Lets Raft process the deferred vote requests that no promise blocks any more, in order of arrival.
+    pub(super) fn allow_unblocked_vote_requests(&mut self, now: Mono, out: &mut Effects) {
         loop {
             let is_unblocked =
-                |deferred: &GateRequest| self.blocked_until(deferred.candidate, now).is_none();
-            let Some(next) = self.deferred_requests.iter().find(is_unblocked) else { return };
-            self.deferred_requests.remove_first(|deferred| *deferred == next);
-            self.pass_request(now, next, out);
+                |deferred: &GateRequest| self.vote_blocked_until(deferred.candidate, now).is_none();
+            let Some(next) = self.deferred_vote_requests.iter().find(is_unblocked) else { return };
+            self.deferred_vote_requests.remove_first(|deferred| *deferred == next);
+            self.allow_vote_request(now, next, out);
         }
     }
 
-    /// Lets Raft take a step. A vote is recorded immediately, so a later HOLD of an older term is refused however long
-    /// Raft takes to persist the vote.
-    fn pass_request(&mut self, now: Mono, request: GateRequest, out: &mut Effects) {
+    /// Lets Raft process a vote or pre-vote. A vote is recorded immediately, so a later HOLD of an older term is
+    /// refused however long Raft takes to persist the vote.
+    fn allow_vote_request(&mut self, now: Mono, request: GateRequest, out: &mut Effects) {
         if request.binding {
             let supersedes_tenure =
                 self.tenure.as_ref().is_some_and(|tenure| tenure.term < request.term);
             if supersedes_tenure && !self.config.injected_faults().outvoted_unnoticed {
                 self.end_tenure(now, Loss::Deposed, None, out);
             }
-            self.voted_term = self.voted_term.max(request.term);
+            self.highest_voted_term = self.highest_voted_term.max(request.term);
             if request.candidate == self.config.id {
                 self.delay_campaign_while_candidate(now);
             } else {
@@ -89,11 +90,11 @@ impl Lease {
         let (group, epoch) = (self.config.group, hold.epoch);
         let highest_term = self.highest_known_term();
         let is_leader_of_term =
-            self.raft.leader == Some(self.config.id) && self.raft.term == hold.term;
-        let same_term_promise = self.promise.filter(|promise| promise.term == hold.term);
+            self.raft_view.leader == Some(self.config.id) && self.raft_view.term == hold.term;
+        let same_term_promise = self.granted_promise.filter(|promise| promise.term == hold.term);
         // Raft elects one leader per term. If two nodes claim the same term anyway, the first keeps the promise.
         let promised_to_other = same_term_promise.is_some_and(|promise| promise.to != from);
-        let too_long = hold.promise > self.config.timing.promise_max;
+        let too_long = hold.promise_duration > self.config.timing.promise_max;
         if hold.term < highest_term || is_leader_of_term || promised_to_other || too_long {
             out.push(Effect::Send {
                 to: from,
@@ -109,10 +110,10 @@ impl Lease {
             // A majority elected the sender after their promises to this node expired, so this node's lease is over.
             self.end_tenure(now, Loss::Deposed, None, out);
         }
-        let until = now.after(hold.promise);
-        self.promise = Some(Promise { to: from, term: hold.term, seq: hold.seq, until });
-        self.schedule_campaign_after_promise(until, hold.promise, hold.successor_hint);
-        while let Some(obsolete) = self.deferred_requests.remove_first(|_| true) {
+        let until = now.after(hold.promise_duration);
+        self.granted_promise = Some(Promise { to: from, term: hold.term, seq: hold.seq, until });
+        self.schedule_campaign_after_promise(until, hold.promise_duration, hold.successor_hint);
+        while let Some(obsolete) = self.deferred_vote_requests.remove_first(|_| true) {
             out.push(Effect::Drop(obsolete.ticket));
         }
         let message = Message::Ack {
@@ -120,9 +121,9 @@ impl Lease {
             epoch,
             term: hold.term,
             seq: hold.seq,
-            echo: hold.stamp,
+            echo: hold.sent_at,
             applied: self.applied_index,
-            eligible: self.standing.eligible,
+            eligible: self.eligibility_and_rank.eligible,
         };
         out.push(Effect::Send { to: from, message });
     }
@@ -136,7 +137,7 @@ impl Lease {
         successor: Option<NodeId>,
     ) {
         let unfenced = self.config.injected_faults().relinquish_unfenced;
-        let Some(promise) = self.promise.as_mut() else { return };
+        let Some(promise) = self.granted_promise.as_mut() else { return };
         // A promise for a HOLD that was sent after the RELINQUISH may back a lease that is in use.
         let covered = promise.seq <= last_seq || unfenced;
         if promise.to != from || promise.term != term || !covered {
@@ -178,7 +179,7 @@ pub(super) struct Hold {
     pub(super) epoch: u64,
     pub(super) term: u64,
     pub(super) seq: u64,
-    pub(super) stamp: Mono,
-    pub(super) promise: Duration,
+    pub(super) sent_at: Mono,
+    pub(super) promise_duration: Duration,
     pub(super) successor_hint: Option<NodeId>,
 }

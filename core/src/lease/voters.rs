@@ -17,10 +17,10 @@ pub(super) struct VoterSet {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Voter {
     pub(super) id: NodeId,
-    /// Stamp of the newest HOLD that this voter has acknowledged in the current tenure.
-    pub(super) acked_stamp: Option<Mono>,
+    /// Send time of the newest HOLD that this voter has acknowledged in the current tenure.
+    pub(super) acked_hold_sent_at: Option<Mono>,
     /// Until when this node may rely on this voter's promise.
-    pub(super) valid_until: Mono,
+    pub(super) promise_valid_until: Mono,
     pub(super) applied_index: u64,
     pub(super) eligible: bool,
 }
@@ -66,19 +66,21 @@ impl VoterSet {
         }
     }
 
-    /// Returns the newest stamp that a majority has acknowledged. The leader `me` counts as having promised at `now`.
-    pub(super) fn majority_acked_stamp(&self, me: NodeId, now: Mono) -> Option<Mono> {
-        self.majority_time(me, now, |voter| voter.acked_stamp)
+    /// Returns the send time of the newest HOLD that a majority has acknowledged. The leader `me` counts with `now`.
+    pub(super) fn majority_acked_hold_time(&self, me: NodeId, now: Mono) -> Option<Mono> {
+        self.latest_time_reached_by_majority(me, now, |voter| voter.acked_hold_sent_at)
     }
 
     /// Returns until when a majority's promises are valid, counting the leader `me` as valid until `own_until`.
-    pub(super) fn majority_valid_until(&self, me: NodeId, own_until: Mono) -> Option<Mono> {
-        self.majority_time(me, own_until, |voter| voter.acked_stamp.map(|_| voter.valid_until))
+    pub(super) fn majority_promise_expiry(&self, me: NodeId, own_until: Mono) -> Option<Mono> {
+        self.latest_time_reached_by_majority(me, own_until, |voter| {
+            voter.acked_hold_sent_at.map(|_| voter.promise_valid_until)
+        })
     }
 
     /// Returns the latest time that a majority including `me` has reached, like Raft's commit index. `None` if there is
     /// no such majority or `me` is not a voter.
-    fn majority_time(
+    fn latest_time_reached_by_majority(
         &self,
         me: NodeId,
         own_time: Mono,
@@ -103,7 +105,7 @@ impl VoterSet {
     /// Limits all promises received so far to `cap`.
     pub(super) fn cap_promises(&mut self, cap: Mono) {
         for voter in &mut self.voters[..self.len] {
-            voter.valid_until = voter.valid_until.min(cap);
+            voter.promise_valid_until = voter.promise_valid_until.min(cap);
         }
     }
 
@@ -112,19 +114,19 @@ impl VoterSet {
     pub(super) fn choose_successor(&self, me: NodeId, acked_since: Mono) -> Option<NodeId> {
         self.iter()
             .filter(|voter| voter.id != me && voter.eligible)
-            .filter(|voter| voter.acked_stamp.is_some_and(|at| at >= acked_since))
+            .filter(|voter| voter.acked_hold_sent_at.is_some_and(|at| at >= acked_since))
             .max_by_key(|voter| (voter.applied_index, std::cmp::Reverse(voter.id)))
             .map(|voter| voter.id)
     }
 
     pub(super) fn for_each_deadline(&mut self, f: &mut impl FnMut(&mut Mono)) {
-        self.voters[..self.len].iter_mut().map(|voter| &mut voter.valid_until).for_each(f);
+        self.voters[..self.len].iter_mut().map(|voter| &mut voter.promise_valid_until).for_each(f);
     }
 
     pub(super) fn for_each_stamp(&mut self, f: &mut impl FnMut(&mut Mono)) {
         self.voters[..self.len]
             .iter_mut()
-            .filter_map(|voter| voter.acked_stamp.as_mut())
+            .filter_map(|voter| voter.acked_hold_sent_at.as_mut())
             .for_each(f);
     }
 }
@@ -134,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn majority_stamp_is_the_oldest_within_the_newest_majority() {
+    fn majority_ack_time_is_the_latest_that_a_majority_has_reached() {
         let now = Mono(100);
         // Node 1 is the leader. Columns: the stamps that nodes 2.. acknowledged, and the expected majority stamp.
         let table: [(&[Option<u64>], Option<u64>); 8] = [
@@ -151,18 +153,18 @@ mod tests {
             let ids = (1..=1 + others.len() as u64).map(NodeId).collect();
             let mut voters = VoterSet::default().with_ids(&ids);
             for (id, stamp) in (2..).map(NodeId).zip(others) {
-                voters.get_mut(id).unwrap().acked_stamp = stamp.map(Mono);
+                voters.get_mut(id).unwrap().acked_hold_sent_at = stamp.map(Mono);
             }
-            let majority_stamp = voters.majority_acked_stamp(NodeId(1), now);
+            let majority_stamp = voters.majority_acked_hold_time(NodeId(1), now);
             assert_eq!(majority_stamp, expected.map(Mono), "{others:?}");
-            assert_eq!(voters.majority_acked_stamp(NodeId(99), now), None, "no voter, no date");
+            assert_eq!(voters.majority_acked_hold_time(NodeId(99), now), None, "no voter, no date");
         }
     }
 
     #[test]
-    fn too_many_voters_never_form_a_majority() {
+    fn voter_set_has_no_majority_when_it_exceeds_the_maximum_size() {
         let ids = (1..=10).map(NodeId).collect();
         let voters = VoterSet::default().with_ids(&ids);
-        assert_eq!(voters.majority_acked_stamp(NodeId(1), Mono(1)), None);
+        assert_eq!(voters.majority_acked_hold_time(NodeId(1), Mono(1)), None);
     }
 }

@@ -158,7 +158,7 @@ pub fn encode(header: &Header, message: &Message, buffer: &mut [u8; MAX_LEN]) ->
     let mut out = Writer { buffer, position: 0 };
     out.put_bytes(&MAGIC);
     out.put_u8(VERSION);
-    out.put_u8(kind_byte(message));
+    out.put_u8(message_type_byte(message));
     out.put_u32(header.key);
     out.put_u64(header.fleet);
     out.put_u64(header.sender.0);
@@ -271,7 +271,7 @@ const NACK: u8 = 3;
 const RELINQUISH: u8 = 4;
 const BUSY: u8 = 5;
 
-const fn kind_byte(message: &Message) -> u8 {
+const fn message_type_byte(message: &Message) -> u8 {
     match message {
         Message::Hold { .. } => HOLD,
         Message::Ack { .. } => ACK,
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn hold_is_encoded_with_the_documented_layout() {
+    fn hold_message_is_encoded_with_the_documented_layout() {
         let hex: String =
             encode_to_vec(&HOLD_MESSAGE).iter().map(|byte| format!("{byte:02x}")).collect();
         let fields = [

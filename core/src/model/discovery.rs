@@ -29,8 +29,8 @@ pub enum Discovery {
 /// Safeguards against sudden changes in a pool's discovery results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guard {
-    /// How long a result with fewer than half of the real servers must persist before it is applied; 0 applies it at
-    /// once.
+    /// How long a result that drops more than half of the pool's real servers must persist before it is applied; 0
+    /// applies it at once.
     pub hold_back: Duration,
     /// Maximum time for which a real server that left the result keeps its open connections; 0 removes it at once.
     pub drain: Duration,
@@ -84,7 +84,7 @@ impl Discovery {
         }
     }
 
-    /// Whether both sources query the same set of real servers, ignoring intervals and which servers are contacted.
+    /// Whether both sources query the same real servers, ignoring polling intervals and registry server addresses.
     #[must_use]
     pub fn has_same_query(&self, other: &Self) -> bool {
         match (self, other) {
@@ -156,9 +156,9 @@ pub struct ConsulSource {
     pub datacenter: Option<String>,
     /// Tags that an instance must all have.
     pub tags: Vec<String>,
-    /// See [`HttpSource::token_file`].
+    /// A file on the directors whose first line is sent as a bearer token.
     pub token_file: Option<String>,
-    /// See [`HttpSource::verify`].
+    /// Whether the server's TLS certificate is verified. Default true.
     pub verify: bool,
     pub tls: TlsFiles,
 }
@@ -178,7 +178,7 @@ pub struct EtcdSource {
     pub user: Option<String>,
     /// A file on the directors whose first line is the password.
     pub password_file: Option<String>,
-    /// See [`HttpSource::verify`].
+    /// Whether the server's TLS certificate is verified. Default true.
     pub verify: bool,
     pub tls: TlsFiles,
 }
@@ -198,9 +198,9 @@ pub struct KubernetesSource {
     pub port: Option<String>,
     /// URL of the API server; `None` uses the cluster in which the agent runs.
     pub url: Option<String>,
-    /// See [`HttpSource::token_file`]. If this and `url` are `None`, the pod's own token is used.
+    /// Path of the bearer token file. If this and `url` are `None`, the pod's own token is used.
     pub token_file: Option<String>,
-    /// See [`HttpSource::verify`].
+    /// Whether the server's TLS certificate is verified. Default true.
     pub verify: bool,
     pub tls: TlsFiles,
 }
@@ -217,14 +217,14 @@ pub struct NacosSource {
     pub namespace: Option<String>,
     /// An instance must be in one of these clusters. Empty matches any cluster.
     pub clusters: Vec<String>,
-    /// See [`EtcdSource::user`].
+    /// User name for password authentication; `None` connects anonymously.
     pub user: Option<String>,
-    /// See [`EtcdSource::password_file`].
+    /// A file on the directors whose first line is the password.
     pub password_file: Option<String>,
-    /// See [`HttpSource::verify`].
+    /// Whether the server's TLS certificate is verified. Default true.
     pub verify: bool,
     pub tls: TlsFiles,
-    /// See [`HttpSource::interval`].
+    /// Polling interval.
     pub interval: Duration,
 }
 

@@ -11,13 +11,13 @@ use super::{Document, Pool, PoolSource, RealServer};
 pub struct DocumentDelta {
     /// The complete fleet settings, and the items that are new or differ from the base.
     pub new: Document,
-    /// Runs that make up the list of VIP groups.
+    /// The resulting list of VIP groups, as ranges of the base's groups and of the new ones.
     pub vips: Vec<Run>,
-    /// Runs that make up the list of pools.
+    /// The resulting list of pools, as ranges of the base's pools and of the new ones.
     pub pools: Vec<Run>,
-    /// Runs that make up the list of services.
+    /// The resulting list of services, as ranges of the base's services and of the new ones.
     pub services: Vec<Run>,
-    /// Deltas for the pools in `new` that list only the real servers that are new or differ from the base's pool.
+    /// For each pool in `new` that omits its unchanged real servers, how to rebuild the full list from the base.
     pub filled: Vec<PoolDelta>,
 }
 
@@ -36,7 +36,7 @@ pub struct PoolDelta {
     pub pool: usize,
     /// Index of the pool in the base.
     pub from: usize,
-    /// Runs that make up the list of real servers.
+    /// The resulting list of real servers, as ranges of the base's real servers and of the new ones.
     pub real_servers: Vec<Run>,
 }
 
@@ -47,13 +47,13 @@ impl DocumentDelta {
         let vips = diff_list(&base.vips, &document.vips, |vip| &vip.name);
         let mut pools = diff_list(&base.pools, &document.pools, |pool| &pool.name);
         let services = diff_list(&base.services, &document.services, |service| &service.name);
-        let pool_deltas = extract_pool_deltas(&base.pools, &mut pools.new);
+        let pool_deltas = extract_pool_deltas(&base.pools, &mut pools.new_items);
         Self {
             new: Document {
                 fleet: document.fleet.clone(),
-                vips: vips.new,
-                pools: pools.new,
-                services: services.new,
+                vips: vips.new_items,
+                pools: pools.new_items,
+                services: services.new_items,
             },
             vips: vips.runs,
             pools: pools.runs,
@@ -86,10 +86,10 @@ impl DocumentDelta {
 
 struct ListDelta<T> {
     runs: Vec<Run>,
-    new: Vec<T>,
+    new_items: Vec<T>,
 }
 
-/// Looks up each item in the base, first right after the previous match and then by key.
+/// Encodes `items` as ranges of `base` and new items. Tries the position after the previous match first, then the key.
 fn diff_list<'a, T: Clone + PartialEq, K: Ord>(
     base: &'a [T],
     items: &'a [T],
@@ -97,7 +97,7 @@ fn diff_list<'a, T: Clone + PartialEq, K: Ord>(
 ) -> ListDelta<T> {
     let index_by_key: BTreeMap<K, usize> =
         (0..).zip(base).map(|(index, item)| (key(item), index)).collect();
-    let (mut runs, mut new): (Vec<Run>, Vec<T>) = (Vec::new(), Vec::new());
+    let (mut runs, mut new_items): (Vec<Run>, Vec<T>) = (Vec::new(), Vec::new());
     let mut next = 0;
     for item in items {
         let is_unchanged = |index: &usize| base.get(*index) == Some(item);
@@ -106,14 +106,14 @@ fn diff_list<'a, T: Clone + PartialEq, K: Ord>(
             .or_else(|| index_by_key.get(&key(item)).copied().filter(is_unchanged));
         match from {
             Some(index) => next = index + 1,
-            None => new.push(item.clone()),
+            None => new_items.push(item.clone()),
         }
         match runs.last_mut() {
             Some(run) if run.from.map(|first| first + run.count) == from => run.count += 1,
             Some(_) | None => runs.push(Run { from, count: 1 }),
         }
     }
-    ListDelta { runs, new }
+    ListDelta { runs, new_items }
 }
 
 /// Removes from each new pool the real servers that are unchanged from the base's pool of the same name.
@@ -132,7 +132,7 @@ fn extract_pool_deltas(base: &[Pool], new: &mut [Pool]) -> Vec<PoolDelta> {
             continue;
         };
         let delta = diff_list(before, after, RealServer::socket_addr);
-        changed.source = PoolSource::Listed(delta.new);
+        changed.source = PoolSource::Listed(delta.new_items);
         pool_deltas.push(PoolDelta { pool, from, real_servers: delta.runs });
     }
     pool_deltas

@@ -33,9 +33,9 @@ pub struct Check {
     pub through: Through,
     /// Which node runs the probes.
     pub by: By,
-    /// For kinds that [send to a port](CheckKind::sends_to_port): probes use the director's address in this network.
+    /// The network from which the director picks its source address for [TCP and UDP probes](CheckKind::sends_to_port).
     pub source: Option<IpNet>,
-    /// For kinds that send to a port: the firewall mark of probe packets. Never 0.
+    /// The firewall mark of TCP and UDP probe packets. Never 0.
     pub fwmark: Option<u32>,
     /// Time between probes of a healthy real server, 100 ms to 1 h; keepalived's `delay_loop`. Default 6 s.
     pub interval: Duration,
@@ -47,19 +47,18 @@ pub struct Check {
     pub delay_before_retry: Duration,
     /// Consecutive successful probes before a real server that is down is up again, 1 to 100. Default 1.
     pub rise: u32,
-    /// For kinds that [use a host name](CheckKind::has_host): the name to request. Defaults to the real server's
-    /// address.
+    /// The host name to request, for checks that [use one](CheckKind::has_host). Defaults to the real server's address.
     pub host: Option<String>,
     /// For [TLS](CheckKind::is_encrypted) kinds: whether the certificate must be valid for `host`. Default true, even
     /// without TLS.
     pub verify: bool,
     /// The request and expected response for `http` and `https`; `None` for other kinds.
     pub page: Option<HttpCheck>,
-    /// For `command`: the name under which each director's `agent.toml` defines the script.
+    /// For a `command` check: the name of the script in each director's `agent.toml`.
     pub command: Option<String>,
     /// For `command`: an exit status of 2 or more sets the weight, like keepalived's `misc_dynamic`.
     pub dynamic: bool,
-    /// For `file`: the path.
+    /// For a `file` check: the path of the file that holds the result.
     pub file: Option<String>,
     /// The query for `dns`; `None` for other kinds.
     pub lookup: Option<Lookup>,
@@ -182,7 +181,7 @@ pub enum CheckKind {
     Dns,
     /// Exchanges an SMTP greeting.
     Smtp,
-    /// Sends a UDP datagram, which must not be refused.
+    /// Sends a UDP datagram, and fails if the port is unreachable.
     Udp,
     /// Calls the gRPC health service.
     Grpc,
@@ -275,7 +274,7 @@ impl CheckKind {
 pub struct HttpCheck {
     /// Path and query, starting with `/`. Default `/`.
     pub path: String,
-    /// Default GET.
+    /// The request method. Default GET.
     pub method: Method,
     /// Whether to use HTTP/2 instead of HTTP/1.1.
     pub http2: bool,
@@ -362,7 +361,7 @@ impl fmt::Display for Statuses {
 pub struct Lookup {
     /// The name to query. Default `.`, the root zone, which every resolver can answer.
     pub name: String,
-    /// Default SOA.
+    /// The record type to query. Default SOA.
     pub record: RecordType,
 }
 

@@ -20,7 +20,7 @@ pub struct Ipvs {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timeouts {
     pub tcp: Option<Duration>,
-    /// TCP sessions after a FIN.
+    /// Timeout of TCP sessions after a FIN.
     pub tcp_fin: Option<Duration>,
     pub udp: Option<Duration>,
 }
@@ -54,7 +54,7 @@ impl Sync {
 /// The IPVS sysctls to set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sysctls {
-    /// Provides the sysctls that are not in `values`.
+    /// Default values for the sysctls that are not in `values`.
     pub profile: SysctlProfile,
     /// Values by name, each one of [`SETTINGS`].
     pub values: BTreeMap<&'static str, i64>,
@@ -146,41 +146,41 @@ const fn setting(
 }
 
 /// The non-negative range of a kernel `int`.
-const INT: (i64, i64) = (0, i32::MAX as i64);
-const SWITCH: (i64, i64) = (0, 1);
-const MODE: (i64, i64) = (0, 3);
+const INT_RANGE: (i64, i64) = (0, i32::MAX as i64);
+const BOOL_RANGE: (i64, i64) = (0, 1);
+const MODE_RANGE: (i64, i64) = (0, 3);
 
 /// All IPVS sysctls, sorted by name.
 #[rustfmt::skip]
 pub const SETTINGS: [Setting; 28] = [
-    setting("am_droprate",               INT,            10,   None,    "Drop rate of drop_packet in mode 3: one packet in this many"),
-    setting("amemthresh",                INT,            1024, None,    "Free memory pages below which the automatic defences start"),
-    setting("backup_only",               SWITCH,         0,    Some(1), "1 stops a backup director from scheduling, which prevents packet loops on nodes that are both director and real server"),
-    setting("cache_bypass",              SWITCH,         0,    None,    "1 forwards packets to their original destination if no real server is available; only for transparent caches"),
+    setting("am_droprate",               INT_RANGE,            10,   None,    "Drop rate of drop_packet in mode 3: one packet in this many"),
+    setting("amemthresh",                INT_RANGE,            1024, None,    "Free memory pages below which the automatic defences start"),
+    setting("backup_only",               BOOL_RANGE,         0,    Some(1), "1 stops a backup director from scheduling, which prevents packet loops on nodes that are both director and real server"),
+    setting("cache_bypass",              BOOL_RANGE,         0,    None,    "1 forwards packets to their original destination if no real server is available; only for transparent caches"),
     setting("conn_reuse_mode",           (0, 7),         1,    None,    "1 reschedules a connection when a client reuses its port"),
-    setting("conntrack",                 SWITCH,         0,    None,    "1 creates a conntrack entry for each connection; needed for masquerading"),
-    setting("drop_entry",                MODE,           0,    None,    "Flood defence; 1 enables it when memory is low"),
-    setting("drop_packet",               MODE,           0,    None,    "Flood defence; 1 enables it when memory is low"),
-    setting("expire_nodest_conn",        SWITCH,         0,    Some(1), "1 resets connections to a removed real server at their next packet"),
-    setting("expire_quiescent_template", SWITCH,         0,    Some(1), "1 moves persistent clients off a real server with weight 0, so that a drain finishes"),
-    setting("ignore_tunneled",           SWITCH,         0,    Some(1), "1 does not reschedule packets that came out of a tunnel; Linux 6.1 ignores it"),
-    setting("nat_icmp_send",             SWITCH,         0,    None,    "1 sends ICMP errors to a NAT real server for packets of unknown connections"),
-    setting("pmtu_disc",                 SWITCH,         1,    None,    "1 sends ICMP errors to clients whose packets exceed the tunnel's MTU"),
-    setting("run_estimation",            SWITCH,         1,    None,    "0 disables rate estimation, which saves CPU with tens of thousands of real servers; rates and counters then stop updating"),
-    setting("schedule_icmp",             SWITCH,         0,    None,    "1 schedules ICMP packets that belong to no connection"),
-    setting("secure_tcp",                MODE,           0,    None,    "Flood defence with shorter TCP timeouts"),
-    setting("sloppy_sctp",               SWITCH,         0,    None,    "as sloppy_tcp"),
-    setting("sloppy_tcp",                SWITCH,         0,    None,    "1 accepts mid-stream TCP connections, such as those begun on another director; `connections: keep` without `sync` sets it"),
-    setting("snat_reroute",              SWITCH,         1,    None,    "1 reroutes NAT replies by their new source address"),
-    setting("sync_period",               INT,            50,   None,    "Packets after which a connection is synchronized again; the second number of sync_threshold"),
-    setting("sync_persist_mode",         SWITCH,         0,    None,    "1 synchronizes only persistence templates"),
+    setting("conntrack",                 BOOL_RANGE,         0,    None,    "1 creates a conntrack entry for each connection; needed for masquerading"),
+    setting("drop_entry",                MODE_RANGE,           0,    None,    "Flood defence; 1 enables it when memory is low"),
+    setting("drop_packet",               MODE_RANGE,           0,    None,    "Flood defence; 1 enables it when memory is low"),
+    setting("expire_nodest_conn",        BOOL_RANGE,         0,    Some(1), "1 resets connections to a removed real server at their next packet"),
+    setting("expire_quiescent_template", BOOL_RANGE,         0,    Some(1), "1 moves persistent clients off a real server with weight 0, so that a drain finishes"),
+    setting("ignore_tunneled",           BOOL_RANGE,         0,    Some(1), "1 does not reschedule packets that came out of a tunnel; Linux 6.1 ignores it"),
+    setting("nat_icmp_send",             BOOL_RANGE,         0,    None,    "1 sends ICMP errors to a NAT real server for packets of unknown connections"),
+    setting("pmtu_disc",                 BOOL_RANGE,         1,    None,    "1 sends ICMP errors to clients whose packets exceed the tunnel's MTU"),
+    setting("run_estimation",            BOOL_RANGE,         1,    None,    "0 disables rate estimation, which saves CPU with tens of thousands of real servers; rates and counters then stop updating"),
+    setting("schedule_icmp",             BOOL_RANGE,         0,    None,    "1 schedules ICMP packets that belong to no connection"),
+    setting("secure_tcp",                MODE_RANGE,           0,    None,    "Flood defence with shorter TCP timeouts"),
+    setting("sloppy_sctp",               BOOL_RANGE,         0,    None,    "as sloppy_tcp"),
+    setting("sloppy_tcp",                BOOL_RANGE,         0,    None,    "1 accepts mid-stream TCP connections, such as those begun on another director; `connections: keep` without `sync` sets it"),
+    setting("snat_reroute",              BOOL_RANGE,         1,    None,    "1 reroutes NAT replies by their new source address"),
+    setting("sync_period",               INT_RANGE,            50,   None,    "Packets after which a connection is synchronized again; the second number of sync_threshold"),
+    setting("sync_persist_mode",         BOOL_RANGE,         0,    None,    "1 synchronizes only persistence templates"),
     setting("sync_ports",                (1, 64),        1,    None,    "Threads and ports of the sync daemon; a power of two, equal on all directors"),
-    setting("sync_qlen_max",             INT,            0,    None,    "Length of the sync queue; 0 disables synchronization"),
-    setting("sync_refresh_period",       INT,            0,    None,    "Seconds after which an unchanged connection is synchronized again; 0 uses only packet counts"),
-    setting("sync_retries",              MODE,           0,    None,    "Extra sync messages for a new connection"),
-    setting("sync_sock_size",            INT,            0,    None,    "Socket buffer of the sync daemon in bytes; 0 is the system default"),
-    setting("sync_threshold",            INT,            3,    None,    "Packet count at which a connection is first synchronized; must be below sync_period. `connections: keep` with `sync` sets it to 2, because only established TCP connections are synchronized"),
-    setting("sync_version",              SWITCH,         1,    None,    "Sync protocol version; 0 only for kernels before 2.6.39"),
+    setting("sync_qlen_max",             INT_RANGE,            0,    None,    "Length of the sync queue; 0 disables synchronization"),
+    setting("sync_refresh_period",       INT_RANGE,            0,    None,    "Seconds after which an unchanged connection is synchronized again; 0 uses only packet counts"),
+    setting("sync_retries",              MODE_RANGE,           0,    None,    "Extra sync messages for a new connection"),
+    setting("sync_sock_size",            INT_RANGE,            0,    None,    "Socket buffer of the sync daemon in bytes; 0 is the system default"),
+    setting("sync_threshold",            INT_RANGE,            3,    None,    "Packet count at which a connection is first synchronized; must be below sync_period. `connections: keep` with `sync` sets it to 2, because only established TCP connections are synchronized"),
+    setting("sync_version",              BOOL_RANGE,         1,    None,    "Sync protocol version; 0 only for kernels before 2.6.39"),
 ];
 
 #[must_use]

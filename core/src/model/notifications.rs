@@ -8,9 +8,9 @@ use super::TlsFiles;
 /// Mail and webhook targets. Each target receives all events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notifications {
-    /// Sends one message to all recipients.
+    /// Mail settings. All recipients share one message.
     pub mail: Option<Mail>,
-    /// In document order, with unique URLs.
+    /// Webhooks in document order, with unique URLs.
     pub webhooks: Vec<Webhook>,
 }
 
@@ -36,7 +36,7 @@ pub struct Mail {
     pub server: String,
     /// `None` uses the default port for `tls`.
     pub port: Option<u16>,
-    /// Default `none`.
+    /// Encryption of the SMTP connection. Default `none`.
     pub tls: MailTls,
     /// Whether the server's certificate must be valid for its name. Default true.
     pub verify: bool,

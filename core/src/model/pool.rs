@@ -19,7 +19,7 @@ pub struct Pool {
     pub on_failure: OnFailure,
     /// Whether a new real server is up or down until its health checks have a result.
     pub new_servers: NewServers,
-    /// Time over which a recovered real server's weight ramps up, in tenths. `None` restores the weight at once.
+    /// Time over which a recovered real server's weight ramps up, in steps of 10%. `None` restores it at once.
     pub slow_start: Option<Duration>,
     /// Minimum number of real servers that stay in service even if they fail their health checks. Default 0.
     pub min_healthy: u32,
@@ -76,7 +76,7 @@ impl NewServers {
 /// A pool's quorum, and the sorry pool that serves while the pool is below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sorry {
-    /// Name of the sorry pool. If `None`, the quorum only affects scripts.
+    /// Name of the sorry pool. If `None`, losing the quorum only triggers scripts.
     pub pool: Option<String>,
     /// Total weight that must be up for the pool to serve; at least 1, which is the default.
     pub quorum: u32,
@@ -152,7 +152,7 @@ pub enum PoolSource {
 /// One real server of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RealServer {
-    /// If this is a node's address, that node must report ready before it gets traffic.
+    /// The real server's IP address. If it belongs to a fleet member, that node must report ready to get traffic.
     pub address: IpAddr,
     /// 1 to 65535. Except with NAT, it must equal the service's port, which is 0 for an all-ports service.
     pub port: u16,

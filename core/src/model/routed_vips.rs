@@ -10,7 +10,7 @@ pub struct Routed {
     /// Names of the directors that announce the group. Empty selects all.
     pub directors: Vec<String>,
     pub unserved: Unserved,
-    /// How long a director announces a spare route after it starts. `None` uses the default.
+    /// How long a director announces only a backup route after it starts. `None` uses the default.
     pub warm_up: Option<Duration>,
 }
 
@@ -31,7 +31,7 @@ impl Routed {
     }
 }
 
-/// The policy for an address when none of its services has a serving real server.
+/// Whether a routed VIP stays announced when none of its services has a usable real server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Unserved {
     /// Keeps announcing the route.

@@ -31,9 +31,9 @@ pub struct Service {
     pub persistence: Persistence,
     /// Name of the pool.
     pub pool: String,
-    /// Whether another director probes the service through the forwarding director.
+    /// Whether another director tests the service end to end, through the director that forwards it.
     pub probe: bool,
-    /// Whether TCP connections that stay half-open count in the service's data path verdict.
+    /// Whether real servers are reported when new TCP connections to them stay half-open.
     pub passive_check: bool,
 }
 
@@ -263,9 +263,9 @@ pub enum SchedulerFlag {
     ShFallback,
     /// `sh`: includes the client's port in the hash.
     ShPort,
-    /// `mh`: like `sh-fallback`.
+    /// `mh`: falls back to another real server if the chosen one is unavailable.
     MhFallback,
-    /// `mh`: like `sh-port`.
+    /// `mh`: includes the client's port in the hash.
     MhPort,
     /// The first bit, for schedulers other than `sh` and `mh`.
     Flag1,

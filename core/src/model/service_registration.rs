@@ -71,7 +71,7 @@ impl Registry {
         }
     }
 
-    /// Whether both refer to the same registry, so that each would delete the other's entries.
+    /// Whether `self` and `other` are the same registry. Two publications there would delete each other's entries.
     #[must_use]
     pub fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
@@ -94,7 +94,7 @@ impl Registry {
         }
     }
 
-    /// Whether both may refer to the same registry, reached by another address or with different encryption.
+    /// Whether `self` and `other` may be the same registry, reached by another address or with different encryption.
     #[must_use]
     pub fn may_be_same_as(&self, other: &Self) -> bool {
         match (self, other) {
@@ -120,9 +120,9 @@ pub struct ConsulAgent {
     pub url: String,
     /// Tags added to each service.
     pub tags: Vec<String>,
-    /// See [`HttpSource::token_file`](super::HttpSource::token_file).
+    /// A file on the directors whose first line is sent as a bearer token.
     pub token_file: Option<String>,
-    /// See [`HttpSource::verify`](super::HttpSource::verify).
+    /// Whether the server's TLS certificate is verified. Default true.
     pub verify: bool,
     pub tls: TlsFiles,
 }

@@ -32,7 +32,7 @@ pub struct Vip {
     /// holder without a quorum needs a reply from one of them. If empty, the interface's default gateways are used, or
     /// only the carrier if there are none.
     pub arbiters: Vec<IpAddr>,
-    /// Prefix lengths of the addresses that have one. The holder installs a route to each such network.
+    /// Prefix length of each VIP that has one. The holder installs a route to each such network.
     pub prefixes: BTreeMap<IpAddr, u8>,
     /// Whether the interface may lack an IPv4 address of its own.
     pub unnumbered: bool,
@@ -40,9 +40,9 @@ pub struct Vip {
     pub routes: Vec<VipRoute>,
     /// Policy rules that the holder installs.
     pub rules: Vec<VipRule>,
-    /// Settings for [`Attach::Routed`].
+    /// Route announcement settings, used only with [`Attach::Routed`].
     pub routed: Routed,
-    /// Whether a claim waits until no other host answers ARP or NDP for the addresses.
+    /// Whether the holder waits to claim the VIPs until no other host answers ARP or NDP for them.
     pub probe: bool,
 }
 
@@ -133,7 +133,7 @@ impl Vip {
         self.addresses.get(..count).unwrap_or_default()
     }
 
-    /// Returns the addresses that are probed before a claim. If there are none, only adverts reveal another master.
+    /// Returns the VIPs that are probed with ARP or NDP before a claim. If empty, only adverts reveal another master.
     #[must_use]
     pub fn probed(&self) -> &[IpAddr] {
         if self.probe { self.advertised() } else { &[] }
@@ -206,7 +206,7 @@ pub struct Vrrp {
     /// 1 to 254, default 200. All directors use the same priority, so that a foreign backup does not see it drop on
     /// failover.
     pub priority: u8,
-    /// Version 2 only.
+    /// VRRP authentication; version 2 only.
     pub auth: Option<Auth>,
     /// Version 3 over IPv4 only: whether the checksum covers a pseudo-header.
     pub checksum: Checksum,
@@ -332,8 +332,8 @@ pub enum Coexist {
     /// claim or wins the RFC 9568 election.
     #[default]
     Yield,
-    /// Like `Yield`, but the holder preempts a foreign master that loses the RFC 9568 election. It first sends only
-    /// adverts, and claims the VIP once that master is silent and no host answers for the address.
+    /// The holder preempts a foreign master that loses the RFC 9568 election, and otherwise yields. It first sends only
+    /// adverts, and claims the VIP once that master is silent and no host answers ARP or NDP for it.
     Contest,
 }
 

@@ -57,7 +57,7 @@ pub enum BatchAction {
 #[derive(Clone, Debug)]
 pub struct Batcher {
     timing: BatchTiming,
-    pending: Option<PendingEvents>,
+    pending_events: Option<PendingEvents>,
     last_sent_at: Option<Mono>,
     consecutive_failures: u32,
     last_failed_at: Mono,
@@ -65,7 +65,7 @@ pub struct Batcher {
 
 #[derive(Clone, Copy, Debug)]
 struct PendingEvents {
-    newest_number: u64,
+    newest_event_number: u64,
     first_seen_at: Mono,
     newest_seen_at: Mono,
 }
@@ -75,7 +75,7 @@ impl Batcher {
     pub const fn new(timing: BatchTiming) -> Self {
         Self {
             timing,
-            pending: None,
+            pending_events: None,
             last_sent_at: None,
             consecutive_failures: 0,
             last_failed_at: Mono(0),
@@ -86,15 +86,19 @@ impl Batcher {
     /// last event of a message that was sent but may not have arrived, or 0 if there is none.
     pub fn next_action(&mut self, now: Mono, last: u64, done: u64, begun: u64) -> BatchAction {
         if last <= done {
-            self.pending = None;
+            self.pending_events = None;
             return BatchAction::Wait;
         }
-        let pending = match self.pending {
-            Some(pending) if pending.newest_number == last => pending,
-            Some(pending) => PendingEvents { newest_number: last, newest_seen_at: now, ..pending },
-            None => PendingEvents { newest_number: last, first_seen_at: now, newest_seen_at: now },
+        let pending = match self.pending_events {
+            Some(pending) if pending.newest_event_number == last => pending,
+            Some(pending) => {
+                PendingEvents { newest_event_number: last, newest_seen_at: now, ..pending }
+            }
+            None => {
+                PendingEvents { newest_event_number: last, first_seen_at: now, newest_seen_at: now }
+            }
         };
-        self.pending = Some(pending);
+        self.pending_events = Some(pending);
         let failures = self.consecutive_failures;
         if failures > 0 {
             let backoff =
@@ -116,7 +120,7 @@ impl Batcher {
     /// Records a successful delivery.
     pub fn sent(&mut self, now: Mono) {
         self.last_sent_at = Some(now);
-        self.pending = None;
+        self.pending_events = None;
         self.consecutive_failures = 0;
     }
 

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn master_follows_the_claim_and_is_repeated_only_after_another_master() {
+    fn master_notice_is_repeated_only_when_claim_number_changes() {
         use Claim::{Held, Pending, Released};
         let (mut notified, vips) =
             (NotifiedGroups::default(), [Vip::new("web", "eth0", 51, vec![])]);

@@ -36,7 +36,7 @@ pub fn compose_mail(
     dropped_count: u64,
 ) -> MailText {
     let views = explain(state);
-    let headlines = headlines(state, facts, &views, events);
+    let headlines = subject_items(state, facts, &views, events);
     let subject = format!("{}: {}", state.fleet(), headlines.join(", "));
     let mut text = format_status(state, facts, &views);
     if !text.is_empty() {
@@ -56,7 +56,7 @@ pub fn compose_mail(
 }
 
 /// Returns the items of the subject line, most severe first.
-fn headlines(
+fn subject_items(
     state: &State,
     facts: &Facts,
     views: &[ServiceView],

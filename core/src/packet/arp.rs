@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 /// An Ethernet address.
 pub type Mac = [u8; 6];
 
-/// The Ethernet broadcast address.
 pub const BROADCAST: Mac = [0xff; 6];
 
 /// Length of the Ethernet header and ARP packet. Excludes padding, because the NIC pads to the 60-byte minimum.

@@ -31,7 +31,7 @@ fn sample_view(up_to_date: bool) -> FleetView {
 }
 
 #[test]
-fn membership_and_key_are_checked_before_the_epoch() {
+fn peer_is_identified_by_membership_certificate_and_epoch() {
     #[rustfmt::skip]
     let cases = [
         // ID, name, key, certified ID, epoch; result when up to date, and when lagging.
@@ -65,7 +65,7 @@ fn membership_and_key_are_checked_before_the_epoch() {
 }
 
 #[test]
-fn missing_fleet_id_is_compatible_only_with_upgraded_fleets() {
+fn peer_without_fleet_id_is_accepted_by_upgraded_fleet_but_not_by_new_one() {
     let (new, upgraded) = (Some(FleetId::for_new_fleet(7)), Some(FleetId::for_upgraded_fleet(8)));
     let other = Some(FleetId::for_upgraded_fleet(20));
     for (first, second, is_compatible) in [

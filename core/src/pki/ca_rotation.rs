@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_waits_for_all_members_and_reports_blockers() {
+    fn ca_rotation_advances_only_when_no_member_blocks_it() {
         let members = [member(1, Role::Director), member(2, Role::RealServer)];
         let (director, server) = (NodeId(1), NodeId(2));
         let trusts = NodeProgress { trusts: true, ..NodeProgress::default() };

@@ -95,7 +95,7 @@ impl JoinTokens {
     }
 
     /// At the limit, evicts the expired and used tokens, which are kept only for better error messages.
-    pub(crate) fn make_room(&mut self, now_ms: u64) {
+    pub(crate) fn evict_unusable_tokens_if_full(&mut self, now_ms: u64) {
         if self.tokens.len() >= MAX_TOKENS {
             self.tokens.retain(|_, token| token.uses > 0 && now_ms < token.end_ms);
         }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn each_violated_restriction_has_its_own_error() {
+    fn token_refusal_names_the_violated_restriction() {
         let (director, server) = (BTreeSet::from([Role::Director]), sample_token().roles);
         let inside = Some(IpAddr::from([192, 0, 2, 9]));
         let outside = Some(IpAddr::from([198, 51, 100, 9]));
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn real_server_token_has_limited_uses_and_cannot_replace_a_director() {
+    fn token_is_refused_when_role_is_not_allowed_or_it_is_used_up_or_revoked() {
         let mut join_tokens = JoinTokens::default();
         assert!(join_tokens.are_unused());
         assert!(join_tokens.create(Token { uses: 2, ..sample_token() }, 0));

@@ -26,7 +26,7 @@ pub struct LeaseKeys {
     pub current: Option<KeyName>,
     /// The key being rotated in, if any.
     pub next: Option<NextKey>,
-    /// The most recently removed node at the time the current key was created.
+    /// The last node removed before the current key was created. A later removal requires a new key.
     pub made_after: Option<NodeId>,
 }
 
@@ -36,7 +36,7 @@ pub struct NextKey {
     pub key: KeyName,
     /// Whether members already sign datagrams with this key.
     pub seals: bool,
-    /// The most recently removed node at the time this key was created.
+    /// The last node removed before this key was created. A later removal requires another key.
     pub made_after: Option<NodeId>,
 }
 
@@ -72,8 +72,8 @@ impl LeaseKeys {
         self.next.filter(|next| next.seals).map(|next| next.key).or(self.current)
     }
 
-    /// Returns the IDs in `held` that are still valid, the signing key first. IDs increase, so an ID below the current
-    /// key's is retired. An ID above all IDs in this state is valid: it is already in use, and this state is lagging.
+    /// Returns the key IDs in `held` that are not retired, the signing key first. IDs increase, so those below the
+    /// current key's are retired. An ID newer than any in this state is kept, because this state must be lagging.
     #[must_use]
     pub fn active_ids(&self, held: impl IntoIterator<Item = u32>) -> Vec<u32> {
         let is_retired = |id: &u32| self.current.is_some_and(|current| *id < current.id);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn key_of_removed_node_is_retired_only_after_all_members_switch() {
+    fn old_lease_key_is_retired_only_after_all_members_sign_with_the_new_one() {
         let last_removed = Some(NodeId(3));
         let mut keys = LeaseKeys::default();
         assert_eq!(keys.next(None, [].into_iter(), true), NextStep::Nothing, "nobody has left");

@@ -62,8 +62,8 @@ pub struct Operator {
     pub author: String,
     /// Whether the issuing CA is being rotated out. The certificate becomes invalid when the rotation finishes.
     pub outgoing: bool,
-    /// Pin of the issuing CA, if it was not the signing CA yet. Set for the renewed certificate of the operator who
-    /// started a rotation.
+    /// Pin of the new CA, if that CA issued this certificate before it became the signing CA. Set for the renewed
+    /// certificate of the operator who started a rotation.
     pub ahead_by: Option<[u8; 20]>,
 }
 
@@ -124,7 +124,7 @@ impl Operators {
         self.0.len() < before
     }
 
-    /// Marks all certificates as outgoing, except those issued in advance by the new signing CA `signer`.
+    /// Marks all certificates as expiring with the old CA, except those already issued by the new CA `signer`.
     pub(crate) fn mark_outgoing(&mut self, signer: Option<[u8; 20]>) {
         self.0.values_mut().for_each(|operator| {
             operator.outgoing = operator.ahead_by.is_none() || operator.ahead_by != signer;

@@ -51,7 +51,6 @@ pub enum TableAction {
 pub enum GlobalsAction {
     /// `IPVS_CMD_SET_CONFIG`, for one of the timeouts.
     SetTimeout {
-        /// The timeout to set.
         which: Timeout,
         /// The new value. Never 0, which the kernel treats as "leave unchanged".
         seconds: u32,
@@ -169,7 +168,6 @@ impl Action {
 }
 
 impl TableAction {
-    /// Returns the affected service.
     #[must_use]
     pub const fn service(&self) -> &ServiceKey {
         match self {

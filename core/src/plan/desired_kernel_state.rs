@@ -19,6 +19,7 @@ pub struct NodePlan {
     /// The IPVS table. Empty unless the node is a director. A director that is also a real server for a VIP has that
     /// VIP's services only while it is the holder.
     pub table: Table,
+    /// The node's network configuration as a real server.
     pub real_server: RealServerConfig,
     /// Director settings other than the IPVS table. Empty unless the node is a director.
     pub director: DirectorSettings,
@@ -46,7 +47,6 @@ pub struct DirectorSettings {
     /// The `net/ipv4/vs/` sysctls, those that NAT needs, and those that suppress ARP for
     /// [`addresses`](Self::addresses).
     pub sysctls: BTreeMap<Sysctl, Want>,
-    /// Firewall mark rules.
     pub marks: Marks,
     /// VIPs in responder mode, for which the agent answers ARP instead of the kernel. They must be on `lo` on holders
     /// and standbys. The exception is a VIP that this node uses as its NAT gateway, which is included only while the
@@ -72,7 +72,7 @@ impl RealServerConfig {
         let mut hash = Fnv1a::new();
         hash.update(b"lvsmesh real server side 1");
         for address in &self.addresses {
-            hash.update_address(*address);
+            hash.hash_address(*address);
         }
         for (name, min) in &self.sysctls {
             hash.update(b"s");
@@ -88,7 +88,7 @@ impl RealServerConfig {
             hash.update(&[0]);
             hash.update(kind.name().as_bytes());
             hash.update(&[0]);
-            hash.update_address(*local);
+            hash.hash_address(*local);
             hash.update(&[u8::from(*checksum), u8::from(*ipv4), u8::from(*ipv6)]);
         }
         for GuePort { ipv6, port } in ports {
@@ -98,7 +98,7 @@ impl RealServerConfig {
         }
         for Rule { source, protocol, first, last, table } in rules {
             hash.update(b"r");
-            hash.update_address(*source);
+            hash.hash_address(*source);
             hash.update(&[protocol.number()]);
             hash.update(&first.to_be_bytes());
             hash.update(&last.to_be_bytes());
@@ -107,14 +107,14 @@ impl RealServerConfig {
         for Route { table, gateway } in routes {
             hash.update(b"d");
             hash.update(&table.to_be_bytes());
-            hash.update_address(*gateway);
+            hash.hash_address(*gateway);
         }
         hash.0
     }
 
-    /// Splits the configuration into independent items: each VIP, tunnel IP version, port, rule and route. Each item
-    /// includes its prerequisites and has a key that is the same in every configuration. Keys are stored in Raft log
-    /// entries.
+    /// Splits the configuration into independently checked items: each VIP, each IP version of a tunnel, and each GUE
+    /// port, rule and route. An item includes its prerequisites. Its key is the same in every configuration and is
+    /// stored in Raft log entries.
     #[must_use]
     pub fn items(&self) -> Vec<(u64, Self)> {
         let from_paths = |paths: Paths| Self { paths, ..Self::default() };
@@ -177,7 +177,7 @@ impl Fnv1a {
         Self(0xcbf2_9ce4_8422_2325)
     }
 
-    fn update_address(&mut self, address: IpAddr) {
+    fn hash_address(&mut self, address: IpAddr) {
         match address {
             IpAddr::V4(address) => {
                 self.update(&[4]);

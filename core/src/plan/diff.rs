@@ -75,7 +75,7 @@ pub fn paths(
 ) -> forwarding::PathDiff {
     let mut out = forwarding::PathDiff::default();
     tunnels::diff_gue_ports(&mut out, &observed.paths, desired, owned, source);
-    tunnels::diff_devices(&mut out, observed, desired, owned, source);
+    tunnels::diff_tunnel_devices(&mut out, observed, desired, owned, source);
     return_routes::diff(&mut out, observed, desired, owned, source);
     out
 }

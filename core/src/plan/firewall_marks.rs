@@ -39,7 +39,6 @@ pub enum ObservedMarks {
     Unable(String),
     /// The table does not exist.
     Absent,
-    /// The table exists.
     Present {
         /// The table's rules, or `None` if it contains anything that lvsmesh does not write.
         rules: Option<Marks>,

@@ -80,8 +80,8 @@ pub fn servers_to_reinsert(current: &[SocketAddr], desired: &[SocketAddr]) -> Ve
 pub struct RestingWeights(BTreeMap<ServiceKey, BTreeMap<SocketAddr, u32>>);
 
 impl RestingWeights {
-    /// Returns the actions to run after the operations that turn `observed` into `desired`: write each resting weight
-    /// that the kernel may lack, then 0 again. Records those weights as written.
+    /// Returns the actions that give `mh` the hashing weight of each weight 0 real server, where the kernel may lack
+    /// it: set that weight, then 0 again. Run them after the table update. Records those weights as written.
     pub fn take_due_actions(
         &mut self,
         key: ServiceKey,
@@ -112,7 +112,7 @@ impl RestingWeights {
         actions
     }
 
-    /// Clears the record, for when the kernel may have lost the written weights.
+    /// Forgets which `mh` hashing weights were written, for when the kernel may have lost them.
     pub fn forget(&mut self) {
         self.0.clear();
     }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn digest_matches_only_for_equal_hash_services() {
+    fn digest_differs_when_hash_scheduler_real_servers_or_weights_differ() {
         let reference = digest(&virtual_service("mh", &[(1, 1), (2, 3)]));
         assert!(reference.is_some());
         assert_eq!(

@@ -31,9 +31,9 @@ impl Timeout {
 /// Idle timeouts of IPVS connections, in seconds. The maximum is `INT_MAX / HZ`, or 2147483 at 1000 Hz.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timeouts {
-    /// An established TCP connection.
+    /// Idle timeout of an established TCP connection.
     pub tcp: u32,
-    /// A TCP connection that was closed by one side.
+    /// Idle timeout of a TCP connection that was closed by one side.
     pub tcp_fin: u32,
     pub udp: u32,
 }

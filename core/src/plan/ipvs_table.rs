@@ -99,7 +99,6 @@ pub struct VirtualService {
 pub struct Destination {
     /// The scheduling weight. A real server with weight 0 gets no new connections.
     pub weight: u32,
-    /// The forwarding method.
     pub method: Method,
     /// Upper connection threshold, above which the real server gets no new connections. 0 means no limit.
     pub upper: u32,
@@ -181,7 +180,7 @@ pub enum Extent {
 }
 
 impl Extent {
-    /// The empty selection.
+    /// Selects no services.
     pub const NONE: Self = Self::Only(BTreeSet::new());
 
     /// Extends the selection to include `other`.

@@ -22,6 +22,7 @@ pub struct Observed {
     pub globals: Option<Globals>,
     /// Tunnel endpoints and NAT return routes.
     pub paths: forwarding::ObservedPaths,
+    /// The nftables rules that set firewall marks.
     pub marks: firewall_marks::ObservedMarks,
 }
 

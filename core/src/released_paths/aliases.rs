@@ -3,8 +3,8 @@
 pub(crate) mod auto_rollback {
     #[doc(hidden)]
     pub use crate::auto_rollback::{
-        CountdownAction as Due, first_regression as shortage, healthy_targets as well,
-        regressions as broken,
+        CountdownAction as Due, describe_first_regression as shortage,
+        describe_regressions as broken, healthy_services_and_groups as well,
     };
 }
 
@@ -62,7 +62,7 @@ pub(crate) mod document {
     pub use {
         crate::document::released_paths::{level, schema},
         crate::document::{
-            STRICT_PAIR_WARNING as STRICT_PAIR, dh_zero_weight_warning as refused_by_dh,
+            STRICT_TWO_VOTER_WARNING as STRICT_PAIR, dh_zero_weight_warning as refused_by_dh,
             faults as check,
         },
     };

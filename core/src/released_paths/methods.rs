@@ -133,14 +133,14 @@ impl FailureTracker {
         failing: &BTreeMap<MonitoredComponent, String>,
         recorded: &BTreeSet<MonitoredComponent>,
     ) -> Vec<Fact> {
-        self.observe(now, failing, recorded)
+        self.debounce_changes(now, failing, recorded)
     }
 }
 
 #[doc(hidden)]
 impl NodeMonitor {
     pub fn look(&mut self, sample: &ClusterSample<'_>) -> Vec<Fact> {
-        self.observe(sample)
+        self.derive_facts(sample)
     }
 }
 
@@ -228,7 +228,7 @@ impl ProbeScheduler {
     }
 
     pub fn askers(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
-        self.subscribers(query)
+        self.servers_using_query(query)
     }
 }
 
@@ -249,7 +249,7 @@ impl HealthViewTracker {
 #[doc(hidden)]
 impl HealthView {
     pub fn discount(&mut self, uncommitted: &[Command]) {
-        self.subtract_uncommitted(uncommitted);
+        self.subtract_uncommitted_changes(uncommitted);
     }
 
     pub fn told(&self) -> Option<String> {
@@ -585,7 +585,7 @@ impl IdempotencyCache {
 #[doc(hidden)]
 impl Journal {
     pub fn net(&self, replicated: &State, view: &State) -> Vec<Command> {
-        self.net_effect(replicated, view)
+        self.net_effect_commands(replicated, view)
     }
 }
 
@@ -603,7 +603,7 @@ impl AddressConflicts {
     }
 
     pub fn probed(&mut self) -> bool {
-        self.record_probe()
+        self.record_probe_round()
     }
 }
 

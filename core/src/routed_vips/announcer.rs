@@ -21,7 +21,7 @@ pub struct Inputs<'a> {
     pub unserved: Unserved,
     /// The group's `routed.warm_up` setting.
     pub warm_up: Duration,
-    /// A reason why this director may serve worse than others, which makes its route spare.
+    /// A local problem that demotes this director's route from ready to spare, if there is one.
     pub doubt: Option<&'a str>,
     /// Set, with details, if this director cannot reach real servers that other directors reach.
     pub cut_off: Option<&'a str>,
@@ -54,9 +54,9 @@ pub struct Decision {
 /// The state machine that decides one group's announcement.
 #[derive(Clone, Debug, Default)]
 pub struct Announcer {
-    rank: OrderRank,
+    order_rank: OrderRank,
     is_warmed_up: bool,
-    /// Addresses that this director could not serve when it was cut off from a pool while another director was ready.
+    /// VIPs withdrawn because this director could reach none of a pool's real servers while another director was ready.
     /// They stay withdrawn until its IPVS table serves them, even after a loss of quorum, when all spare routes get
     /// traffic.
     isolated_addresses: BTreeSet<IpAddr>,
@@ -70,7 +70,7 @@ impl Announcer {
     #[must_use]
     pub const fn resumed() -> Self {
         Self {
-            rank: OrderRank::Ready,
+            order_rank: OrderRank::Ready,
             is_warmed_up: true,
             isolated_addresses: BTreeSet::new(),
             forwarding_since: None,
@@ -78,10 +78,10 @@ impl Announcer {
         }
     }
 
-    /// Returns this director's order rank as of the last decision.
+    /// Returns the [`OrderRank`] of this director's real server order, as of the last decision.
     #[must_use]
     pub const fn rank(&self) -> OrderRank {
-        self.rank
+        self.order_rank
     }
 
     /// Updates the state from `inputs` and returns the announcement to make.
@@ -100,15 +100,17 @@ impl Announcer {
             .retain(|it| !served.contains(it) && (inputs.pool_failed || !unused.contains(it)));
         self.is_drain_complete =
             inputs.drain.is_some() && inputs.relieved && (self.is_drain_complete || inputs.idle);
-        let decision = self.decide(inputs);
-        self.rank = match decision.announcement {
+        let decision = self.decide_announcement(inputs);
+        self.order_rank = match decision.announcement {
             Announcement::Ready => OrderRank::Ready,
-            Announcement::Spare | Announcement::Withdrawn => self.rank.min(OrderRank::WasReady),
+            Announcement::Spare | Announcement::Withdrawn => {
+                self.order_rank.min(OrderRank::WasReady)
+            }
         };
         decision
     }
 
-    fn decide(&self, inputs: &Inputs<'_>) -> Decision {
+    fn decide_announcement(&self, inputs: &Inputs<'_>) -> Decision {
         let withdrawn =
             |reason: &str| Decision { reason: reason.to_owned(), ..Decision::default() };
         let GroupTable { forwarded, served, fault, .. } = inputs.table;
@@ -127,7 +129,7 @@ impl Announcer {
         } else if addresses.is_empty() {
             return withdrawn("no real server is available, and `routed.unserved` is `withdraw`");
         }
-        let was_ready = self.rank == OrderRank::Ready;
+        let was_ready = self.order_rank == OrderRank::Ready;
         let reason = inputs
             .drain
             .map(|drain| match inputs.relieved {

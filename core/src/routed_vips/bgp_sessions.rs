@@ -62,15 +62,15 @@ impl Bfd {
 #[derive(Clone, Debug, Default)]
 pub struct ExportMonitor {
     /// The next batch begins after this address.
-    cursor: Option<IpAddr>,
-    missing_since: Option<Mono>,
+    last_confirmed_address: Option<IpAddr>,
+    unexported_since: Option<Mono>,
 }
 
 impl ExportMonitor {
     /// Returns the addresses to look up next, cycling through all of them. A batch is repeated until it is exported.
     #[must_use]
     pub fn batch(&self, announced: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-        let later = announced.iter().filter(|it| Some(**it) > self.cursor);
+        let later = announced.iter().filter(|it| Some(**it) > self.last_confirmed_address);
         later.chain(announced).take(LOOKUP_BATCH_SIZE).copied().collect()
     }
 
@@ -84,11 +84,12 @@ impl ExportMonitor {
     ) -> Export {
         let batch = self.batch(announced);
         if batch.iter().all(|address| sessions.iter().any(|it| it.exports.contains(address))) {
-            let later = announced.iter().filter(|it| Some(**it) > self.cursor);
-            (self.cursor, self.missing_since) = (later.copied().nth(LOOKUP_BATCH_SIZE - 1), None);
+            let later = announced.iter().filter(|it| Some(**it) > self.last_confirmed_address);
+            (self.last_confirmed_address, self.unexported_since) =
+                (later.copied().nth(LOOKUP_BATCH_SIZE - 1), None);
             return if announced.is_empty() { Export::Unchecked } else { Export::Yes };
         }
-        let overdue = now.since(*self.missing_since.get_or_insert(now)) >= EXPORT_GRACE_PERIOD;
+        let overdue = now.since(*self.unexported_since.get_or_insert(now)) >= EXPORT_GRACE_PERIOD;
         if overdue || !sessions.iter().any(Session::is_established) {
             Export::No
         } else {

@@ -49,8 +49,8 @@ pub fn by_seniority<'a>(state: &'a State, vip: &'a Vip) -> Vec<&'a Member> {
     members
 }
 
-/// Returns the best route that another director is known to announce if `node` stops. `None` if that route is no worse
-/// than the node's own.
+/// Returns the best route that the other directors would still announce without `node`, or `None` if stopping `node`
+/// would not make the group's route worse.
 #[must_use]
 pub fn route_without(directors: &[Director<'_>], node: NodeId) -> Option<Announcement> {
     let director = directors.iter().find(|it| it.member.id == node)?;

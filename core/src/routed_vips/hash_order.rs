@@ -1,7 +1,7 @@
 //! Chooses the director whose order of real servers to copy, because `mh` depends on that order.
 
-/// How likely it is that open connections were hashed by a director's order of real servers. Directors copy the order
-/// of the highest rank.
+/// Precedence of a director's real server order, which determines IPVS hash scheduling. Directors copy the order with
+/// the highest rank, because open connections most likely depend on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OrderRank {
     /// The director's IPVS table is new, as after a reboot.
@@ -13,16 +13,16 @@ pub enum OrderRank {
     Ready,
 }
 
-/// Selects the best of the directors' orders, which must be recorded [most senior first](super::by_seniority).
+/// Selects the real server order to copy. Responses must be recorded [most senior first](super::by_seniority).
 #[derive(Debug)]
 pub struct OrderSurvey<T> {
-    best: Option<(OrderRank, T)>,
+    best_order: Option<(OrderRank, T)>,
     all_responded: bool,
 }
 
 impl<T> Default for OrderSurvey<T> {
     fn default() -> Self {
-        Self { best: None, all_responded: true }
+        Self { best_order: None, all_responded: true }
     }
 }
 
@@ -31,7 +31,7 @@ impl<T> OrderSurvey<T> {
     pub fn record(&mut self, response: Option<(OrderRank, T)>) {
         self.all_responded &= response.is_some();
         if response.as_ref().map(|(rank, _)| *rank) > self.best_rank() {
-            self.best = response;
+            self.best_order = response;
         }
     }
 
@@ -51,11 +51,11 @@ impl<T> OrderSurvey<T> {
     /// director as announcing.
     #[must_use]
     pub fn choose(self, own_rank: OrderRank) -> Option<T> {
-        self.best.filter(|(rank, _)| *rank >= own_rank).map(|(_, order)| order)
+        self.best_order.filter(|(rank, _)| *rank >= own_rank).map(|(_, order)| order)
     }
 
     fn best_rank(&self) -> Option<OrderRank> {
-        self.best.as_ref().map(|(rank, _)| *rank)
+        self.best_order.as_ref().map(|(rank, _)| *rank)
     }
 }
 
@@ -74,13 +74,13 @@ mod tests {
     }
 
     #[test]
-    fn rank_decides_and_seniority_breaks_ties() {
+    fn highest_ranked_order_is_chosen_and_seniority_breaks_ties() {
         assert_eq!(survey(&[NeverReady, WasReady, Ready].map(Some)).choose(NeverReady), Some(2));
         assert_eq!(survey(&[NeverReady, WasReady, WasReady].map(Some)).choose(WasReady), Some(1));
     }
 
     #[test]
-    fn a_lower_rank_is_never_copied() {
+    fn order_is_not_copied_when_own_rank_is_higher() {
         assert_eq!(survey(&[Some(NeverReady)]).choose(WasReady), None);
         assert_eq!(survey(&[None]).choose(NeverReady), None);
     }

@@ -13,8 +13,8 @@ pub struct Freshness {
     started_at: Mono,
     leader_contact_at: Option<Mono>,
     /// A log index that the kernel has not reached yet, and when the leader reported it as applied.
-    target_index: Option<(u64, Mono)>,
-    /// The kernel reflects everything that the leader had applied at this time.
+    awaited_log_index: Option<(u64, Mono)>,
+    /// The kernel has all log entries that the leader had applied up to this time.
     up_to_date_at: Option<Mono>,
 }
 
@@ -22,20 +22,27 @@ impl Freshness {
     /// Creates the tracker for an agent that starts at `now`.
     #[must_use]
     pub const fn new(now: Mono) -> Self {
-        Self { started_at: now, leader_contact_at: None, target_index: None, up_to_date_at: None }
+        Self {
+            started_at: now,
+            leader_contact_at: None,
+            awaited_log_index: None,
+            up_to_date_at: None,
+        }
     }
 
     /// Records that a leader with a quorum has applied the log up to `index`.
     pub fn record_leader_index(&mut self, now: Mono, index: u64) {
         self.leader_contact_at = Some(now);
         // A fleet that was recovered from one node may have a shorter log.
-        self.target_index =
-            self.target_index.filter(|(target, _)| *target <= index).or(Some((index, now)));
+        self.awaited_log_index =
+            self.awaited_log_index.filter(|(target, _)| *target <= index).or(Some((index, now)));
     }
 
     /// Records that the reconciler has finished a round for the log up to `index`.
     pub fn reconciled(&mut self, index: u64) {
-        if let Some((_, reported_at)) = self.target_index.take_if(|(target, _)| *target <= index) {
+        if let Some((_, reported_at)) =
+            self.awaited_log_index.take_if(|(target, _)| *target <= index)
+        {
             self.up_to_date_at = Some(reported_at);
         }
     }

@@ -10,8 +10,8 @@ use crate::plan::ServiceKey;
 /// The incoming packet count of each service.
 pub type PacketCounters = BTreeMap<ServiceKey, u64>;
 
-/// The kernel refreshes its counters slightly less often than every two seconds, so one interval without a change
-/// proves nothing.
+/// Sample intervals without a packet after which a group counts as idle. One is not enough, because the kernel
+/// refreshes its counters slightly less often than every two seconds.
 const QUIET_INTERVALS: u8 = 2;
 
 /// A group's traffic on one director.
@@ -26,8 +26,8 @@ pub struct PacketRate {
 /// Measures the packet rate of one group.
 #[derive(Clone, Debug, Default)]
 pub struct PacketMeter {
-    previous: PacketCounters,
-    per_second: u64,
+    previous_counters: PacketCounters,
+    packets_per_second: u64,
     /// Consecutive samples with the same counters.
     equal_samples: u8,
     /// Consecutive samples with a route that is not ready.
@@ -40,21 +40,21 @@ impl PacketMeter {
 
     /// Records a sample and returns the current rate. `ready` is true if the route is ready.
     pub fn sample(&mut self, counters: PacketCounters, ready: bool) -> PacketRate {
-        if counters == self.previous {
+        if counters == self.previous_counters {
             self.equal_samples = self.equal_samples.saturating_add(1);
         } else {
             // A counter that decreased was zeroed.
             let increases = counters.iter().filter_map(|(key, count)| {
-                Some(count.checked_sub(*self.previous.get(key)?).unwrap_or(*count))
+                Some(count.checked_sub(*self.previous_counters.get(key)?).unwrap_or(*count))
             });
-            self.per_second = increases.sum::<u64>().div_ceil(Self::INTERVAL.as_secs());
+            self.packets_per_second = increases.sum::<u64>().div_ceil(Self::INTERVAL.as_secs());
             self.equal_samples = 1;
-            self.previous = counters;
+            self.previous_counters = counters;
         }
         self.unready_samples = if ready { 0 } else { self.unready_samples.saturating_add(1) };
         let quiet = self.equal_samples > QUIET_INTERVALS;
         PacketRate {
-            per_second: if quiet { 0 } else { self.per_second },
+            per_second: if quiet { 0 } else { self.packets_per_second },
             idle: quiet && self.unready_samples > QUIET_INTERVALS,
         }
     }
@@ -76,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_without_a_kernel_refresh_is_not_idle() {
+    fn group_is_not_idle_when_counters_are_unchanged_for_only_one_interval() {
         let rates = measure([100, 120, 140, 140, 160, 160, 160], 0);
         assert_eq!(rates.map(|it| it.per_second), [0, 10, 10, 10, 10, 10, 0]);
         assert_eq!(rates.iter().position(|it| it.idle), Some(6));
     }
 
     #[test]
-    fn samples_from_before_the_withdrawal_do_not_count() {
+    fn idle_detection_ignores_samples_from_before_route_withdrawal() {
         assert_eq!(measure([0; 8], 4).iter().position(|it| it.idle), Some(6));
     }
 

@@ -42,7 +42,7 @@ const fn healthy_inputs(table: &GroupTable) -> Inputs<'_> {
 }
 
 #[test]
-fn order_rank_survives_lost_quorum_and_resets_with_table() {
+fn order_rank_resets_on_lost_ipvs_table_but_not_on_lost_quorum() {
     let (table, empty) = (healthy_table(), GroupTable::default());
     let no_leader = Inputs { doubt: Some("no leader"), ..healthy_inputs(&table) };
     let mut announcer = Announcer::default();
@@ -127,7 +127,7 @@ fn isolated_director_stays_withdrawn_after_quorum_loss() {
 }
 
 #[test]
-fn an_isolated_address_without_services_returns_when_a_check_passes() {
+fn withdrawn_vip_without_services_is_announced_again_when_pool_recovers() {
     let unused: BTreeSet<IpAddr> = sample_addresses().into_iter().take(1).collect();
     let table = GroupTable { served: BTreeSet::new(), unused: unused.clone(), ..healthy_table() };
     let cut_off = Inputs { pool_failed: true, cut_off: Some("no route"), ..healthy_inputs(&table) };
@@ -137,7 +137,7 @@ fn an_isolated_address_without_services_returns_when_a_check_passes() {
 }
 
 #[test]
-fn warm_up_starts_when_table_is_installed_and_precedes_order_check() {
+fn order_check_waits_for_warm_up_after_ipvs_table_is_installed() {
     let (table, empty, mut announcer) =
         (healthy_table(), GroupTable::default(), Announcer::default());
     let inputs = |table| Inputs {
@@ -165,7 +165,7 @@ fn only_the_unserved_address_is_withdrawn() {
 }
 
 #[test]
-fn kernel_following_busy_log_is_fresh_and_stuck_kernel_is_stale() {
+fn kernel_state_is_stale_only_when_it_stops_following_the_log() {
     let mut freshness = Freshness::new(at_second(0));
     for second in 1..30 {
         freshness.record_leader_index(at_second(second), second * 10);

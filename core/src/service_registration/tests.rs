@@ -215,7 +215,7 @@ fn new_leader_republishes_all_entries_and_deletes_stale_ones() {
 }
 
 #[test]
-fn failing_clients_do_not_change_what_is_published() {
+fn published_health_is_unchanged_when_data_path_has_a_fault() {
     let fault = crate::data_path::Fault { clients_fail: true, ..Default::default() };
     let failing = Facts { paths: [("web".into(), fault)].into(), ..Facts::held(true) };
     let published = |facts: &Facts| {

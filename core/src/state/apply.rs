@@ -27,35 +27,38 @@ impl State {
     /// If `index` is not greater than the last applied index.
     pub fn apply_at(&mut self, index: u64, unix_ms: u64, command: Command) -> Outcome {
         self.skip(index);
-        self.record_change(&command, None);
+        self.record_drain_or_override(&command, None);
         self.apply_locally(unix_ms, command)
     }
 
     /// Applies a command that is not in the log. The result is one node's view, and must never be stored or replicated.
     pub fn apply_locally(&mut self, unix_ms: u64, command: Command) -> Outcome {
         let (had_events, affected_pools) =
-            (self.keeps_events(), AffectedPools::for_command(&command));
+            (self.has_event_log(), AffectedPools::for_command(&command));
         let revision = self.revision();
         let outcome = self.execute_command(command, unix_ms);
         if self.revision() != revision {
             self.routes.retain_routed_groups(self.history.document());
         }
         self.pools_below_quorum = self.evaluate_pool_quorums();
-        self.finish_entry(if had_events { affected_pools } else { AffectedPools::All }, unix_ms);
+        self.commit_entry_events(
+            if had_events { affected_pools } else { AffectedPools::All },
+            unix_ms,
+        );
         outcome
     }
 
-    const fn keeps_events(&self) -> bool {
-        self.version >= Feature::Events.level()
+    const fn has_event_log(&self) -> bool {
+        self.recorded_cluster_version >= Feature::Events.level()
     }
 
-    /// Finishes an entry by logging its events, or discards them if the cluster version has no event log.
-    pub(super) fn finish_entry(&mut self, affected_pools: AffectedPools, unix_ms: u64) {
+    /// Appends the current entry's events to the event log, or discards them if the cluster version has none.
+    pub(super) fn commit_entry_events(&mut self, affected_pools: AffectedPools, unix_ms: u64) {
         let mut events = std::mem::take(&mut self.events);
-        if self.keeps_events() {
+        if self.has_event_log() {
             let pool_weights =
                 |pool: &Pool| (self.available_weight(pool), self.required_weight(pool));
-            events.finish_entry(self.document(), &affected_pools, unix_ms, pool_weights);
+            events.commit_entry_events(self.document(), &affected_pools, unix_ms, pool_weights);
         } else {
             events.discard_staged();
         }
@@ -85,24 +88,24 @@ impl State {
             }
             Command::Amend(amend) => {
                 let outcome = self.apply_and_confirm_pending(amend.author.clone(), |state| {
-                    state.amend_document(amend)
+                    state.apply_document_delta(amend)
                 });
                 outcome.unwrap_or_else(Outcome::Rejected)
             }
             Command::Try(change) => {
-                self.apply_tentatively(change, unix_ms).unwrap_or_else(Outcome::Rejected)
+                self.apply_tentative_change(change, unix_ms).unwrap_or_else(Outcome::Rejected)
             }
             Command::Trial { revision, fate: update } => self
                 .update_pending_change(revision, update, unix_ms)
                 .unwrap_or_else(Outcome::Rejected),
-            Command::Admit(candidate) => Outcome::Admitted { id: self.admit(candidate) },
+            Command::Admit(candidate) => Outcome::Admitted { id: self.admit_member(candidate) },
             Command::Remove { name, vacates } => {
-                self.remove(name, vacates).unwrap_or_else(Outcome::Rejected)
+                self.remove_member_by_name(name, vacates).unwrap_or_else(Outcome::Rejected)
             }
-            Command::Enrol(enrol) => self.enrol(enrol).unwrap_or_else(Outcome::Rejected),
+            Command::Enrol(enrol) => self.admit_with_token(enrol).unwrap_or_else(Outcome::Rejected),
             Command::CreateToken { token, unix_ms } => {
                 if self.allows(Feature::TokenEviction) {
-                    self.join_tokens.make_room(unix_ms);
+                    self.join_tokens.evict_unusable_tokens_if_full(unix_ms);
                 }
                 match self.join_tokens.create(token, unix_ms) {
                     true => Outcome::Noted,
@@ -129,7 +132,7 @@ impl State {
             }
             Command::Discovered(discovered) => {
                 let previous_servers = self.capture_real_servers(&self.document().pools);
-                let outcome = self.record_discovered(discovered);
+                let outcome = self.record_discovery_result(discovered);
                 self.mark_new_servers_unprobed(previous_servers);
                 outcome
             }
@@ -194,7 +197,7 @@ impl State {
                 Outcome::Noted
             }
             Command::Merge(merge) => {
-                self.merge(&merge);
+                self.merge_journal(&merge);
                 Outcome::Noted
             }
             Command::Finalize { level } => {

@@ -28,7 +28,7 @@ impl State {
         Ok(outcome)
     }
 
-    pub(super) fn apply_tentatively(
+    pub(super) fn apply_tentative_change(
         &mut self,
         change: TentativeChange,
         unix_ms: u64,
@@ -39,7 +39,7 @@ impl State {
         if revision == 0 {
             Arc::make_mut(&mut before).fleet.name.clone_from(&self.fleet_name);
         }
-        let outcome = self.amend_document(amend)?;
+        let outcome = self.apply_document_delta(amend)?;
         let pending = self.pending_change.take();
         if pending.is_none() && matches!(outcome, Outcome::Unchanged { .. }) {
             return Ok(outcome);

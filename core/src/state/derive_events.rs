@@ -10,11 +10,11 @@ use crate::model::{Document, Member, NodeId, Pool, text};
 
 type Members = BTreeMap<NodeId, Member>;
 
-/// Maximum time between a holder's yield report and a VIP move for the move to be attributed to that report.
-const YIELD_REASON_TTL_MS: u64 = 30_000;
+/// Maximum time between a holder's announced handover and a VIP move for the move's event to use that reason.
+const HANDOVER_REASON_TTL_MS: u64 = 30_000;
 
 impl Events {
-    /// Whether a fact would emit an event or change the reported state.
+    /// Whether an observation by the leader would emit an event or change the reported state.
     pub(super) fn is_new_fact(&self, fact: &Fact, members: &Members) -> bool {
         let reported = &self.reported;
         match fact {
@@ -52,7 +52,7 @@ impl Events {
         }
     }
 
-    /// Returns the number of drift repairs already reported for this run of a node's agent.
+    /// Returns the number of drift repairs already reported since the node's agent start identified by `run`.
     fn reported_repair_count(&self, node: NodeId, run: u64) -> u64 {
         let repairs = self.reported.repaired.get(&node);
         repairs.filter(|(reported_run, _)| *reported_run == run).map_or(0, |(_, count)| *count)
@@ -76,7 +76,7 @@ impl Events {
                 // Prefer the previous holder's reason for the move, which is more accurate than the new holder's.
                 let yields = reported.yields.take().filter(|(_, yielded_at)| {
                     reported.holder != node
-                        && unix_ms.saturating_sub(*yielded_at) < YIELD_REASON_TTL_MS
+                        && unix_ms.saturating_sub(*yielded_at) < HANDOVER_REASON_TTL_MS
                 });
                 let reason = yields.map_or(why, |(why, _)| why);
                 let from = std::mem::replace(&mut reported.holder, node.clone());
@@ -174,9 +174,9 @@ impl Events {
         }
     }
 
-    /// Finishes an entry proposed at `unix_ms`: emits events for pools that lost or regained their quorum, then logs
-    /// all of the entry's events. `pool_weights` returns a pool's available and required weight.
-    pub(super) fn finish_entry(
+    /// Emits events for pools that lost or regained their quorum, then logs all events of the entry proposed at
+    /// `unix_ms`. `pool_weights` returns a pool's available and required weight.
+    pub(super) fn commit_entry_events(
         &mut self,
         document: &Document,
         affected_pools: &AffectedPools,
@@ -187,7 +187,7 @@ impl Events {
             AffectedPools::None => {}
             AffectedPools::Only(pools) => {
                 for pool in pools.iter().filter_map(|pool| document.pool(pool)) {
-                    self.check_pool_quorum(document, pool, &pool_weights);
+                    self.emit_pool_quorum_change(document, pool, &pool_weights);
                 }
             }
             AffectedPools::All => {
@@ -197,7 +197,7 @@ impl Events {
                 document
                     .pools
                     .iter()
-                    .for_each(|pool| self.check_pool_quorum(document, pool, &pool_weights));
+                    .for_each(|pool| self.emit_pool_quorum_change(document, pool, &pool_weights));
             }
         }
         self.commit_staged(unix_ms);
@@ -214,7 +214,7 @@ impl Events {
     }
 
     /// Emits an event if a pool lost or regained its quorum. A pool that never had its quorum is still being set up.
-    fn check_pool_quorum(
+    fn emit_pool_quorum_change(
         &mut self,
         document: &Document,
         pool: &Pool,

@@ -12,12 +12,18 @@ static REPORTED_UNHEALTHY: LazyLock<Unhealthy> =
     LazyLock::new(|| "the discovery source reports it as unhealthy".into());
 
 /// Returns a fault if the discovery source reports the real server as unhealthy.
-pub(super) fn fault(discovered: &Discovered, address: SocketAddr) -> Option<&'static Unhealthy> {
+pub(super) fn reported_fault(
+    discovered: &Discovered,
+    address: SocketAddr,
+) -> Option<&'static Unhealthy> {
     discovered.unhealthy.contains(&address).then_some(&*REPORTED_UNHEALTHY)
 }
 
 /// Returns the real servers that are in both results and whose reported health differs.
-pub(super) fn health_changes(previous: &Discovered, next: &Discovered) -> Vec<SocketAddr> {
+pub(super) fn servers_with_changed_health(
+    previous: &Discovered,
+    next: &Discovered,
+) -> Vec<SocketAddr> {
     if previous.unhealthy == next.unhealthy {
         return Vec::new();
     }

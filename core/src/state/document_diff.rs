@@ -12,8 +12,8 @@ pub(crate) struct DocumentDiff(Option<Arc<ChangedNames>>);
 
 #[derive(Debug)]
 struct ChangedNames {
-    /// The previous document. Holding the `Arc` keeps its address from being reused, so pointer comparison is safe.
-    before: Arc<Document>,
+    /// Holding this `Arc` keeps its address from being reused, so pointer comparison is safe.
+    previous_document: Arc<Document>,
     pools: BTreeSet<String>,
     services: BTreeSet<String>,
 }
@@ -22,16 +22,21 @@ impl DocumentDiff {
     pub(super) fn between(before: &Arc<Document>, after: &Document) -> Self {
         let pools = changed_names(&before.pools, &after.pools, |pool| &pool.name);
         let services = changed_names(&before.services, &after.services, |service| &service.name);
-        Self(Some(Arc::new(ChangedNames { before: Arc::clone(before), pools, services })))
+        Self(Some(Arc::new(ChangedNames {
+            previous_document: Arc::clone(before),
+            pools,
+            services,
+        })))
     }
 
     /// Returns the names of the pools and services changed since `document`, or `None` unless that is the previous
     /// document.
-    pub(crate) fn since(
+    pub(crate) fn changed_pools_and_services(
         &self,
         document: &Arc<Document>,
     ) -> Option<(&BTreeSet<String>, &BTreeSet<String>)> {
-        let changed = self.0.as_ref().filter(|changed| Arc::ptr_eq(&changed.before, document))?;
+        let changed =
+            self.0.as_ref().filter(|changed| Arc::ptr_eq(&changed.previous_document, document))?;
         Some((&changed.pools, &changed.services))
     }
 }

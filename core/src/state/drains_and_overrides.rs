@@ -39,7 +39,7 @@ impl DrainsAndOverrides {
         }
     }
 
-    /// Ends the reboot drains of a machine that is up again.
+    /// Ends the drains that a machine set for its reboot, because it is up again.
     pub(super) fn end_reboot_drains(&mut self, places: &[Place], events: &mut Events) {
         let current = &self.drains.0;
         let reboot_drained =
@@ -49,7 +49,7 @@ impl DrainsAndOverrides {
         self.drains.remove_reboot_drains(places);
     }
 
-    /// Returns the places whose overrides expire at or before `unix_ms`.
+    /// Returns the targets of the overrides that expire at or before `unix_ms`.
     pub(super) fn expired_overrides(&self, unix_ms: u64) -> Vec<Place> {
         let expired = self.overrides.0.iter();
         let expired = expired.filter(|(_, entry)| entry.end_ms.is_some_and(|end| end <= unix_ms));

@@ -17,7 +17,7 @@ impl DynamicWeights {
 
     /// Returns the real server with its dynamic weight. A configured weight of 0 is kept, because the server is
     /// draining.
-    pub(crate) fn apply_to(&self, pool: &str, listed: &RealServer) -> RealServer {
+    pub(crate) fn with_dynamic_weight(&self, pool: &str, listed: &RealServer) -> RealServer {
         let weight = self.get(pool, listed.socket_addr()).filter(|_| listed.weight > 0);
         RealServer { weight: weight.unwrap_or(listed.weight), ..*listed }
     }

@@ -21,7 +21,7 @@ pub struct Events {
     staged: Vec<Event>,
 }
 
-/// The fleet's condition as reported by the events so far. Used to suppress duplicate events.
+/// The fleet state that events have reported so far, kept so that only changes emit new events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportedState {
     /// Number of the last event; 0 before the first.
@@ -36,7 +36,7 @@ pub struct ReportedState {
     pub silent: Vec<NodeId>,
     /// Directors whose health check results differ from the leader's.
     pub differing: Vec<NodeId>,
-    /// Per node, the last reported agent run and its number of drift repairs.
+    /// Per node, the ID of its last reported agent start and the number of drift repairs since then.
     pub repaired: BTreeMap<NodeId, (u64, u64)>,
     /// Per node, the certificate expiry that was warned about, in Unix milliseconds.
     pub ending: BTreeMap<NodeId, u64>,
@@ -53,9 +53,9 @@ pub struct ReportedState {
 /// Delivery progress of a notification target, as event numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NotificationProgress {
-    /// The last delivered event.
+    /// Number of the last delivered event.
     pub done: u64,
-    /// The last event of the message in flight. At most `done` if no message is in flight.
+    /// Number of the last event in the notification being sent. At most `done` if none is being sent.
     pub begun: u64,
 }
 
@@ -107,7 +107,7 @@ impl Events {
         self.log.range(first..).map(|event| &**event)
     }
 
-    /// Returns the fleet's condition as reported by the events so far.
+    /// Returns the fleet state that events have reported so far.
     #[must_use]
     pub const fn reported_state(&self) -> &ReportedState {
         &self.reported

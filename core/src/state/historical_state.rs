@@ -58,12 +58,12 @@ impl State {
         let mut state = Self {
             applied_index: self.applied_index,
             fleet_name: self.fleet_name.clone(),
-            version: self.version,
+            recorded_cluster_version: self.recorded_cluster_version,
             discovered: self.discovered.clone(),
             routes: self.routes.reconstruct_before(before, after),
             ..Self::default()
         };
-        let drains = self.drains_before(before, after);
+        let drains = self.reconstruct_drains(before, after);
         let overrides = self
             .drains_and_overrides
             .overrides
@@ -73,8 +73,8 @@ impl State {
         state.drains_and_overrides.overrides =
             PlaceMap(overrides.map(|(place, entry)| (place.clone(), entry.clone())).collect());
         state.drains_and_overrides.drains = PlaceMap(drains);
-        state.health_faults = self.faults_before(before, after);
-        for (node, fault) in self.unready_before(before, after) {
+        state.health_faults = self.reconstruct_health_faults(before, after);
+        for (node, fault) in self.reconstruct_readiness_faults(before, after) {
             let Some(member) = self.member_by_name(&node) else { continue };
             for pool in &revision.document.pools {
                 let node_server = self
@@ -91,17 +91,17 @@ impl State {
         state.history = History::from_revisions(vec![revision]).ok()?;
         state.pools_below_quorum = state.evaluate_pool_quorums();
         Some(HistoricalState {
-            holder: self.holder_before(before, after),
-            silent: self.unreachable_before(after),
+            holder: self.reconstruct_holder(before, after),
+            silent: self.reconstruct_unreachable_nodes(after),
             state,
         })
     }
 
-    /// Returns the drains before the events `after`, by undoing those events in reverse order.
-    fn drains_before(&self, before: &[&Event], after: &[&Event]) -> BTreeMap<Place, Drain> {
+    /// Returns the drains at the time between the events `before` and `after`, by undoing `after` in reverse order.
+    fn reconstruct_drains(&self, before: &[&Event], after: &[&Event]) -> BTreeMap<Place, Drain> {
         let mut drains = self.drains_and_overrides.drains.0.clone();
         for (index, event) in after.iter().enumerate().rev() {
-            let Some(place) = event_place(event) else { continue };
+            let Some(place) = drain_event_target(event) else { continue };
             if event.kind == Kind::Drained {
                 drains.remove(&place);
             } else if event.kind == Kind::Undrained {
@@ -121,8 +121,8 @@ impl State {
         drains
     }
 
-    /// Returns the health check failures before the events `after`.
-    fn faults_before(
+    /// Returns the health check failures at the time between the events `before` and `after`.
+    fn reconstruct_health_faults(
         &self,
         before: &[&Event],
         after: &[&Event],
@@ -135,7 +135,7 @@ impl State {
                 faults.remove(&key);
             } else if event.kind == Kind::RealServerUp {
                 let earlier = before.iter().chain(&after[..index]).rev();
-                let fault = last_fault(earlier, |it| {
+                let fault = last_down_reason(earlier, |it| {
                     it.pool == event.pool && it.real_server == event.real_server
                 });
                 faults.insert(key, Unhealthy::Failed(fault));
@@ -144,8 +144,12 @@ impl State {
         faults
     }
 
-    /// Returns the readiness faults by node name before the events `after`.
-    fn unready_before(&self, before: &[&Event], after: &[&Event]) -> BTreeMap<String, String> {
+    /// Returns the readiness faults, by node name, at the time between the events `before` and `after`.
+    fn reconstruct_readiness_faults(
+        &self,
+        before: &[&Event],
+        after: &[&Event],
+    ) -> BTreeMap<String, String> {
         let fault = |it: &crate::command::Readiness| {
             Some((self.member(it.node)?.name.clone(), it.fault.clone()?))
         };
@@ -160,13 +164,13 @@ impl State {
             } else if event.kind == Kind::RealServerUp {
                 let earlier = before.iter().chain(&after[..index]).rev();
                 let is_same_node = |it: &Event| it.real_server.is_empty() && it.node == event.node;
-                faults.insert(event.node.clone(), last_fault(earlier, is_same_node));
+                faults.insert(event.node.clone(), last_down_reason(earlier, is_same_node));
             }
         }
         faults
     }
 
-    fn holder_before(&self, before: &[&Event], after: &[&Event]) -> Option<String> {
+    fn reconstruct_holder(&self, before: &[&Event], after: &[&Event]) -> Option<String> {
         let is_holder_event =
             |event: &&&Event| matches!(event.kind, Kind::VipsMoved | Kind::VipsLost);
         let is_move = |event: &Event| event.kind == Kind::VipsMoved;
@@ -185,7 +189,7 @@ impl State {
         name.filter(|name| !name.is_empty())
     }
 
-    fn unreachable_before(&self, after: &[&Event]) -> BTreeSet<String> {
+    fn reconstruct_unreachable_nodes(&self, after: &[&Event]) -> BTreeSet<String> {
         let unreachable_ids = self.events.reported_state().silent.iter();
         let mut names: BTreeSet<String> =
             unreachable_ids.filter_map(|id| Some(self.member(*id)?.name.clone())).collect();
@@ -200,7 +204,7 @@ impl State {
     }
 }
 
-fn last_fault<'a>(
+fn last_down_reason<'a>(
     mut earlier: impl Iterator<Item = &'a &'a Event>,
     is_match: impl Fn(&Event) -> bool,
 ) -> String {
@@ -208,8 +212,8 @@ fn last_fault<'a>(
     fault.map_or_else(|| "the reason is no longer recorded".to_owned(), |it| it.reason.clone())
 }
 
-/// Returns the place that a drain or undrain event refers to.
-fn event_place(event: &Event) -> Option<Place> {
+/// Returns the target of a drain or undrain event.
+fn drain_event_target(event: &Event) -> Option<Place> {
     let text = &event.real_server;
     let place = match text.parse() {
         Ok(address) => Place::all_ports(address),

@@ -14,12 +14,12 @@ pub const MAX_REVISIONS: usize = 200;
 /// successor, so memory use is proportional to the size of the changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// Oldest first.
-    earlier: VecDeque<Arc<EarlierRevision>>,
+    /// The revisions before the current one, oldest first.
+    earlier_revisions: VecDeque<Arc<EarlierRevision>>,
     /// Summary of the current revision; `None` before the first.
     current_summary: Option<Arc<RevisionSummary>>,
     /// The current document; empty before the first revision.
-    document: Arc<Document>,
+    current_document: Arc<Document>,
 }
 
 /// A superseded revision, stored as a delta.
@@ -50,9 +50,9 @@ impl History {
         let numbers = earlier.iter().map(|earlier| earlier.summary.revision);
         check_consecutive(numbers.chain([current.summary.revision]))?;
         let history = Self {
-            earlier: earlier.into_iter().map(Arc::new).collect(),
+            earlier_revisions: earlier.into_iter().map(Arc::new).collect(),
             current_summary: Some(Arc::new(current.summary)),
-            document: current.document,
+            current_document: current.document,
         };
         let oldest_restored =
             history.revisions().last().map_or(0, |revision| revision.summary.revision);
@@ -79,14 +79,15 @@ impl History {
     /// Makes `document` current, evicting the oldest revision if the history is full.
     pub(super) fn push(&mut self, summary: RevisionSummary, document: Arc<Document>) {
         if let Some(previous) = self.current_summary.replace(Arc::new(summary)) {
-            if self.earlier.len() + 1 == MAX_REVISIONS {
-                self.earlier.pop_front();
+            if self.earlier_revisions.len() + 1 == MAX_REVISIONS {
+                self.earlier_revisions.pop_front();
             }
-            let reverse_delta = DocumentDelta::between(&document, &self.document);
+            let reverse_delta = DocumentDelta::between(&document, &self.current_document);
             let summary = Arc::unwrap_or_clone(previous);
-            self.earlier.push_back(Arc::new(EarlierRevision { summary, document: reverse_delta }));
+            self.earlier_revisions
+                .push_back(Arc::new(EarlierRevision { summary, document: reverse_delta }));
         }
-        self.document = document;
+        self.current_document = document;
     }
 
     /// Records the client address from which the current revision was requested.
@@ -99,25 +100,30 @@ impl History {
     /// Returns the current document, which is empty before the first revision.
     #[must_use]
     pub const fn document(&self) -> &Arc<Document> {
-        &self.document
+        &self.current_document
     }
 
     /// Returns the summary of each revision, oldest first.
     pub fn summaries(&self) -> impl DoubleEndedIterator<Item = &RevisionSummary> {
-        self.earlier.iter().map(|earlier| &earlier.summary).chain(self.current_summary.as_deref())
+        self.earlier_revisions
+            .iter()
+            .map(|earlier| &earlier.summary)
+            .chain(self.current_summary.as_deref())
     }
 
     /// Returns all revisions except the current one, oldest first.
     pub fn earlier(&self) -> impl DoubleEndedIterator<Item = &EarlierRevision> + ExactSizeIterator {
-        self.earlier.iter().map(|earlier| &**earlier)
+        self.earlier_revisions.iter().map(|earlier| &**earlier)
     }
 
     /// Returns every revision with its document, newest first. Each document is rebuilt from its successor, so the cost
     /// is the total size of all documents.
     pub fn revisions(&self) -> impl Iterator<Item = Revision> + use<'_> {
-        let last =
-            self.current_summary.as_deref().map(|summary| (summary, Arc::clone(&self.document)));
-        let mut earlier = self.earlier.iter().rev();
+        let last = self
+            .current_summary
+            .as_deref()
+            .map(|summary| (summary, Arc::clone(&self.current_document)));
+        let mut earlier = self.earlier_revisions.iter().rev();
         std::iter::successors(last, move |(_, next)| {
             let EarlierRevision { summary, document } = &**earlier.next()?;
             Some((summary, Arc::new(document.apply_to(next)?)))

@@ -11,23 +11,22 @@ type Key = (String, SocketAddr);
 /// The real servers before a change.
 #[derive(Debug, Default)]
 pub(super) struct PreviousRealServers {
-    members: BTreeSet<Key>,
-    /// Real servers that were up in any pool.
-    up: BTreeSet<SocketAddr>,
+    pool_members: BTreeSet<Key>,
+    up_in_any_pool: BTreeSet<SocketAddr>,
 }
 
 impl PreviousRealServers {
     pub(super) fn insert(&mut self, pool: &str, real_server: SocketAddr, is_up: bool) {
-        self.members.insert((pool.to_owned(), real_server));
+        self.pool_members.insert((pool.to_owned(), real_server));
         if is_up {
-            self.up.insert(real_server);
+            self.up_in_any_pool.insert(real_server);
         }
     }
 
     /// Whether a real server is new to its pool. A server that was up in another pool is not new, so that renaming or
     /// splitting a pool does not empty it.
     pub(super) fn is_new(&self, key: &Key) -> bool {
-        !self.members.contains(key) && !self.up.contains(&key.1)
+        !self.pool_members.contains(key) && !self.up_in_any_pool.contains(&key.1)
     }
 }
 

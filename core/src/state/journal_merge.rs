@@ -15,8 +15,8 @@ use crate::events::{Event, Kind};
 use crate::pki::operators::OperatorRole;
 use crate::version::Feature;
 
-const MAX_TARGETS: usize = 4096;
-const MAX_JOURNALS: usize = 16;
+const MAX_RECENT_TARGETS: usize = 4096;
+const MAX_RECENT_JOURNALS: usize = 16;
 
 /// The target of a drain or override command, for conflict detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +27,7 @@ pub struct ChangeTarget {
     pub overrides: bool,
 }
 
-/// The last committed command for a target, even if it changed nothing.
+/// Identifies the last committed drain or override command for a real server, even one that changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastChange {
     /// Log index of the command.
@@ -36,10 +36,10 @@ pub struct LastChange {
     pub journal: Option<u64>,
 }
 
-/// The part of the replicated state that a merge is checked against.
+/// Recently committed drains and overrides, used to detect conflicts when a holder's journal is merged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentChanges {
-    /// The most recently changed targets.
+    /// The last change of each recently drained or overridden real server.
     pub targets: BTreeMap<ChangeTarget, LastChange>,
     /// Highest log index evicted from `targets`. Any unlisted target may have changed up to this index.
     pub evicted: u64,
@@ -47,10 +47,10 @@ pub struct RecentChanges {
     pub merged: VecDeque<(u64, u64)>,
 }
 
-/// Returns the places of a drain or override command, and whether it is an override.
-pub(super) fn command_targets(command: &Command) -> Option<(&[Place], bool)> {
+/// Returns the targets of a drain or override command, and true if it is an override.
+pub(super) fn drain_or_override_targets(command: &Command) -> Option<(&[Place], bool)> {
     if let Command::Asked { command, .. } = command {
-        command_targets(command.as_deref()?)
+        drain_or_override_targets(command.as_deref()?)
     } else if let Command::Drain { places, .. } | Command::Rebooted { places } = command {
         Some((places, false))
     } else if let Command::Override { places, .. } = command {
@@ -60,9 +60,9 @@ pub(super) fn command_targets(command: &Command) -> Option<(&[Place], bool)> {
     }
 }
 
-fn set_places(command: &mut Command, kept: Vec<Place>) {
+fn replace_targets(command: &mut Command, kept: Vec<Place>) {
     if let Command::Asked { command: Some(inner), .. } = command {
-        set_places(inner, kept);
+        replace_targets(inner, kept);
     } else if let Command::Drain { places, .. }
     | Command::Rebooted { places }
     | Command::Override { places, .. } = command
@@ -72,10 +72,10 @@ fn set_places(command: &mut Command, kept: Vec<Place>) {
 }
 
 impl State {
-    /// Records the targets of a command of the current entry.
-    pub(super) fn record_change(&mut self, command: &Command, journal: Option<u64>) {
+    /// Records which real servers the current entry drains or overrides, for conflict detection in later merges.
+    pub(super) fn record_drain_or_override(&mut self, command: &Command, journal: Option<u64>) {
         let Some((places, overrides)) =
-            command_targets(command).filter(|_| self.allows(Feature::JournalMerge))
+            drain_or_override_targets(command).filter(|_| self.allows(Feature::JournalMerge))
         else {
             return;
         };
@@ -84,7 +84,7 @@ impl State {
             let target = ChangeTarget { address: place.address, overrides };
             recent.targets.insert(target, LastChange { index: self.applied_index, journal });
         }
-        while recent.targets.len() > MAX_TARGETS {
+        while recent.targets.len() > MAX_RECENT_TARGETS {
             let oldest = recent.targets.values().map(|it| it.index).min().unwrap_or(0);
             recent.targets.retain(|_, change| change.index > oldest);
             recent.evicted = oldest;
@@ -101,8 +101,8 @@ impl State {
             .map_or(0, |(_, number)| *number)
     }
 
-    /// Checks a command that was made after entry `base` for conflicts. Returns the part that still applies, and an
-    /// event for each dropped place.
+    /// Checks a journaled command, made after log entry `base`, for conflicts with later entries. Returns the part that
+    /// still applies, and an event for each dropped target.
     #[must_use]
     pub fn check_local_change(
         &self,
@@ -111,7 +111,7 @@ impl State {
         command: &Command,
     ) -> (Option<Command>, Vec<Event>) {
         let Some((places, overrides)) =
-            command_targets(command).filter(|_| self.allows(Feature::JournalMerge))
+            drain_or_override_targets(command).filter(|_| self.allows(Feature::JournalMerge))
         else {
             return (Some(command.clone()), Vec::new());
         };
@@ -120,7 +120,7 @@ impl State {
         } else {
             ("", "")
         };
-        let revoked = self.is_revoked(author);
+        let revoked = self.is_author_revoked(author);
         let is_superseded = |place: &Place| {
             let last = self
                 .recent_changes
@@ -146,13 +146,13 @@ impl State {
         };
         let remaining = (!kept.is_empty()).then(|| {
             let mut remaining = command.clone();
-            set_places(&mut remaining, kept);
+            replace_targets(&mut remaining, kept);
             remaining
         });
         (remaining, dropped.into_iter().map(event).collect())
     }
 
-    fn is_revoked(&self, author: &str) -> bool {
+    fn is_author_revoked(&self, author: &str) -> bool {
         match author.split_once('/') {
             // Only the built-in CA records operators.
             Some(("operator", name)) if !self.join_tokens.are_unused() => {
@@ -163,12 +163,13 @@ impl State {
         }
     }
 
-    pub(super) fn merge(&mut self, Merge { journal, changes }: &Merge) {
+    pub(super) fn merge_journal(&mut self, Merge { journal, changes }: &Merge) {
         let mut last = self.last_merged(*journal);
         // If the journal has observations, replay it step by step: the holder has served that history and sent
         // notifications for it. Otherwise it may be interleaved with another holder's history, so only the end result
         // is checked against the pools' quorums.
-        let replay = changes.iter().any(|change| command_targets(&change.command).is_none());
+        let replay =
+            changes.iter().any(|change| drain_or_override_targets(&change.command).is_none());
         // Check all changes first, because recording one would hide conflicts.
         let checked: Vec<_> = changes
             .iter()
@@ -180,12 +181,12 @@ impl State {
             last = last.max(*number);
             dropped.extend(events);
             let Some(command) = remaining else { continue };
-            self.record_change(&command, Some(*journal));
+            self.record_drain_or_override(&command, Some(*journal));
             if replay {
                 self.apply_locally(*unix_ms, command);
             } else {
                 self.execute_command(command, *unix_ms);
-                self.finish_entry(AffectedPools::None, *unix_ms);
+                self.commit_entry_events(AffectedPools::None, *unix_ms);
             }
         }
         // Emit these last, so that the other events keep the numbers under which the holder sent them.
@@ -193,6 +194,6 @@ impl State {
         let merged = &mut Arc::make_mut(&mut self.recent_changes).merged;
         merged.retain(|(id, _)| id != journal);
         merged.push_back((*journal, last));
-        merged.drain(..merged.len().saturating_sub(MAX_JOURNALS));
+        merged.drain(..merged.len().saturating_sub(MAX_RECENT_JOURNALS));
     }
 }

@@ -8,18 +8,18 @@ use super::State;
 use crate::health::{LocalFailures, Unhealthy};
 
 impl State {
-    /// Marks this state as the local view of a director that is cut off from the log.
+    /// Marks this state as the local copy of a director that has lost contact with the Raft log.
     pub fn detach(&mut self) {
         self.down_when_detached = Some(Arc::new(self.health_faults.keys().cloned().collect()));
     }
 
-    /// Whether [`Self::detach`] was called.
+    /// Whether this state is the local copy of a director that has lost contact with the Raft log.
     #[must_use]
     pub const fn is_detached(&self) -> bool {
         self.down_when_detached.is_some()
     }
 
-    /// Adds this director's own health check failures, for the view from which it programs its kernel.
+    /// Sets the failures of this director's own health checks, in the local copy that it programs its kernel from.
     pub fn set_local_failures(&mut self, failures: Arc<LocalFailures>) {
         self.local_failures = failures;
     }
@@ -30,13 +30,13 @@ impl State {
         self.local_failures.get(pool)?.get(&address)
     }
 
-    /// Whether both states are views of the same kind, with the same local failures.
-    pub(crate) fn is_same_view(&self, other: &Self) -> bool {
+    /// Whether both states have the same local health check failures, and both or neither are detached.
+    pub(crate) fn has_same_local_overlay(&self, other: &Self) -> bool {
         self.is_detached() == other.is_detached() && self.local_failures == other.local_failures
     }
 
-    /// Whether a failure of the real server can only come from this director's own health checks.
-    pub(crate) fn is_checked_locally(&self, pool: &str, address: SocketAddr) -> bool {
+    /// Whether the real server has no failure in the Raft log, so that any failure is from this director's own checks.
+    pub(crate) fn has_no_replicated_fault(&self, pool: &str, address: SocketAddr) -> bool {
         self.fault(pool, address).is_none()
             || self
                 .down_when_detached

@@ -10,15 +10,15 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::State;
-use super::journal_merge::command_targets;
+use super::journal_merge::drain_or_override_targets;
 use crate::command::{Command, DynamicWeight, HealthChange, LocalChange, Merge};
 use crate::events::{Event, Fact};
 use crate::health_probes::routed_pools;
 
-/// A journal with more commands is compacted to its net effect, which drops individual events from the history.
+/// Maximum number of commands before a journal is compacted to its net effect, which loses individual events.
 const MAX_COMMANDS: usize = 512;
 
-/// A journal with more per-server results is also compacted, because it must fit into one log entry.
+/// Maximum number of per-server results in a journal before it is compacted, so that it fits into one log entry.
 const MAX_RESULTS: usize = 50_000;
 
 /// A journaled command that is not committed yet.
@@ -32,8 +32,8 @@ pub struct Pending {
     /// For notification progress, the last event that was sent. If the log assigns that number to another event, the
     /// command is dropped and the notification is sent again.
     notified_event: Option<Event>,
-    /// See [`LocalChange::base`].
-    base: u64,
+    /// Index of the last log entry that was applied when the command was made.
+    base_index: u64,
 }
 
 /// The uncommitted commands of one node, oldest first.
@@ -41,7 +41,7 @@ pub struct Pending {
 pub struct Journal {
     id: u64,
     pending: VecDeque<Pending>,
-    last_number: u64,
+    last_sequence_number: u64,
 }
 
 impl Journal {
@@ -54,9 +54,9 @@ impl Journal {
     /// Returns all commands as one log entry.
     #[must_use]
     pub fn merge(&self) -> Merge {
-        let change = |Pending { number, base, unix_ms, command, .. }| LocalChange {
+        let change = |Pending { number, base_index, unix_ms, command, .. }| LocalChange {
             number,
-            base,
+            base: base_index,
             unix_ms,
             command,
         };
@@ -65,7 +65,7 @@ impl Journal {
 
     #[must_use]
     pub const fn next_number(&self) -> u64 {
-        self.last_number + 1
+        self.last_sequence_number + 1
     }
 
     /// Returns the oldest command.
@@ -74,31 +74,32 @@ impl Journal {
         self.pending.front()
     }
 
-    /// Adds a command and applies it to `view`, which is [`Self::view`] of `replicated`.
+    /// Adds a command and applies it to `view`, which must be the result of [`Self::view`] for `replicated`.
     pub fn push(&mut self, replicated: &State, view: &mut State, unix_ms: u64, command: Command) {
         self.append(view, unix_ms, command);
-        let total_results: usize = self.pending.iter().map(|it| result_count(&it.command)).sum();
+        let total_results: usize =
+            self.pending.iter().map(|it| server_result_count(&it.command)).sum();
         if self.pending.len() > MAX_COMMANDS || total_results > MAX_RESULTS {
             self.compact(replicated, view, unix_ms);
         }
     }
 
     fn append(&mut self, view: &mut State, unix_ms: u64, command: Command) {
-        self.last_number += 1;
+        self.last_sequence_number += 1;
         let notified = notified_event(view, &command);
         view.apply_locally(unix_ms, command.clone());
-        let base = view.applied();
+        let base_index = view.applied();
         self.pending.push_back(Pending {
-            number: self.last_number,
+            number: self.last_sequence_number,
             unix_ms,
             command,
             notified_event: notified,
-            base,
+            base_index,
         });
     }
 
     fn compact(&mut self, replicated: &State, view: &mut State, unix_ms: u64) {
-        let net_commands = self.net_effect(replicated, view);
+        let net_commands = self.net_effect_commands(replicated, view);
         let reported = view.events().reported_state().clone();
         self.forget_observations();
         *view = self.view(replicated);
@@ -118,7 +119,7 @@ impl Journal {
         self.pending.retain(|pending| pending.number != number);
     }
 
-    /// Drops everything except operator commands, because another node now leads and makes its own observations.
+    /// Drops all commands except drains and overrides, because the new leader makes its own observations.
     pub fn forget_observations(&mut self) {
         self.pending.retain(|pending| is_drain_or_override(&pending.command));
     }
@@ -137,8 +138,8 @@ impl Journal {
         });
     }
 
-    /// Returns the replicated state with the commands that a merge would apply. Removes commands that are already
-    /// merged.
+    /// Returns the replicated state with the journal's non-conflicting commands applied. Also removes the commands that
+    /// are already merged from the journal.
     pub fn view(&mut self, replicated: &State) -> State {
         let mut view = replicated.clone();
         self.pending.retain(|pending| {
@@ -146,7 +147,7 @@ impl Journal {
                 && notified_event(&view, &pending.command) == pending.notified_event;
             if valid
                 && let (Some(remaining), _) =
-                    replicated.check_local_change(self.id, pending.base, &pending.command)
+                    replicated.check_local_change(self.id, pending.base_index, &pending.command)
             {
                 view.apply_locally(pending.unix_ms, remaining);
             }
@@ -157,9 +158,9 @@ impl Journal {
 
     /// Returns the fewest commands that give `replicated` the health, weights, drains and overrides of `view`.
     #[must_use]
-    pub fn net_effect(&self, replicated: &State, view: &State) -> Vec<Command> {
+    pub fn net_effect_commands(&self, replicated: &State, view: &State) -> Vec<Command> {
         let mut health = BTreeMap::new();
-        for (pool, address, _) in replicated.faults().chain(view.faults()) {
+        for (pool, address, _) in replicated.health_faults().chain(view.health_faults()) {
             let fault = view.health_fault(pool, address);
             if fault != replicated.health_fault(pool, address) {
                 health.insert(
@@ -174,13 +175,13 @@ impl Journal {
         }
         let mut weights: BTreeMap<_, DynamicWeight> = BTreeMap::new();
         let mut commands = Vec::new();
-        for Pending { command, base, .. } in &self.pending {
+        for Pending { command, base_index, .. } in &self.pending {
             if let Command::Ratings(updates) = command {
                 weights.extend(
                     updates.iter().map(|it| ((it.pool.as_str(), it.real_server), it.clone())),
                 );
             } else if is_drain_or_override(command) {
-                commands.extend(replicated.check_local_change(self.id, *base, command).0);
+                commands.extend(replicated.check_local_change(self.id, *base_index, command).0);
             }
         }
         commands.extend(
@@ -195,11 +196,11 @@ impl Journal {
 /// Whether the command sets or ends a drain or an override.
 #[must_use]
 pub fn is_drain_or_override(command: &Command) -> bool {
-    command_targets(command).is_some()
+    drain_or_override_targets(command).is_some()
 }
 
 /// Returns the number of real servers that a command reports on.
-fn result_count(command: &Command) -> usize {
+fn server_result_count(command: &Command) -> usize {
     if let Command::Health(changes) = command {
         changes.len()
     } else if let Command::Ratings(ratings) = command {

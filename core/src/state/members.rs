@@ -10,7 +10,7 @@ use crate::version::Feature;
 
 impl State {
     /// Whether a joining real server already gets traffic, judging by pool membership and readiness.
-    fn is_serving(&self, candidate: &Candidate) -> bool {
+    fn already_receives_traffic(&self, candidate: &Candidate) -> bool {
         let pools = self.document().pools.iter();
         let mut listed =
             pools.flat_map(|pool| self.real_servers(pool)).map(|real_server| real_server.address);
@@ -25,13 +25,14 @@ impl State {
                 .is_none_or(is_ready)
     }
 
-    pub(super) fn admit(&mut self, candidate: Candidate) -> NodeId {
-        let adopted = self.version >= Feature::ItemReadiness.level() && self.is_serving(&candidate);
+    pub(super) fn admit_member(&mut self, candidate: Candidate) -> NodeId {
+        let adopted = self.recorded_cluster_version >= Feature::ItemReadiness.level()
+            && self.already_receives_traffic(&candidate);
         if let Some(old) = self.member_by_name(&candidate.name).map(|member| member.id) {
             self.remove_member(old);
         }
-        let id = NodeId(self.next_id);
-        self.next_id += 1;
+        let id = NodeId(self.next_node_id);
+        self.next_node_id += 1;
         let Candidate { name, roles, addresses, grpc, lease } = candidate;
         Arc::make_mut(&mut self.members)
             .insert(id, Member { id, name, roles, addresses, grpc, lease });
@@ -42,17 +43,21 @@ impl State {
         id
     }
 
-    pub(super) fn enrol(&mut self, enrol: Enrol) -> Result<Outcome, Rejection> {
+    pub(super) fn admit_with_token(&mut self, enrol: Enrol) -> Result<Outcome, Rejection> {
         let Enrol { token, candidate, key, from, unix_ms } = enrol;
         let replaced = self.member_by_name(&candidate.name).map(|member| member.roles.clone());
         let bearer = Bearer { name: &candidate.name, roles: &candidate.roles, from };
         self.join_tokens.redeem(&token, bearer, replaced.as_ref(), unix_ms)?;
-        let id = self.admit(candidate);
+        let id = self.admit_member(candidate);
         self.join_tokens.record_key(id, key);
         Ok(Outcome::Admitted { id })
     }
 
-    pub(super) fn remove(&mut self, name: String, vacates: bool) -> Result<Outcome, Rejection> {
+    pub(super) fn remove_member_by_name(
+        &mut self,
+        name: String,
+        vacates: bool,
+    ) -> Result<Outcome, Rejection> {
         let Some(member) = self.member_by_name(&name).cloned() else {
             return Err(Rejection::UnknownNode { name });
         };

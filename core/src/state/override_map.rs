@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::command::{Drain, Override, Place};
 use crate::model::RealServer;
 
-/// Drains or overrides by place.
+/// Drains or overrides, keyed by their target: an address with an optional port and service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PlaceMap<T>(pub(super) BTreeMap<Place, T>);
 
@@ -53,7 +53,7 @@ impl<T: Clone> PlaceMap<T> {
         }
     }
 
-    /// Returns the places with an entry that `places` cover.
+    /// Returns the keys that match only real servers that one of `places` also matches.
     pub(super) fn covered_by(&self, places: &[Place]) -> Vec<Place> {
         let covered =
             self.0.keys().filter(|covered| places.iter().any(|place| place.covers(covered)));
@@ -62,7 +62,7 @@ impl<T: Clone> PlaceMap<T> {
 }
 
 impl Drains {
-    /// Drains those of `places` that are not drained yet.
+    /// Adds `drain` for each target in `places` that has none yet.
     pub(super) fn insert_missing(&mut self, places: &[Place], drain: &Drain) {
         for place in places {
             self.0.entry(place.clone()).or_insert_with(|| drain.clone());
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn service_drain_affects_only_that_service_and_ends_with_covering_undrain() {
+    fn per_service_drain_affects_only_that_service_until_address_is_undrained() {
         let real_server = RealServer::new([192, 0, 2, 3].into(), 80, 1);
         let drain = |author: &str| Drain {
             author: author.into(),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn reboot_ends_only_reboot_drains() {
+    fn removing_reboot_drains_keeps_other_drains() {
         let place = |port| place(3, port, None);
         let drain = |author: &str, for_reboot| Drain {
             author: author.into(),

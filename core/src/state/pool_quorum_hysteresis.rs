@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::model::Pool;
 
-/// Names of the pools with hysteresis that are below their quorum.
+/// Names of the pools that are below their quorum. Only pools with hysteresis are tracked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PoolsBelowQuorum(pub(super) BTreeSet<String>);
 
@@ -18,7 +18,11 @@ impl PoolsBelowQuorum {
     }
 
     /// Returns the pools that are now below their quorum.
-    pub(super) fn evaluate(&self, pools: &[Pool], available_weight: impl Fn(&Pool) -> u64) -> Self {
+    pub(super) fn recompute(
+        &self,
+        pools: &[Pool],
+        available_weight: impl Fn(&Pool) -> u64,
+    ) -> Self {
         let has_hysteresis = |pool: &&Pool| pool.sorry.as_ref().is_some_and(|it| it.hysteresis > 0);
         let below_quorum = pools
             .iter()

@@ -33,8 +33,8 @@ impl State {
         self.history.revisions().find(|stored| stored.summary.revision == revision)
     }
 
-    /// Returns the highest feature level that agents may write. All members support it, and so must any node that
-    /// joins.
+    /// Returns the cluster version: the highest feature level that log entries may use. All members support it, and so
+    /// must any node that joins.
     #[must_use]
     pub fn cluster_version(&self) -> u32 {
         // The release of level 3 could use these two before it wrote an entry that raises the version.
@@ -45,7 +45,7 @@ impl State {
         used.into_iter()
             .filter(|(_, used)| *used)
             .map(|(it, _)| it.level())
-            .fold(self.version, u32::max)
+            .fold(self.recorded_cluster_version, u32::max)
     }
 
     /// Whether the cluster version covers the feature.
@@ -57,7 +57,7 @@ impl State {
     /// Returns the ID for the next admitted node, which is greater than every ID assigned so far.
     #[must_use]
     pub const fn next_id(&self) -> NodeId {
-        NodeId(self.next_id)
+        NodeId(self.next_node_id)
     }
 
     /// Returns the last [`MAX_FORMER_MEMBERS`](super::MAX_FORMER_MEMBERS) removed members, oldest first. Such a node
@@ -113,7 +113,7 @@ impl State {
         &self.events
     }
 
-    /// Whether a fact would emit an event or change the reported state.
+    /// Whether an observation by the leader would emit an event or change the reported state.
     #[must_use]
     pub fn is_news(&self, fact: &Fact) -> bool {
         self.events.is_new_fact(fact, &self.members)
@@ -151,17 +151,17 @@ impl State {
     }
 
     /// Returns the latest discovery result of each pool.
-    pub(crate) fn discoveries(&self) -> impl Iterator<Item = (&str, &Discovered)> {
+    pub(crate) fn discovery_results(&self) -> impl Iterator<Item = (&str, &Discovered)> {
         self.discovered.iter().map(|(pool, discovered)| (pool.as_str(), discovered))
     }
 
     /// Returns the pool, address and fault of each real server that fails its health checks.
-    pub(crate) fn faults(&self) -> impl Iterator<Item = (&str, SocketAddr, &Unhealthy)> {
+    pub(crate) fn health_faults(&self) -> impl Iterator<Item = (&str, SocketAddr, &Unhealthy)> {
         self.health_faults.iter().map(|((pool, address), fault)| (pool.as_str(), *address, fault))
     }
 
-    /// Returns the drain that applies to a real server, and the place to name to undrain it. If `service` is `None`,
-    /// per-service drains are ignored.
+    /// Returns the drain that applies to a real server, with the target that an undrain must name. If `service` is
+    /// `None`, per-service drains are ignored.
     #[must_use]
     pub fn drained(
         &self,
@@ -182,7 +182,7 @@ impl State {
         self.drains_and_overrides.overrides.lookup(real_server, None).map(|(_, entry)| entry)
     }
 
-    /// Returns the place to name to remove the override that applies to a real server.
+    /// Returns the target of the override that applies to a real server. Removing the override must name this target.
     #[must_use]
     pub fn overridden_at(&self, real_server: &RealServer) -> Option<&Place> {
         self.drains_and_overrides.overrides.lookup(real_server, None).map(|(place, _)| place)

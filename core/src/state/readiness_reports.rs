@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn clone_shares_unchanged_reports_and_lists_changed_nodes() {
+    fn modified_clone_shares_unchanged_reports_and_differs_only_in_changed_nodes() {
         let mut before = ReadinessReports::default();
         for node in 1..=4 {
             before.insert(report(node, 1));

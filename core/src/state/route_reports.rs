@@ -86,7 +86,8 @@ impl Routes {
         }
     }
 
-    /// Reconstructs the routes before the events `after`. A route whose earlier events were evicted counts as spare.
+    /// Returns the routes at the time between `before` and `after`. A route whose events were evicted counts as a
+    /// backup.
     pub(super) fn reconstruct_before(&self, before: &[&Event], after: &[&Event]) -> Self {
         let has_evicted_events = before.first().is_some_and(|first| first.number > 1);
         let unrecorded =

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use crate::command::{FULL_WEIGHT_TENTHS, SlowStartStep};
 
-/// The current tenths of each real server's weight, by pool and address. Always below the full weight.
+/// The weight of each real server in slow start, in tenths (below 10), by pool and address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SlowStarts(pub(super) BTreeMap<(String, SocketAddr), u8>);
 
@@ -30,7 +30,7 @@ impl SlowStarts {
 
     /// Begins a slow start when a real server becomes active, and cancels it when the server becomes inactive.
     /// `is_inactive` is `None` if slow start does not apply to the server.
-    pub(super) fn update_activity(
+    pub(super) fn begin_or_cancel(
         &mut self,
         key: (String, SocketAddr),
         was_inactive: bool,

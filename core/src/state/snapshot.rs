@@ -15,10 +15,10 @@ impl State {
             applied: self.applied_index,
             fleet: self.fleet_name.clone(),
             history: self.history.clone(),
-            version: self.version,
+            version: self.recorded_cluster_version,
             members: self.members.values().cloned().collect(),
             departed: self.former_members.iter().cloned().collect(),
-            next_id: self.next_id,
+            next_id: self.next_node_id,
             readiness: self.readiness.iter().cloned().collect(),
             health: self
                 .health_faults
@@ -61,8 +61,8 @@ impl State {
             applied_index: parts.applied,
             fleet_name: parts.fleet,
             history: parts.history,
-            version: parts.version.max(OLDEST),
-            next_id: parts.next_id.max(1),
+            recorded_cluster_version: parts.version.max(OLDEST),
+            next_node_id: parts.next_id.max(1),
             authorities: parts.authorities,
             lease_keys: parts.lease_keys,
             pending_change: parts.trial,
@@ -74,7 +74,7 @@ impl State {
         for member in parts.members {
             let (id, name) = (member.id, member.name.clone());
             let is_duplicate = state.member_by_name(&name).is_some() || state.member(id).is_some();
-            if is_duplicate || id.0 == 0 || id.0 >= state.next_id {
+            if is_duplicate || id.0 == 0 || id.0 >= state.next_node_id {
                 return Err(Inconsistent::Member { id, name });
             }
             Arc::make_mut(&mut state.members).insert(id, member);
@@ -82,7 +82,7 @@ impl State {
 
         for member in parts.departed {
             let (id, name) = (member.id, member.name.clone());
-            let is_invalid = state.member(id).is_some() || id.0 == 0 || id.0 >= state.next_id;
+            let is_invalid = state.member(id).is_some() || id.0 == 0 || id.0 >= state.next_node_id;
             if is_invalid || state.former_members.len() == MAX_FORMER_MEMBERS {
                 return Err(Inconsistent::Member { id, name });
             }
@@ -90,7 +90,7 @@ impl State {
         }
 
         for discovered in parts.discovered {
-            state.record_discovered(discovered);
+            state.record_discovery_result(discovered);
         }
         state.drains_and_overrides.drains = PlaceMap(parts.drains.into_iter().collect());
         state.drains_and_overrides.overrides = PlaceMap(parts.overrides.into_iter().collect());

@@ -57,7 +57,7 @@ fn dns_source(name: &str) -> PoolSource {
     }))
 }
 
-fn apply(document: Document, expected_revision: Option<u64>) -> Command {
+fn apply_document_command(document: Document, expected_revision: Option<u64>) -> Command {
     Command::Apply(Apply {
         document,
         expected_revision,
@@ -67,7 +67,7 @@ fn apply(document: Document, expected_revision: Option<u64>) -> Command {
     })
 }
 
-fn server_down(last_octet: u8) -> Command {
+fn server_down_command(last_octet: u8) -> Command {
     Command::Health(vec![HealthChange {
         pool: "web".into(),
         real_server: server(last_octet).socket_addr(),
@@ -97,14 +97,15 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         // Start at the oldest cluster version.
-        let state = State { version: OLDEST, ..State::init("blue", candidate("a", 1)) };
+        let state =
+            State { recorded_cluster_version: OLDEST, ..State::init("blue", candidate("a", 1)) };
         let mut fixture = Self { state, index: 0 };
-        let admitted = fixture.run(Command::Admit(candidate("b", 2)));
+        let admitted = fixture.apply_command(Command::Admit(candidate("b", 2)));
         assert_eq!(admitted, Outcome::Admitted { id: NodeId(2) });
         fixture
     }
 
-    fn run(&mut self, command: Command) -> Outcome {
+    fn apply_command(&mut self, command: Command) -> Outcome {
         self.index += 1;
         self.state.apply(self.index, command)
     }
@@ -119,8 +120,14 @@ fn applied_document_becomes_next_revision() {
     let mut fleet = Fixture::new();
     assert_eq!(fleet.state.revision(), 0);
 
-    assert_eq!(fleet.run(apply(document(&[3]), Some(0))), Outcome::Applied { revision: 1 });
-    assert_eq!(fleet.run(apply(document(&[3, 4]), None)), Outcome::Applied { revision: 2 });
+    assert_eq!(
+        fleet.apply_command(apply_document_command(document(&[3]), Some(0))),
+        Outcome::Applied { revision: 1 }
+    );
+    assert_eq!(
+        fleet.apply_command(apply_document_command(document(&[3, 4]), None)),
+        Outcome::Applied { revision: 2 }
+    );
 
     assert_eq!(**fleet.state.document(), document(&[3, 4]));
     assert_eq!(*fleet.state.get_revision(1).unwrap().document, document(&[3]));
@@ -135,9 +142,9 @@ fn applied_document_becomes_next_revision() {
 #[test]
 fn reapplying_current_document_is_unchanged_for_any_expected_revision() {
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
     for expected in [None, Some(0), Some(1), Some(9)] {
-        let outcome = fleet.run(apply(document(&[3]), expected));
+        let outcome = fleet.apply_command(apply_document_command(document(&[3]), expected));
         assert_eq!(outcome, Outcome::Unchanged { revision: 1 }, "{expected:?}");
     }
     assert_eq!(fleet.state.history().summaries().count(), 1);
@@ -146,12 +153,12 @@ fn reapplying_current_document_is_unchanged_for_any_expected_revision() {
 #[test]
 fn stale_write_is_rejected_with_intervening_changes() {
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3]), None));
-    fleet.run(apply(document(&[3, 4]), Some(1)));
-    fleet.run(apply(document(&[4]), Some(2)));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[3, 4]), Some(1)));
+    fleet.apply_command(apply_document_command(document(&[4]), Some(2)));
 
     let Outcome::Rejected(Rejection::Stale { expected, actual, since }) =
-        fleet.run(apply(document(&[5]), Some(1)))
+        fleet.apply_command(apply_document_command(document(&[5]), Some(1)))
     else {
         panic!("not turned away");
     };
@@ -168,7 +175,7 @@ fn stale_write_is_rejected_with_intervening_changes() {
     assert_eq!(**fleet.state.document(), document(&[4]));
 }
 
-fn amend(base: u64, before: &Document, document: &Document) -> Command {
+fn delta_command(base: u64, before: &Document, document: &Document) -> Command {
     Command::Amend(Amend {
         base,
         amendment: DocumentDelta::between(before, document),
@@ -183,23 +190,32 @@ fn delta_creates_same_revision_as_full_document() {
     let (before, after) = (document(&[3, 4]), document(&[3, 5]));
     let (mut by_document, mut by_delta) = (Fixture::new(), Fixture::new());
     for fleet in [&mut by_document, &mut by_delta] {
-        fleet.run(apply(before.clone(), None));
+        fleet.apply_command(apply_document_command(before.clone(), None));
         assert_eq!(fleet.state.cluster_version(), OLDEST);
     }
-    assert_eq!(by_document.run(apply(after.clone(), None)), Outcome::Applied { revision: 2 });
-    assert_eq!(by_delta.run(amend(1, &before, &after)), Outcome::Applied { revision: 2 });
+    assert_eq!(
+        by_document.apply_command(apply_document_command(after.clone(), None)),
+        Outcome::Applied { revision: 2 }
+    );
+    assert_eq!(
+        by_delta.apply_command(delta_command(1, &before, &after)),
+        Outcome::Applied { revision: 2 }
+    );
     assert_eq!(by_document.state.history(), by_delta.state.history());
     assert_eq!(by_delta.state.cluster_version(), 3, "every member reads changes from now on");
 
     let Outcome::Rejected(Rejection::Stale { expected: 1, actual: 2, since }) =
-        by_delta.run(amend(1, &before, &document(&[9])))
+        by_delta.apply_command(delta_command(1, &before, &document(&[9])))
     else {
         panic!("it was made against a document that is no longer in force");
     };
     assert_eq!(since.len(), 1);
-    assert_eq!(by_delta.run(amend(2, &after, &after)), Outcome::Unchanged { revision: 2 });
+    assert_eq!(
+        by_delta.apply_command(delta_command(2, &after, &after)),
+        Outcome::Unchanged { revision: 2 }
+    );
     let unrelated = document(&[1, 2, 3, 4, 5, 6]);
-    let refused = by_delta.run(amend(2, &unrelated, &document(&[6])));
+    let refused = by_delta.apply_command(delta_command(2, &unrelated, &document(&[6])));
     assert!(matches!(refused, Outcome::Rejected(Rejection::Stale { .. })), "{refused:?}");
 }
 
@@ -207,7 +223,10 @@ fn delta_creates_same_revision_as_full_document() {
 fn future_expected_revision_is_rejected_as_stale() {
     let mut fleet = Fixture::new();
     let stale = Rejection::Stale { expected: 4, actual: 0, since: vec![] };
-    assert_eq!(fleet.run(apply(document(&[3]), Some(4))), Outcome::Rejected(stale));
+    assert_eq!(
+        fleet.apply_command(apply_document_command(document(&[3]), Some(4))),
+        Outcome::Rejected(stale)
+    );
 }
 
 #[test]
@@ -216,7 +235,10 @@ fn document_for_another_fleet_is_rejected() {
     let mut other = document(&[3]);
     other.fleet.name = "green".into();
     let refused = Rejection::OtherFleet { actual: "blue".into(), given: "green".into() };
-    assert_eq!(fleet.run(apply(other, None)), Outcome::Rejected(refused));
+    assert_eq!(
+        fleet.apply_command(apply_document_command(other, None)),
+        Outcome::Rejected(refused)
+    );
     assert_eq!(fleet.state.revision(), 0);
 }
 
@@ -226,7 +248,10 @@ fn history_keeps_last_200_revisions() {
     for revision in 1..=u64::try_from(MAX_REVISIONS).unwrap() + 5 {
         let mut changed = document(&[3]);
         changed.pools[0].min_healthy = u32::try_from(revision).unwrap();
-        assert_eq!(fleet.run(apply(changed, None)), Outcome::Applied { revision });
+        assert_eq!(
+            fleet.apply_command(apply_document_command(changed, None)),
+            Outcome::Applied { revision }
+        );
     }
     assert_eq!(fleet.state.history().summaries().count(), MAX_REVISIONS);
     assert_eq!(fleet.state.history().summaries().next().unwrap().revision, 6);
@@ -238,52 +263,70 @@ fn history_keeps_last_200_revisions() {
 #[test]
 fn rejoining_node_gets_unused_id() {
     let mut fleet = Fixture::new();
-    fleet.run(Command::Ready(Readiness { node: NodeId(2), digest: 7, fault: None, items: None }));
+    fleet.apply_command(Command::Ready(Readiness {
+        node: NodeId(2),
+        digest: 7,
+        fault: None,
+        items: None,
+    }));
     assert!(fleet.state.readiness(NodeId(2)).is_some());
 
     let mut rejoining = candidate("b", 9);
     rejoining.roles = [Role::RealServer].into();
-    assert_eq!(fleet.run(Command::Admit(rejoining)), Outcome::Admitted { id: NodeId(3) });
+    assert_eq!(fleet.apply_command(Command::Admit(rejoining)), Outcome::Admitted { id: NodeId(3) });
 
     assert!(fleet.state.member(NodeId(2)).is_none());
     assert!(fleet.state.readiness(NodeId(2)).is_none());
     let member = fleet.state.member_by_name("b").unwrap();
     assert_eq!((member.id, member.is_director()), (NodeId(3), false));
 
-    fleet.run(Command::Remove { name: "b".into(), vacates: true });
-    assert_eq!(fleet.run(Command::Admit(candidate("c", 3))), Outcome::Admitted { id: NodeId(4) });
+    fleet.apply_command(Command::Remove { name: "b".into(), vacates: true });
+    assert_eq!(
+        fleet.apply_command(Command::Admit(candidate("c", 3))),
+        Outcome::Admitted { id: NodeId(4) }
+    );
 }
 
 #[test]
-fn removal_drops_readiness_and_last_voter_cannot_be_removed() {
+fn node_is_removed_with_its_readiness_unless_it_is_the_last_voter() {
     let mut fleet = Fixture::new();
-    fleet.run(Command::Ready(Readiness { node: NodeId(1), digest: 7, fault: None, items: None }));
+    fleet.apply_command(Command::Ready(Readiness {
+        node: NodeId(1),
+        digest: 7,
+        fault: None,
+        items: None,
+    }));
 
     let unknown = Rejection::UnknownNode { name: "z".into() };
     assert_eq!(
-        fleet.run(Command::Remove { name: "z".into(), vacates: true }),
+        fleet.apply_command(Command::Remove { name: "z".into(), vacates: true }),
         Outcome::Rejected(unknown)
     );
     assert_eq!(
-        fleet.run(Command::Remove { name: "a".into(), vacates: true }),
+        fleet.apply_command(Command::Remove { name: "a".into(), vacates: true }),
         Outcome::Removed { id: NodeId(1) }
     );
     assert!(fleet.state.readiness(NodeId(1)).is_none());
     let last = Rejection::LastVoter { name: "b".into() };
     assert_eq!(
-        fleet.run(Command::Remove { name: "b".into(), vacates: true }),
+        fleet.apply_command(Command::Remove { name: "b".into(), vacates: true }),
         Outcome::Rejected(last)
     );
     assert_eq!(fleet.state.members().len(), 1);
 
-    fleet.run(Command::Ready(Readiness { node: NodeId(1), digest: 8, fault: None, items: None }));
+    fleet.apply_command(Command::Ready(Readiness {
+        node: NodeId(1),
+        digest: 8,
+        fault: None,
+        items: None,
+    }));
     assert!(fleet.state.readiness(NodeId(1)).is_none(), "a removed node has nothing to say");
     let departed = fleet.state.departed().map(|member| member.id).collect::<Vec<_>>();
     assert_eq!(departed, [NodeId(1)], "it must be reached until it is told");
 }
 
 #[test]
-fn removed_node_address_is_excluded_until_relisted_or_rejoined() {
+fn removed_node_gets_no_traffic_until_it_is_readded_to_a_pool_or_rejoins() {
     let has_left = |fleet: &Fixture| fleet.state.has_left(server(3).address);
     let remove = |vacates| Command::Remove { name: "web".into(), vacates };
     let admit = || {
@@ -292,23 +335,23 @@ fn removed_node_address_is_excluded_until_relisted_or_rejoined() {
         Command::Admit(Candidate { roles, addresses, ..candidate("web", 3) })
     };
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3, 4]), None));
-    fleet.run(admit());
-    fleet.run(remove(false));
+    fleet.apply_command(apply_document_command(document(&[3, 4]), None));
+    fleet.apply_command(admit());
+    fleet.apply_command(remove(false));
     assert!(!has_left(&fleet), "as an older version meant it");
 
-    fleet.run(admit());
-    fleet.run(remove(true));
+    fleet.apply_command(admit());
+    fleet.apply_command(remove(true));
     assert!(has_left(&fleet));
-    fleet.run(apply(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
     assert!(has_left(&fleet), "another change says nothing about it");
-    fleet.run(apply(document(&[4]), None));
-    fleet.run(apply(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[4]), None));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
     assert!(!has_left(&fleet), "whoever lists it anew wants it without an agent");
 
-    fleet.run(admit());
-    fleet.run(remove(true));
-    fleet.run(admit());
+    fleet.apply_command(admit());
+    fleet.apply_command(remove(true));
+    fleet.apply_command(admit());
     assert!(!has_left(&fleet), "it is back");
 }
 
@@ -328,14 +371,14 @@ fn health_faults_are_pruned_when_document_changes() {
     ];
     for (case, change, still_down) in cases {
         let mut fleet = Fixture::new();
-        fleet.run(apply(document(&[3, 4]), None));
-        fleet.run(server_down(3));
+        fleet.apply_command(apply_document_command(document(&[3, 4]), None));
+        fleet.apply_command(server_down_command(3));
         assert!(fleet.is_down(3), "{case}: setup");
         let mut changed = document(&[3, 4]);
         change(&mut changed);
-        fleet.run(apply(changed, None));
+        fleet.apply_command(apply_document_command(changed, None));
         assert_eq!(fleet.is_down(3), still_down, "{case}");
-        fleet.run(apply(document(&[3, 4]), None));
+        fleet.apply_command(apply_document_command(document(&[3, 4]), None));
         assert_eq!(fleet.is_down(3), still_down, "{case}: coming back revives nothing");
     }
 }
@@ -343,65 +386,65 @@ fn health_faults_are_pruned_when_document_changes() {
 #[test]
 fn health_results_for_unchecked_servers_are_ignored() {
     let mut fleet = Fixture::new();
-    fleet.run(server_down(3));
+    fleet.apply_command(server_down_command(3));
     assert!(!fleet.is_down(3), "no document yet");
-    fleet.run(apply(document(&[3]), None));
-    fleet.run(server_down(4));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    fleet.apply_command(server_down_command(4));
     assert!(!fleet.is_down(4), "not in the pool");
-    fleet.run(server_down(3));
+    fleet.apply_command(server_down_command(3));
     assert!(fleet.is_down(3));
     let up = HealthChange { pool: "web".into(), real_server: server(3).socket_addr(), fault: None };
-    fleet.run(Command::Health(vec![up]));
+    fleet.apply_command(Command::Health(vec![up]));
     assert!(!fleet.is_down(3));
 }
 
 #[test]
-fn discovery_result_follows_pool_source_changes() {
+fn discovery_result_is_stale_when_query_changes_and_dropped_when_source_is_removed() {
     let document_with_dns = |name: &str| {
         let mut document = document(&[]);
         document.pools[0].source = dns_source(name);
         document
     };
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3]), None));
-    fleet.run(discovery_result(&[3], SourceStatus::Synced));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    fleet.apply_command(discovery_result(&[3], SourceStatus::Synced));
     assert!(fleet.state.discovered("web").is_none(), "a listed pool has no source");
 
-    fleet.run(apply(document_with_dns("one"), None));
-    fleet.run(discovery_result(&[3, 4], SourceStatus::Synced));
-    fleet.run(server_down(3));
-    fleet.run(server_down(4));
-    fleet.run(discovery_result(&[4], SourceStatus::Synced));
+    fleet.apply_command(apply_document_command(document_with_dns("one"), None));
+    fleet.apply_command(discovery_result(&[3, 4], SourceStatus::Synced));
+    fleet.apply_command(server_down_command(3));
+    fleet.apply_command(server_down_command(4));
+    fleet.apply_command(discovery_result(&[4], SourceStatus::Synced));
     assert!(!fleet.is_down(3), "gone from the source");
     assert!(fleet.is_down(4));
 
-    fleet.run(apply(document_with_dns("two"), None));
+    fleet.apply_command(apply_document_command(document_with_dns("two"), None));
     let kept = fleet.state.discovered("web").unwrap();
     assert_eq!(kept.real_servers, [server(4)], "the last good set stands");
     assert!(matches!(kept.status, SourceStatus::Stale(_)));
     assert!(fleet.is_down(4));
 
-    fleet.run(apply(document(&[4]), None));
+    fleet.apply_command(apply_document_command(document(&[4]), None));
     assert!(fleet.state.discovered("web").is_none());
 }
 
 #[test]
-fn changed_query_drops_empty_discovery_result() {
+fn empty_discovery_result_is_dropped_when_query_changes() {
     let mut with_dns = document(&[]);
     with_dns.pools[0].source = dns_source("one");
     let mut fleet = Fixture::new();
-    fleet.run(apply(with_dns.clone(), None));
-    fleet.run(discovery_result(&[], SourceStatus::Lost("no such name".into())));
+    fleet.apply_command(apply_document_command(with_dns.clone(), None));
+    fleet.apply_command(discovery_result(&[], SourceStatus::Lost("no such name".into())));
     with_dns.pools[0].min_healthy = 1;
-    fleet.run(apply(with_dns.clone(), None));
+    fleet.apply_command(apply_document_command(with_dns.clone(), None));
     assert!(fleet.state.discovered("web").is_some(), "the same question");
     with_dns.pools[0].source = dns_source("two");
-    fleet.run(apply(with_dns, None));
+    fleet.apply_command(apply_document_command(with_dns, None));
     assert!(fleet.state.discovered("web").is_none());
 }
 
 #[test]
-fn change_summary_names_object_and_both_values() {
+fn change_summary_names_object_with_old_and_new_value() {
     let old = document(&[3]);
     #[rustfmt::skip]
     let cases: [(Change, &[&str]); 13] = [
@@ -444,11 +487,11 @@ fn reordering_is_reported_as_change() {
 }
 
 #[test]
-fn restore_rejects_inconsistent_members_and_drops_stray_observations() {
+fn snapshot_restore_fails_on_invalid_members_but_not_on_reports_of_unknown_objects() {
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3]), None));
-    fleet.run(apply(document(&[3, 4]), None));
-    fleet.run(server_down(3));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[3, 4]), None));
+    fleet.apply_command(server_down_command(3));
     let good = fleet.state.parts();
     assert_eq!(State::from_parts(good.clone()).as_ref(), Ok(&fleet.state));
 
@@ -499,14 +542,14 @@ fn any_command() -> impl Strategy<Value = Command> {
             document
         });
     prop_oneof![
-        4 => (documents.clone(), proptest::option::of(0u64..6)).prop_map(|(d, expected)| apply(d, expected)),
-        2 => (0u64..4, documents.clone(), documents).prop_map(|(base, d, next)| amend(base, &d, &next)),
+        4 => (documents.clone(), proptest::option::of(0u64..6)).prop_map(|(d, expected)| apply_document_command(d, expected)),
+        2 => (0u64..4, documents.clone(), documents).prop_map(|(base, d, next)| delta_command(base, &d, &next)),
         2 => (name(), 1u8..9).prop_map(|(name, last)| Command::Admit(candidate(name, last))),
         2 => name().prop_map(|name| Command::Remove { name: name.into(), vacates: true }),
         1 => (1u64..9, any::<u64>()).prop_map(|(node, digest)| {
             Command::Ready(Readiness { node: NodeId(node), digest, fault: None, items: None })
         }),
-        2 => (1u8..5).prop_map(server_down),
+        2 => (1u8..5).prop_map(server_down_command),
         2 => servers().prop_map(|servers| discovery_result(&servers, SourceStatus::Synced)),
     ]
 }
@@ -552,7 +595,7 @@ fn discovered_server_is_down_until_probed_and_survives_snapshot() {
     let mut with_dns = document(&[]);
     with_dns.pools[0].source = dns_source("web.example");
     with_dns.pools[0].new_servers = crate::model::NewServers::Down;
-    fleet.run(apply(with_dns, None));
+    fleet.apply_command(apply_document_command(with_dns, None));
     let discover = |last_octets: &[u8]| {
         Command::Discovered(Discovered {
             pool: "web".into(),
@@ -561,11 +604,11 @@ fn discovered_server_is_down_until_probed_and_survives_snapshot() {
             unhealthy: [].into(),
         })
     };
-    fleet.run(discover(&[3]));
+    fleet.apply_command(discover(&[3]));
     assert!(fleet.is_down(3), "nobody has probed it");
     let up = HealthChange { pool: "web".into(), real_server: server(3).socket_addr(), fault: None };
-    fleet.run(Command::Health(vec![up]));
-    fleet.run(discover(&[3, 4]));
+    fleet.apply_command(Command::Health(vec![up]));
+    fleet.apply_command(discover(&[3, 4]));
     assert_eq!((fleet.is_down(3), fleet.is_down(4)), (false, true));
     let restored = State::from_parts(fleet.state.parts()).unwrap();
     assert_eq!(restored, fleet.state);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Claims that mark an address as conflicting, if another address of the group had none meanwhile.
+/// Claims by another machine after which an address is in conflict, unless it claims the whole group.
 const CONFLICT_THRESHOLD: u8 = 2;
 /// Unanswered probes after which an address is free again.
 const MAX_UNANSWERED_PROBES: u8 = 3;
@@ -13,16 +13,16 @@ const MAX_UNANSWERED_PROBES: u8 = 3;
 #[derive(Clone, Debug, Default)]
 pub struct AddressConflicts {
     /// For each address: the number of claims, and the number of probes since the last claim.
-    counters: BTreeMap<IpAddr, (u8, u8)>,
+    claim_and_probe_counts: BTreeMap<IpAddr, (u8, u8)>,
 }
 
 impl AddressConflicts {
     /// Records another machine's claim to `address`. Returns whether that machine may hold the whole group.
     pub fn record_claim(&mut self, address: IpAddr, group_addresses: &[IpAddr]) -> bool {
-        let (claims, probes) = self.counters.entry(address).or_default();
+        let (claims, probes) = self.claim_and_probe_counts.entry(address).or_default();
         (*claims, *probes) = (claims.saturating_add(1), 0);
-        if group_addresses.iter().all(|address| self.counters.contains_key(address)) {
-            self.counters
+        if group_addresses.iter().all(|address| self.claim_and_probe_counts.contains_key(address)) {
+            self.claim_and_probe_counts
                 .retain(|other, (claims, _)| *other != address && *claims >= CONFLICT_THRESHOLD);
         }
         !self.contains(address)
@@ -31,18 +31,20 @@ impl AddressConflicts {
     /// Returns whether `address` is in conflict and therefore left to another machine.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.counters.get(&address).is_some_and(|(claims, _)| *claims >= CONFLICT_THRESHOLD)
+        self.claim_and_probe_counts
+            .get(&address)
+            .is_some_and(|(claims, _)| *claims >= CONFLICT_THRESHOLD)
     }
 
-    /// The addresses that need probing.
+    /// Returns the addresses that another machine has recently claimed, which need probing.
     pub fn suspects(&self) -> impl Iterator<Item = IpAddr> {
-        self.counters.keys().copied()
+        self.claim_and_probe_counts.keys().copied()
     }
 
-    /// Counts one probe for each suspect address. Returns whether a conflict has ended.
-    pub fn record_probe(&mut self) -> bool {
+    /// Counts one probe for each recently claimed address. Returns whether a conflict has ended.
+    pub fn record_probe_round(&mut self) -> bool {
         let mut ended = false;
-        self.counters.retain(|_, (claims, probes)| {
+        self.claim_and_probe_counts.retain(|_, (claims, probes)| {
             *probes += 1;
             ended |= *probes > MAX_UNANSWERED_PROBES && *claims >= CONFLICT_THRESHOLD;
             *probes <= MAX_UNANSWERED_PROBES
@@ -56,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partial_conflict_excludes_one_address_and_full_conflict_blocks_the_group() {
+    fn address_is_in_conflict_only_when_the_rest_of_its_group_is_unclaimed() {
         let all @ [first, second] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
         let mut conflicts = AddressConflicts::default();
         assert_eq!(
@@ -69,7 +71,7 @@ mod tests {
             [true, false, true, true]
         );
         assert!(conflicts.contains(first) && !conflicts.contains(second));
-        assert_eq!([(); 4].map(|()| conflicts.record_probe()), [false, false, false, true]);
+        assert_eq!([(); 4].map(|()| conflicts.record_probe_round()), [false, false, false, true]);
         assert!(!conflicts.contains(first));
     }
 }

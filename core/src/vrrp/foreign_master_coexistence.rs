@@ -20,15 +20,15 @@ use crate::time::Mono;
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// Unanswered probes after which the addresses count as free. Each probe waits [`PROBE_INTERVAL`].
 const PROBE_COUNT: u8 = 3;
-/// Unanswered probes that end a contest with a master that had answered, and so recently had the addresses.
+/// Unanswered probes after which a contested master that had answered earlier counts as having released the addresses.
 const CONTEST_PROBE_COUNT: u8 = 5;
 /// Number of adverts at the start of a contest that are at most [`BURST_INTERVAL`] apart.
 const BURST_ADVERT_COUNT: u8 = 3;
 const BURST_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before probing again for addresses that a host uses without advertising.
 const OCCUPIED_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Minimum time for which a member's ownership of the addresses is remembered. Longer than any failover.
-const OWNERSHIP_TTL: Duration = Duration::from_secs(10);
+/// Minimum time for which probes are skipped after a fleet member held the addresses. Longer than any failover.
+const MEMBER_OWNERSHIP_TTL: Duration = Duration::from_secs(10);
 /// Minimum time between replies to another machine's announcements, because that machine may reply too.
 const MIN_DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,8 +37,8 @@ const MIN_DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 pub enum Input {
     /// This node has acquired the lease and programmed the IPVS table, so it is ready to claim.
     Acquired {
-        /// Whether it is certain that no member holds without a lease: either the policy forbids it, or every member
-        /// has promised in this tenure, which a member does only after releasing.
+        /// Whether no other member can be holding without a lease: either the policy forbids it, or every member has
+        /// promised in this tenure, which a member does only after releasing the VIPs.
         alone: bool,
     },
     /// The lease ended.
@@ -63,7 +63,7 @@ pub struct Foreign {
     pub member: bool,
 }
 
-/// An action for the caller. Like every emission, it is performed only under a valid lease.
+/// An action for the caller. Packets are sent only while the lease is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
     /// Add the VIP, send an advert and gratuitous ARP, and then advertise periodically.
@@ -112,14 +112,14 @@ impl State {
 /// Coexistence state machine for one VIP group on one director.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Coexist {
-    policy: Policy,
-    priority: u8,
-    source: IpAddr,
+    coexist_policy: Policy,
+    advert_priority: u8,
+    advert_source: IpAddr,
     version: VrrpVersion,
-    interval: Duration,
+    advert_interval: Duration,
     state: State,
     /// The highest-ranked foreign master that has advertised.
-    foreign: Option<MasterRecord>,
+    foreign_master: Option<MasterRecord>,
     /// Until this time the addresses are claimed without probing, because a member (possibly this node) had them
     /// recently and no foreign router has advertised since.
     skip_probes_until: Mono,
@@ -132,13 +132,13 @@ pub struct Coexist {
     /// Next timer expiry while probing, or while the addresses are occupied.
     timer_deadline: Option<Mono>,
     /// Whether another machine has the addresses although no router advertises them.
-    occupied: bool,
+    addresses_occupied: bool,
     /// Whether a member may hold without a lease. If so, a claim requires an advert and then unanswered probes.
     unleased_holder_possible: bool,
     /// A lower-ranked master that did not yield in a contest.
     unyielding_master: Option<IpAddr>,
     /// When this node last replied to another machine's announcement.
-    defended_at: Option<Mono>,
+    address_defended_at: Option<Mono>,
     contest: Contest,
     /// The contested master's address and the contest's start. Kept so that a late advert does not restart the contest.
     contested_master: Option<(IpAddr, Mono)>,
@@ -152,44 +152,43 @@ struct MasterRecord {
     expires_at: Mono,
 }
 
-/// Progress of a contest or of probing.
+/// Progress of advertising against a lower-ranked foreign master, or of probing the addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Contest {
     adverts_sent: u8,
     next_advert_at: Mono,
-    /// Whether any probe has been answered since the contest began.
-    answered: bool,
+    any_probe_answered: bool,
     /// Probes sent since the last reply.
     unanswered_probes: u8,
 }
 
 impl Coexist {
-    /// Creates a machine in [`State::NoLease`]. `source` and `interval` are those of this node's adverts.
+    /// Creates a machine in [`State::NoLease`]. `advert_source` and `advert_interval` are those of this node's adverts.
     #[must_use]
     pub fn new(
-        policy: Policy,
-        priority: u8,
+        coexist_policy: Policy,
+        advert_priority: u8,
         version: VrrpVersion,
-        interval: Duration,
-        source: IpAddr,
+        advert_interval: Duration,
+        advert_source: IpAddr,
     ) -> Self {
         Self {
-            policy,
-            priority,
-            source,
+            coexist_policy,
+            advert_priority,
+            advert_source,
             version,
-            interval,
+            advert_interval,
             state: State::NoLease,
-            foreign: None,
+            foreign_master: None,
             skip_probes_until: Mono(0),
             listen_until: Mono(0),
             was_active: false,
             hand_back_pending: false,
             timer_deadline: None,
-            occupied: false,
+            addresses_occupied: false,
             unleased_holder_possible: false,
             unyielding_master: None,
-            defended_at: None,
+            address_defended_at: None,
             contest: Contest::default(),
             contested_master: None,
         }
@@ -197,38 +196,38 @@ impl Coexist {
 
     /// Inherits the observations of `old`, which ran the same virtual router and interface before a reconfiguration.
     pub fn inherit_from(&mut self, old: &Self) {
-        self.foreign = old.foreign;
+        self.foreign_master = old.foreign_master;
         self.skip_probes_until = old.skip_probes_until;
         self.listen_until = self.listen_until.min(old.listen_until);
         let active = old.state == State::Active;
         self.hand_back_pending =
-            active && (old.policy, self.policy) == (Policy::Contest, Policy::Yield);
+            active && (old.coexist_policy, self.coexist_policy) == (Policy::Contest, Policy::Yield);
         self.was_active = active && !self.hand_back_pending;
     }
 
-    /// Records an advert from a member with a lease. That member has the addresses unless it is contesting a foreign
-    /// master, whose adverts would arrive here too.
+    /// Records an advert from a member with a lease, so that the next claim needs no probes. Ignored while a foreign
+    /// master advertises, because that master may have the addresses.
     pub fn record_member_ownership(&mut self, now: Mono) {
         if self.foreign(now).is_none() {
-            self.skip_probes_until =
-                now.after(OWNERSHIP_TTL.max(self.master_down_interval(self.interval)));
+            self.skip_probes_until = now
+                .after(MEMBER_OWNERSHIP_TTL.max(self.master_down_interval(self.advert_interval)));
         }
     }
 
     /// Delays the first claim by the master-down interval, like a VRRP backup. For a new group that cannot be probed.
     pub fn listen_first(&mut self, now: Mono) {
-        self.listen_until = now.after(self.master_down_interval(self.interval));
+        self.listen_until = now.after(self.master_down_interval(self.advert_interval));
     }
 
     /// Sets the priority that this node advertises under a lease.
     pub const fn set_priority(&mut self, priority: u8) {
-        self.priority = priority;
+        self.advert_priority = priority;
     }
 
     /// Expires the record of the member at `source`, which has stopped advertising or is back at the group's priority.
     pub fn forget_member(&mut self, now: Mono, source: IpAddr) {
         if let Some(record) =
-            self.foreign.as_mut().filter(|it| it.master.member && it.master.source == source)
+            self.foreign_master.as_mut().filter(|it| it.master.member && it.master.source == source)
         {
             record.expires_at = record.expires_at.min(now);
         }
@@ -254,7 +253,7 @@ impl Coexist {
     /// Returns the highest-ranked foreign master or unleased member whose master-down timer has not expired.
     #[must_use]
     pub fn foreign(&self, now: Mono) -> Option<Foreign> {
-        self.foreign.filter(|record| now < record.expires_at).map(|record| record.master)
+        self.foreign_master.filter(|record| now < record.expires_at).map(|record| record.master)
     }
 
     /// Marks this node as already holding without a lease, so that its next claim needs no probes.
@@ -265,7 +264,7 @@ impl Coexist {
     /// Returns whether a claim is waiting because another machine has the addresses without advertising them.
     #[must_use]
     pub fn is_occupied(&self) -> bool {
-        self.occupied
+        self.addresses_occupied
     }
 
     /// Returns the lower-ranked foreign master that did not yield in a contest, and so must be dropping our adverts.
@@ -279,7 +278,7 @@ impl Coexist {
     pub fn deadline(&self) -> Option<Mono> {
         match self.state {
             State::Yielding => {
-                self.foreign.map(|record| record.expires_at).max(self.timer_deadline)
+                self.foreign_master.map(|record| record.expires_at).max(self.timer_deadline)
             }
             State::Contesting | State::Checking => self.timer_deadline,
             State::NoLease | State::Active => None,
@@ -302,7 +301,7 @@ impl Coexist {
                 }
                 self.contested_master = None;
                 self.unleased_holder_possible = false;
-                self.enter(State::NoLease);
+                self.enter_state(State::NoLease);
                 None
             }
             Input::Sighted => self.on_address_claimed(now),
@@ -317,11 +316,11 @@ impl Coexist {
         let was_active = std::mem::take(&mut self.was_active);
         if no_unleased_holder {
             // A member releases before it promises.
-            self.foreign = self.foreign.filter(|record| !record.master.member);
+            self.foreign_master = self.foreign_master.filter(|record| !record.master.member);
         }
         if std::mem::take(&mut self.hand_back_pending) {
-            self.enter(State::Yielding);
-            self.timer_deadline = Some(now.after(self.master_down_interval(self.interval)));
+            self.enter_state(State::Yielding);
+            self.timer_deadline = Some(now.after(self.master_down_interval(self.advert_interval)));
             return None;
         }
         match self.foreign(now) {
@@ -329,7 +328,7 @@ impl Coexist {
             Some(foreign) => self.contest_or_yield(now, foreign),
             None if was_active => self.claim(),
             None if (self.skip_probes_until..self.listen_until).contains(&now) => {
-                self.enter(State::Yielding);
+                self.enter_state(State::Yielding);
                 (self.timer_deadline, self.unleased_holder_possible) =
                     (Some(self.listen_until), !no_unleased_holder);
                 None
@@ -346,17 +345,19 @@ impl Coexist {
     fn on_advert(&mut self, now: Mono, sender: Foreign) -> Option<Effect> {
         // The sender may leave the address configured when it stops.
         self.require_probes();
-        let replaces = self
-            .foreign(now)
-            .is_none_or(|known| known.source == sender.source || rank(sender) > rank(known));
+        let replaces = self.foreign(now).is_none_or(|known| {
+            known.source == sender.source
+                || priority_and_address(sender) > priority_and_address(known)
+        });
         if replaces {
             let expires_at = now.after(self.master_down_interval(sender.interval));
-            self.foreign = Some(MasterRecord { master: sender, last_advert_at: now, expires_at });
+            self.foreign_master =
+                Some(MasterRecord { master: sender, last_advert_at: now, expires_at });
         }
         match self.state {
             State::NoLease => None,
             State::Active if self.outranked(now) => {
-                self.enter(State::Yielding);
+                self.enter_state(State::Yielding);
                 Some(Effect::Silence)
             }
             // RFC 9568 §6.4.3: the sender still acts as master, and neighbour caches point to it.
@@ -371,7 +372,7 @@ impl Coexist {
                 self.contest.unanswered_probes = 0;
                 if self.outranked(now) {
                     self.contested_master = None;
-                    self.enter(State::Yielding);
+                    self.enter_state(State::Yielding);
                 } else if self.is_contest_timed_out(now, sender) {
                     self.abandon_contest(sender);
                 }
@@ -396,7 +397,7 @@ impl Coexist {
             return self.begin_contest(now, advert_delay);
         }
         self.contested_master = None;
-        self.enter(State::Yielding);
+        self.enter_state(State::Yielding);
         None
     }
 
@@ -409,11 +410,11 @@ impl Coexist {
     fn abandon_contest(&mut self, foreign: Foreign) {
         self.unyielding_master = Some(foreign.source);
         self.contested_master = None;
-        self.enter(State::Yielding);
+        self.enter_state(State::Yielding);
     }
 
     fn should_contest(&self, now: Mono, foreign: Foreign) -> bool {
-        match self.policy {
+        match self.coexist_policy {
             Policy::Yield if !foreign.member => false,
             Policy::Yield | Policy::Contest => {
                 !self.outranked(now) && self.unyielding_master != Some(foreign.source)
@@ -423,7 +424,7 @@ impl Coexist {
 
     /// Starts a contest whose first advert is sent after `delay`.
     fn begin_contest(&mut self, now: Mono, delay: Duration) -> Option<Effect> {
-        self.enter(State::Contesting);
+        self.enter_state(State::Contesting);
         self.contest = Contest { next_advert_at: now.after(delay), ..Contest::default() };
         self.continue_contest(now)
     }
@@ -434,7 +435,11 @@ impl Coexist {
         if advert {
             self.contest.adverts_sent = self.contest.adverts_sent.saturating_add(1);
             let in_burst = self.contest.adverts_sent < BURST_ADVERT_COUNT;
-            let pause = if in_burst { self.interval.min(BURST_INTERVAL) } else { self.interval };
+            let pause = if in_burst {
+                self.advert_interval.min(BURST_INTERVAL)
+            } else {
+                self.advert_interval
+            };
             self.contest.next_advert_at = now.after(pause);
         }
         self.timer_deadline = Some(now.after(PROBE_INTERVAL));
@@ -442,7 +447,7 @@ impl Coexist {
     }
 
     fn begin_probing(&mut self, now: Mono) -> Option<Effect> {
-        self.enter(State::Checking);
+        self.enter_state(State::Checking);
         self.contest = Contest::default();
         self.timer_deadline = Some(now.after(PROBE_INTERVAL));
         Some(Effect::Ask { advert: false })
@@ -451,19 +456,20 @@ impl Coexist {
     fn claim(&mut self) -> Option<Effect> {
         self.contested_master = None;
         self.unleased_holder_possible = false;
-        self.enter(State::Active);
+        self.enter_state(State::Active);
         Some(Effect::Claim)
     }
 
-    fn enter(&mut self, state: State) {
+    fn enter_state(&mut self, state: State) {
         self.state = state;
         self.timer_deadline = None;
-        self.occupied = false;
+        self.addresses_occupied = false;
     }
 
     fn on_priority_zero_advert(&mut self, now: Mono, leaving: Foreign) -> Option<Effect> {
-        let own_skew = skew_time(self.priority, self.version, leaving.interval);
-        let record = self.foreign.as_mut().filter(|record| record.master.source == leaving.source);
+        let own_skew = skew_time(self.advert_priority, self.version, leaving.interval);
+        let record =
+            self.foreign_master.as_mut().filter(|record| record.master.source == leaving.source);
         let was_known = record.is_some();
         if let Some(record) = record {
             // Wait for the skew time, as the master's other backups do.
@@ -474,7 +480,7 @@ impl Coexist {
             State::Active => Some(Effect::Reassert),
             // Skip the skew time, because our adverts already keep the other backups from taking over.
             State::Contesting if was_known => {
-                self.foreign = None;
+                self.foreign_master = None;
                 self.contested_master = None;
                 self.begin_probing(now)
             }
@@ -486,23 +492,23 @@ impl Coexist {
         match self.state {
             State::NoLease | State::Yielding => None,
             State::Contesting => {
-                self.contest.answered = true;
+                self.contest.any_probe_answered = true;
                 self.contest.unanswered_probes = 0;
                 None
             }
             State::Checking => {
-                self.enter(State::Yielding);
-                self.occupied = true;
+                self.enter_state(State::Yielding);
+                self.addresses_occupied = true;
                 self.timer_deadline = Some(now.after(OCCUPIED_RETRY_DELAY));
                 None
             }
             State::Active => {
                 let rate_limited =
-                    self.defended_at.is_some_and(|at| now < at.after(MIN_DEFEND_INTERVAL));
+                    self.address_defended_at.is_some_and(|at| now < at.after(MIN_DEFEND_INTERVAL));
                 if rate_limited {
                     return None;
                 }
-                self.defended_at = Some(now);
+                self.address_defended_at = Some(now);
                 Some(Effect::Reassert)
             }
         }
@@ -528,7 +534,7 @@ impl Coexist {
                 Some(Effect::Ask { advert: false })
             }
             State::Contesting => {
-                let silent = self.foreign.is_none_or(|record| {
+                let silent = self.foreign_master.is_none_or(|record| {
                     now >= record
                         .last_advert_at
                         .after(clamp_interval(record.master.interval) * 6 / 5)
@@ -538,8 +544,8 @@ impl Coexist {
                 }
                 self.contest.unanswered_probes = self.contest.unanswered_probes.saturating_add(1);
                 // A member answers probes while it holds, so no reply shows that it has released.
-                let expects_replies = self.contest.answered
-                    || self.foreign.is_some_and(|record| record.master.member);
+                let expects_replies = self.contest.any_probe_answered
+                    || self.foreign_master.is_some_and(|record| record.master.member);
                 let has_yielded =
                     expects_replies && self.contest.unanswered_probes > CONTEST_PROBE_COUNT;
                 if has_yielded { self.claim() } else { self.continue_contest(now) }
@@ -550,13 +556,15 @@ impl Coexist {
     /// Returns whether a foreign master wins by RFC 9568 §6.4.3: higher priority, then higher address.
     #[must_use]
     pub fn outranked(&self, now: Mono) -> bool {
-        self.foreign(now).is_some_and(|foreign| rank(foreign) > (self.priority, self.source))
+        self.foreign(now).is_some_and(|foreign| {
+            priority_and_address(foreign) > (self.advert_priority, self.advert_source)
+        })
     }
 
     /// Returns `Master_Down_Interval` (RFC 5798 §6.1; `Active_Down_Interval` in RFC 9568).
     fn master_down_interval(&self, interval: Duration) -> Duration {
         let interval = clamp_interval(interval);
-        3 * interval + skew_time(self.priority, self.version, interval)
+        3 * interval + skew_time(self.advert_priority, self.version, interval)
     }
 }
 
@@ -568,7 +576,7 @@ impl Foreign {
     }
 }
 
-fn rank(foreign: Foreign) -> (u8, IpAddr) {
+fn priority_and_address(foreign: Foreign) -> (u8, IpAddr) {
     (foreign.priority, foreign.source)
 }
 

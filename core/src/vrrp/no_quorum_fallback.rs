@@ -29,13 +29,13 @@ const PROBE_INTERVAL_LIMITS: (Duration, Duration) =
 pub const ARBITER_EVERY: Duration = Duration::from_millis(500);
 /// Time without an arbiter reply (three probes) after which a holder considers itself isolated.
 pub const ARBITER_TIMEOUT: Duration = Duration::from_millis(1600);
-/// A holder defends against one conflicting ARP claim in this interval, and releases on the second (RFC 5227 §2.4).
+/// Interval in which a holder defends against one conflicting ARP claim; a second makes it release (RFC 5227 §2.4).
 pub const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum time from the last read of the segment to an emission, so that a stalled thread reads before it sends.
+/// Maximum time from reading received packets to sending, so that a stalled thread reads again before it sends.
 pub const MAX_POLL_AGE: Duration = Duration::from_millis(50);
 /// Minimum time without a quorum before a standby may take over, except in a pair.
 pub const MIN_QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Minimum silence before a group is taken over while there is a leader. Leaves time for a handover.
+/// Minimum time without adverts before a group is taken over while there is a leader. Leaves time for a handover.
 const MIN_ABANDON_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for which a received frame proves that the interface works.
 pub const RX_EVIDENCE_TTL: Duration = Duration::from_secs(3);
@@ -86,8 +86,8 @@ impl Policy {
     }
 }
 
-/// Returns the advert priority of a holder without a lease: below `leased_priority`, one less for each more preferred
-/// director, and at least 1.
+/// Returns the advert priority of a holder without a lease: below `leased_priority`, one less for each more
+/// preferred director, and at least 1.
 #[must_use]
 pub const fn priority(leased_priority: u8, rank: u8) -> u8 {
     let priority = leased_priority.saturating_sub(1).saturating_sub(rank);
@@ -145,7 +145,7 @@ pub enum Input {
     Suspended,
     /// [`Fallback::deadline`] has passed. Spurious timer inputs are harmless.
     Timer,
-    /// An advert arrived from a member that has lowered its priority.
+    /// An advert arrived from a member that has lowered its priority because of a fault.
     HeardUnfit { priority: u8, source: IpAddr },
     /// An advert with priority 0.
     Goodbye,
@@ -173,7 +173,7 @@ pub enum Effect {
     Preempt,
 }
 
-/// The reason for which a standby probes.
+/// The reason why a standby attempts a takeover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum TakeoverReason {
     /// The holder sent a priority-0 advert.
@@ -222,12 +222,12 @@ pub struct Fallback {
     arbiter_replied_at: Mono,
     /// When this node last defended the addresses against another machine's claim.
     defended_at: Option<Mono>,
-    /// Emissions stop at this time unless the segment is read again.
+    /// Packets may be sent until this time, which each read of the received packets extends.
     may_emit_until: Mono,
     takeover_policy: TakeoverPolicy,
     /// Reason and start time of the current or last takeover attempt.
-    attempt: (TakeoverReason, Mono),
-    probe_test: ProbeTest,
+    takeover_attempt: (TakeoverReason, Mono),
+    holder_probe_test: ProbeTest,
     /// Time of the last heartbeat. Set only while missing heartbeats would justify an early takeover.
     last_heartbeat_at: Option<Mono>,
     last_advert_priority_zero: bool,
@@ -253,8 +253,8 @@ impl Fallback {
             defended_at: None,
             may_emit_until: Mono(0),
             takeover_policy: TakeoverPolicy::default(),
-            attempt: (TakeoverReason::NoQuorum, now),
-            probe_test: ProbeTest::default(),
+            takeover_attempt: (TakeoverReason::NoQuorum, now),
+            holder_probe_test: ProbeTest::default(),
             last_heartbeat_at: None,
             last_advert_priority_zero: false,
             last_advert_at: None,
@@ -306,7 +306,7 @@ impl Fallback {
         now >= self.quorum_seen_at.after(self.config.patience)
     }
 
-    /// Records that the segment was just read and that all received packets were passed to this machine.
+    /// Records that all packets received so far were passed to this machine, which allows sending for a short time.
     pub fn record_poll(&mut self, now: Mono) {
         self.may_emit_until = now.after(MAX_POLL_AGE);
     }
@@ -328,7 +328,7 @@ impl Fallback {
     pub fn deadline(&self) -> Option<Mono> {
         match self.state {
             State::Idle if self.config.policy == Policy::Vrrp && self.eligible => {
-                Some(self.next_attempt().0)
+                Some(self.next_takeover_attempt().0)
             }
             State::Idle => None,
             State::Master { .. } if !self.needs_arbiter() => None,
@@ -339,7 +339,7 @@ impl Fallback {
     /// Returns whether a test probe of the live holder is awaiting its reply.
     #[must_use]
     pub fn is_testing(&self, now: Mono) -> bool {
-        self.probe_test.is_pending(now)
+        self.holder_probe_test.is_pending(now)
     }
 
     /// Advances the machine by one input.
@@ -417,11 +417,11 @@ impl Fallback {
             return None;
         }
         self.state = State::Master { sticky: true };
-        self.become_master(now);
+        self.reset_timers_as_master(now);
         Some(Effect::Claim)
     }
 
-    fn become_master(&mut self, now: Mono) {
+    fn reset_timers_as_master(&mut self, now: Mono) {
         self.arbiter_replied_at = now;
         self.timer_deadline = now;
         self.defended_at = None;
@@ -429,13 +429,13 @@ impl Fallback {
     }
 
     fn forget_holder(&mut self) {
-        (self.probe_test, self.last_heartbeat_at, self.last_advert_priority_zero) =
+        (self.holder_probe_test, self.last_heartbeat_at, self.last_advert_priority_zero) =
             (ProbeTest::default(), None, false);
-        self.attempt.0 = TakeoverReason::NoQuorum;
+        self.takeover_attempt.0 = TakeoverReason::NoQuorum;
     }
 
-    fn is_probing(&self, reason: TakeoverReason) -> bool {
-        matches!(self.state, State::Probing { .. }) && self.attempt.0 == reason
+    fn is_probing_because(&self, reason: TakeoverReason) -> bool {
+        matches!(self.state, State::Probing { .. }) && self.takeover_attempt.0 == reason
     }
 
     const fn needs_arbiter(&self) -> bool {
@@ -444,14 +444,14 @@ impl Fallback {
 
     fn is_unfit_member_advertising(&self, now: Mono) -> bool {
         self.last_advert_unfit
-            && self.last_advert_at.is_some_and(|at| now.since(at) < self.abandon_timeout())
+            && self.last_advert_at.is_some_and(|at| now.since(at) < self.advert_silence_timeout())
     }
 
-    fn abandon_timeout(&self) -> Duration {
+    fn advert_silence_timeout(&self) -> Duration {
         MIN_ABANDON_TIMEOUT.max(3 * self.config.interval)
     }
 
-    const fn may_override_leader(&self) -> bool {
+    const fn may_take_over_despite_leader(&self) -> bool {
         match self.takeover_policy.takeover {
             Takeover::Forbidden => false,
             Takeover::IfAdvertsStop => self.last_advert_at.is_some(),
@@ -469,7 +469,7 @@ impl Fallback {
             TakeoverReason::NoQuorum,
         ]
         .into_iter()
-        .any(|it| self.is_probing(it))
+        .any(|it| self.is_probing_because(it))
         {
             self.state = State::Idle;
         }
@@ -477,13 +477,13 @@ impl Fallback {
 
     fn on_heartbeat(&mut self, now: Mono) -> Option<Effect> {
         self.on_quorum_seen(now);
-        if !self.may_override_leader()
+        if !self.may_take_over_despite_leader()
             && !self.is_unfit_member_advertising(now)
             && self.state != State::Idle
         {
             return self.become_idle(now);
         }
-        if self.last_advert_at.is_none() && !self.may_override_leader() {
+        if self.last_advert_at.is_none() && !self.may_take_over_despite_leader() {
             // Use heartbeats as the liveness signal if adverts do not arrive.
             self.holder_seen_at = now;
         }
@@ -492,9 +492,10 @@ impl Fallback {
             && self.config.policy == Policy::Vrrp
             && self.eligible
             && self.state == State::Idle;
-        self.last_heartbeat_at = (is_pair_standby && self.probe_test.has_passed()).then_some(now);
+        self.last_heartbeat_at =
+            (is_pair_standby && self.holder_probe_test.has_passed()).then_some(now);
         let timeout = self.probe_interval(TakeoverReason::HeartbeatsStopped);
-        (is_pair_standby && self.probe_test.start_probe_if_due(now, timeout))
+        (is_pair_standby && self.holder_probe_test.start_probe_if_due(now, timeout))
             .then_some(Effect::Ask { addresses: true })
     }
 
@@ -508,15 +509,15 @@ impl Fallback {
             // RFC 9568 §6.4.3: the other master yields when it receives our advert.
             return Some(Effect::Reassert);
         }
-        if self.is_probing(TakeoverReason::Preempt) {
+        if self.is_probing_because(TakeoverReason::Preempt) {
             if sender_ranks_lower {
                 return None;
             }
             // A better director was faster, which is no reason to back off.
-            self.attempt.0 = TakeoverReason::NoQuorum;
+            self.takeover_attempt.0 = TakeoverReason::NoQuorum;
         }
-        let in_backoff = self.attempt.0 == TakeoverReason::Preempt
-            && now.since(self.attempt.1) < 5 * PREEMPT_TIMEOUT;
+        let in_backoff = self.takeover_attempt.0 == TakeoverReason::Preempt
+            && now.since(self.takeover_attempt.1) < 5 * PREEMPT_TIMEOUT;
         let may_preempt = self.eligible && self.config.policy == Policy::Vrrp && !in_backoff;
         if sender_ranks_lower
             && sender_unfit
@@ -529,17 +530,17 @@ impl Fallback {
     }
 
     fn on_address_claimed(&mut self, now: Mono) -> Option<Effect> {
-        self.probe_test.record_reply(now);
+        self.holder_probe_test.record_reply(now);
         // The holder may still be removing its addresses.
         if let (
             State::Probing { asked: probes_sent, .. },
             TakeoverReason::Preempt | TakeoverReason::PriorityZero,
-        ) = (&mut self.state, self.attempt.0)
+        ) = (&mut self.state, self.takeover_attempt.0)
         {
             *probes_sent = 0;
             return None;
         }
-        if self.is_probing(TakeoverReason::Abandoned) {
+        if self.is_probing_because(TakeoverReason::Abandoned) {
             self.last_advert_at = None;
         }
         // Do not yield to an unfit member: one that receives nothing keeps announcing addresses that it cannot serve.
@@ -552,9 +553,9 @@ impl Fallback {
         Some(Effect::Reassert)
     }
 
-    /// Returns when and why to start probing. Each rank starts one probe later, so that it receives the first advert of
-    /// a more preferred director.
-    fn next_attempt(&self) -> (Mono, TakeoverReason) {
+    /// Returns when and why to start probing for a takeover. Each director starts one probe interval after the next
+    /// more preferred one, so that it receives that director's first advert.
+    fn next_takeover_attempt(&self) -> (Mono, TakeoverReason) {
         let FallbackConfig { patience: quorum_timeout, rank, interval, .. } = self.config;
         let stagger = self.probe_interval(TakeoverReason::NoQuorum) * u32::from(rank);
         let quorum_lost_at = self.quorum_seen_at.after(quorum_timeout);
@@ -575,9 +576,9 @@ impl Fallback {
                 },
             ));
         }
-        if self.may_override_leader() {
+        if self.may_take_over_despite_leader() {
             next = next.min((
-                self.holder_seen_at.after(self.abandon_timeout() + stagger),
+                self.holder_seen_at.after(self.advert_silence_timeout() + stagger),
                 TakeoverReason::Abandoned,
             ));
         }
@@ -595,7 +596,7 @@ impl Fallback {
     }
 
     fn begin_takeover(&mut self, now: Mono, reason: TakeoverReason) -> Option<Effect> {
-        (self.attempt, self.last_heartbeat_at, self.last_advert_priority_zero) =
+        (self.takeover_attempt, self.last_heartbeat_at, self.last_advert_priority_zero) =
             ((reason, now), None, false);
         self.state = State::Probing {
             asked: u8::from(reason != TakeoverReason::Preempt),
@@ -615,7 +616,7 @@ impl Fallback {
             .frame_received_since
             .is_some_and(|at| at >= first_missed_advert_at && now.since(at) <= RX_EVIDENCE_TTL);
         !self.needs_arbiter()
-            && match self.attempt.0 {
+            && match self.takeover_attempt.0 {
                 TakeoverReason::HeartbeatsStopped => !self.config.arbiters,
                 TakeoverReason::NoQuorum => !self.config.arbiters || is_receiving,
                 TakeoverReason::Abandoned => is_receiving,
@@ -630,18 +631,18 @@ impl Fallback {
         table_ready: bool,
         arbiter_replied: bool,
     ) -> Option<Effect> {
-        let (reason, started_at) = self.attempt;
+        let (reason, started_at) = self.takeover_attempt;
         let (is_preempting, connected) = (
             reason == TakeoverReason::Preempt,
             arbiter_replied || self.is_connected_without_arbiter(now),
         );
         if probes_sent >= PROBE_COUNT && connected && table_ready {
             self.state = State::Master { sticky: false };
-            self.become_master(now);
+            self.reset_timers_as_master(now);
             return Some(Effect::Claim);
         }
         if is_preempting && !table_ready {
-            self.attempt.1 = now;
+            self.takeover_attempt.1 = now;
         } else if (probes_sent >= PROBE_COUNT && !connected)
             || (probes_sent == 0 && now.since(started_at) > PREEMPT_TIMEOUT)
         {
@@ -663,7 +664,7 @@ impl Fallback {
             return None;
         }
         match self.state {
-            State::Idle => self.begin_takeover(now, self.next_attempt().1),
+            State::Idle => self.begin_takeover(now, self.next_takeover_attempt().1),
             State::Probing { asked: probes_sent, ready: table_ready, vouched: arbiter_replied } => {
                 self.on_probe_timer(now, probes_sent, table_ready, arbiter_replied)
             }

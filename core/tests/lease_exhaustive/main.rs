@@ -26,14 +26,14 @@ use search::{SearchResult, search};
 const BASE_SCOPE: Scope = Scope {
     promise_ticks: 2,
     lease_ticks: 2,
-    alternate_ticks: None,
-    max_messages: 3,
+    alternate_duration_ticks: None,
+    max_messages_in_flight: 3,
     max_term: 2,
     max_crashes: 0,
     has_guard: false,
     agent_survives_guard: false,
-    claims_vips: false,
-    lagging_views: false,
+    leader_claims_vips: false,
+    raft_views_may_lag: false,
     transfers_bypass_the_gate: false,
     faults: NO_FAULTS,
 };
@@ -54,11 +54,16 @@ const NO_FAULTS: Faults = Faults {
 };
 
 /// Leaders switch freely between promises of two ticks and one tick.
-const ADAPTIVE_SCOPE: Scope = Scope { alternate_ticks: Some(1), max_messages: 2, ..BASE_SCOPE };
+const ADAPTIVE_SCOPE: Scope =
+    Scope { alternate_duration_ticks: Some(1), max_messages_in_flight: 2, ..BASE_SCOPE };
 
 /// Holders retry an expired lease without a time limit, and election results arrive arbitrarily late.
-const LAPSING_SCOPE: Scope =
-    Scope { claims_vips: true, lagging_views: true, max_messages: 2, ..BASE_SCOPE };
+const LAPSING_SCOPE: Scope = Scope {
+    leader_claims_vips: true,
+    raft_views_may_lag: true,
+    max_messages_in_flight: 2,
+    ..BASE_SCOPE
+};
 
 /// Returns the number of messages in flight for the larger scopes.
 fn max_messages_from_env() -> usize {
@@ -69,7 +74,7 @@ fn max_messages_from_env() -> usize {
 fn assert_no_double_lease(name: &str, scope: Scope) -> SearchResult {
     let result = search(scope);
     println!("{name}: {}", result.summary());
-    if let Some(trace) = &result.violation {
+    if let Some(trace) = &result.counterexample_trace {
         // `tests/support/split_brain.rs` uses the same marker.
         panic!("SPLIT-BRAIN: two leases at once:\n  {}", trace.join("\n  "));
     }
@@ -84,7 +89,7 @@ fn assert_no_double_lease(name: &str, scope: Scope) -> SearchResult {
 fn assert_finds_double_lease(name: &str, scope: Scope) {
     let result = search(scope);
     println!("{name}: {}", result.summary());
-    assert!(result.violation.is_some(), "{name}: the search did not notice");
+    assert!(result.counterexample_trace.is_some(), "{name}: the search did not notice");
 }
 
 #[test]
@@ -96,7 +101,7 @@ fn two_nodes_never_have_a_lease_at_once() {
 fn leases_never_overlap_with_a_crash_and_restart() {
     assert_no_double_lease(
         "P=2 L=2, one crash",
-        Scope { max_crashes: 1, max_messages: max_messages_from_env(), ..BASE_SCOPE },
+        Scope { max_crashes: 1, max_messages_in_flight: max_messages_from_env(), ..BASE_SCOPE },
     );
 }
 
@@ -105,7 +110,7 @@ fn leases_never_overlap_when_a_guard_relinquishes_for_a_dead_agent() {
     let scope = Scope {
         max_crashes: 1,
         has_guard: true,
-        max_messages: max_messages_from_env(),
+        max_messages_in_flight: max_messages_from_env(),
         ..BASE_SCOPE
     };
     assert_no_double_lease("P=2 L=2, one death with a guard", scope);
@@ -117,7 +122,7 @@ fn search_catches_a_guard_that_relinquishes_for_a_live_agent() {
     let scope = Scope {
         max_crashes: 1,
         has_guard: true,
-        max_messages: max_messages_from_env(),
+        max_messages_in_flight: max_messages_from_env(),
         agent_survives_guard,
         ..BASE_SCOPE
     };
@@ -134,7 +139,7 @@ fn leases_never_overlap_with_renewal_after_expiry_and_stale_raft_views() {
 }
 
 #[test]
-fn search_catches_renewal_after_a_vote_for_another_node() {
+fn search_catches_a_leader_that_renews_after_voting_for_another_node() {
     let faults = Faults { outvoted_unnoticed: true, ..NO_FAULTS };
     assert_finds_double_lease("outvoted by itself", Scope { faults, ..LAPSING_SCOPE });
 }
@@ -156,7 +161,12 @@ fn search_catches_a_vote_immediately_after_restart() {
     let faults = Faults { silence_ignored: true, ..NO_FAULTS };
     assert_finds_double_lease(
         "no silence after a restart",
-        Scope { faults, max_crashes: 1, max_messages: max_messages_from_env(), ..BASE_SCOPE },
+        Scope {
+            faults,
+            max_crashes: 1,
+            max_messages_in_flight: max_messages_from_env(),
+            ..BASE_SCOPE
+        },
     );
 }
 
@@ -173,7 +183,7 @@ fn search_catches_a_holder_that_relinquishes_but_keeps_holding() {
 }
 
 #[test]
-fn search_catches_a_campaign_during_a_promise() {
+fn search_catches_a_voter_that_campaigns_before_its_promise_expires() {
     let faults = Faults { campaign_under_promise: true, ..NO_FAULTS };
     assert_finds_double_lease("campaign under a promise", Scope { faults, ..BASE_SCOPE });
 }
@@ -205,8 +215,8 @@ fn search_catches_an_old_ack_counted_with_the_new_lease_duration() {
     let scope = Scope {
         promise_ticks: 1,
         lease_ticks: 1,
-        alternate_ticks: Some(2),
-        max_messages: 3,
+        alternate_duration_ticks: Some(2),
+        max_messages_in_flight: 3,
         ..ADAPTIVE_SCOPE
     };
     assert_finds_double_lease("worth of the present span", Scope { faults, ..scope });

@@ -21,9 +21,9 @@ use crate::search::FastBuildHasher;
 pub(crate) struct Scope {
     pub promise_ticks: u64,
     pub lease_ticks: u64,
-    /// An alternative value of both P and L. A leader may switch to it and back at any time.
-    pub alternate_ticks: Option<u64>,
-    pub max_messages: usize,
+    /// An alternative promise and lease duration. A leader may switch to it and back at any time.
+    pub alternate_duration_ticks: Option<u64>,
+    pub max_messages_in_flight: usize,
     pub max_term: u8,
     pub max_crashes: u8,
     /// Whether a guard may send RELINQUISH after a crash.
@@ -31,9 +31,9 @@ pub(crate) struct Scope {
     /// Injected fault: the guard sends RELINQUISH although the agent's lease stays in use.
     pub agent_survives_guard: bool,
     /// Whether a leader claims as soon as it wins a lease. It may then retry an expired lease without a time limit.
-    pub claims_vips: bool,
+    pub leader_claims_vips: bool,
     /// Whether a lease state machine may learn of Raft's election results arbitrarily late.
-    pub lagging_views: bool,
+    pub raft_views_may_lag: bool,
     /// Injected fault: leadership transfers bypass the vote gate.
     pub transfers_bypass_the_gate: bool,
     pub faults: Faults,
@@ -48,39 +48,42 @@ const PACKET_SLOTS: usize = 4;
 /// The interned lease state machines, and their memoized transitions.
 pub(crate) struct Model {
     scope: Scope,
-    machines: Vec<Lease>,
+    state_machines: Vec<Lease>,
     machine_indexes: HashMap<Lease, u16, FastBuildHasher>,
-    summaries: Vec<MachineSummary>,
+    machine_summaries: Vec<MachineSummary>,
     /// One bit for each (term, node) pair in which a lease was won.
-    tenure_bits: usize,
+    won_tenure_bitset: usize,
     outcome_cache: HashMap<u64, Outcome, FastBuildHasher>,
 }
 
 impl Model {
     pub(crate) fn new(scope: Scope) -> Self {
-        assert!(scope.max_messages <= PACKET_SLOTS, "a state has room for {PACKET_SLOTS} packets");
+        assert!(
+            scope.max_messages_in_flight <= PACKET_SLOTS,
+            "a state has room for {PACKET_SLOTS} packets"
+        );
         Self {
             scope,
-            machines: Vec::new(),
+            state_machines: Vec::new(),
             machine_indexes: HashMap::default(),
-            summaries: Vec::new(),
-            tenure_bits: 0,
+            machine_summaries: Vec::new(),
+            won_tenure_bitset: 0,
             outcome_cache: HashMap::default(),
         }
     }
 
     pub(crate) fn initial_state(&mut self) -> State {
-        let mut machines = [0; NODES];
-        for (node, machine) in machines.iter_mut().enumerate() {
+        let mut machine_indexes = [0; NODES];
+        for (node, machine) in machine_indexes.iter_mut().enumerate() {
             let lease = self.start_machine(node, 0, Mono(0));
             *machine = self.intern(lease);
         }
         State {
-            machines,
-            rafts: [RaftState::default(); NODES],
+            machine_indexes,
+            raft_states: [RaftState::default(); NODES],
             crashed_lease_ticks: [0; NODES],
-            crashes: 0,
-            packets: [Packet::NONE; PACKET_SLOTS],
+            crash_count: 0,
+            packets_in_flight: [Packet::NONE; PACKET_SLOTS],
         }
     }
 
@@ -88,24 +91,28 @@ impl Model {
     pub(crate) fn count_holders_and_leaders(&self, state: &State) -> (usize, usize) {
         let has_lease = |node: usize| {
             state.crashed_lease_ticks[node] > 0
-                || self.summaries[usize::from(state.machines[node])].lease_ticks_left > 0
+                || self.machine_summaries[usize::from(state.machine_indexes[node])].lease_ticks_left
+                    > 0
         };
-        let leaders = state.rafts.iter().filter(|raft| raft.is_leader).count();
+        let leaders = state.raft_states.iter().filter(|raft| raft.is_leader).count();
         ((0..NODES).filter(|node| has_lease(*node)).count(), leaders)
     }
 
     /// Whether any node has claimed the VIPs and its lease has expired.
     pub(crate) fn has_lapsed_holder(&self, state: &State) -> bool {
-        state.machines.iter().any(|machine| self.summaries[usize::from(*machine)].lapsed)
+        state
+            .machine_indexes
+            .iter()
+            .any(|machine| self.machine_summaries[usize::from(*machine)].lapsed)
     }
 
     pub(crate) fn machine_count(&self) -> usize {
-        self.machines.len()
+        self.state_machines.len()
     }
 
     /// Returns the number of distinct (node, term) pairs in which a lease was won.
     pub(crate) fn tenure_count(&self) -> usize {
-        self.tenure_bits.count_ones() as usize
+        self.won_tenure_bitset.count_ones() as usize
     }
 
     /// Calls `visit` with every state that one action can reach from `state`.
@@ -114,7 +121,7 @@ impl Model {
         state: &State,
         mut visit: impl FnMut(Action, State),
     ) {
-        visit(Action::Tick, self.tick(state));
+        visit(Action::Tick, self.advance_one_tick(state));
         for node in 0..NODES {
             let index = u8::try_from(node).unwrap();
             let mut visit_if_enabled = |action: Action, next: Option<State>| {
@@ -126,11 +133,12 @@ impl Model {
                 Action::Timer(index),
                 self.state_after_input(state, node, NodeInput::Timer),
             );
-            let has_tenure =
-                self.summaries[usize::from(state.machines[node])].tenure_term.is_some();
+            let has_tenure = self.machine_summaries[usize::from(state.machine_indexes[node])]
+                .tenure_term
+                .is_some();
             for use_alternate in self
                 .scope
-                .alternate_ticks
+                .alternate_duration_ticks
                 .filter(|_| has_tenure)
                 .map(|_| [false, true])
                 .into_iter()
@@ -164,14 +172,14 @@ impl Model {
             visit_if_enabled(Action::Transfer(index), self.transfer_leadership(state, node));
         }
         for slot in 0..PACKET_SLOTS {
-            if state.packets[slot] == Packet::NONE {
+            if state.packets_in_flight[slot] == Packet::NONE {
                 break;
             }
             let index = u8::try_from(slot).unwrap();
             let mut lost = *state;
-            lost.packets[slot] = Packet::NONE;
-            lost.packets.sort_unstable();
-            if let Some(next) = self.deliver(&lost, state.packets[slot]) {
+            lost.packets_in_flight[slot] = Packet::NONE;
+            lost.packets_in_flight.sort_unstable();
+            if let Some(next) = self.deliver_packet(&lost, state.packets_in_flight[slot]) {
                 visit(Action::Deliver(index), next);
             }
             self.compact_sequence_numbers(&mut lost);
@@ -183,7 +191,7 @@ impl Model {
     pub(crate) fn describe_action(&self, state: &State, action: Action) -> String {
         match action {
             Action::Lose(slot) | Action::Deliver(slot) => {
-                format!("{action:?}: {:?}", state.packets[usize::from(slot)])
+                format!("{action:?}: {:?}", state.packets_in_flight[usize::from(slot)])
             }
             Action::Begin
             | Action::Tick
@@ -200,20 +208,21 @@ impl Model {
         }
     }
 
-    fn tick(&mut self, state: &State) -> State {
+    fn advance_one_tick(&mut self, state: &State) -> State {
         let mut next = *state;
         for node in 0..NODES {
-            next.machines[node] =
-                self.outcome(node, state.machines[node], NodeInput::Tick).next_machine;
+            next.machine_indexes[node] = self
+                .cached_outcome(node, state.machine_indexes[node], NodeInput::Tick)
+                .next_machine_index;
             next.crashed_lease_ticks[node] = state.crashed_lease_ticks[node].saturating_sub(1);
         }
         let max_age = self.max_stamp_age();
-        for packet in &mut next.packets {
+        for packet in &mut next.packets_in_flight {
             if matches!(packet.kind, PacketKind::Hold | PacketKind::Ack) {
                 packet.age = (packet.age + 1).min(max_age);
             }
         }
-        next.packets.sort_unstable();
+        next.packets_in_flight.sort_unstable();
         next
     }
 
@@ -227,7 +236,7 @@ impl Model {
 
     /// Starts a campaign, unless the node's own vote gate defers it, which is equivalent to campaigning later.
     fn campaign(&mut self, state: &State, node: usize, kind: PacketKind) -> Option<State> {
-        let raft = state.rafts[node];
+        let raft = state.raft_states[node];
         if raft.is_leader || raft.term >= self.scope.max_term {
             return None;
         }
@@ -236,11 +245,11 @@ impl Model {
         if matches!(kind, PacketKind::VoteRequest) {
             self.step_node(&mut next, node, NodeInput::Gate { candidate: me, term })?;
         }
-        next.rafts[node] =
-            RaftState { term, voted_for: me + 1, grants: 1 << node, is_leader: false };
+        next.raft_states[node] =
+            RaftState { term, voted_for: me + 1, votes_received: 1 << node, is_leader: false };
         for to in (0..NODES).filter(|to| *to != node) {
             let to = u8::try_from(to).unwrap();
-            self.send(&mut next, Packet { kind, to, from: me, term, ..Packet::NONE })?;
+            self.send_packet(&mut next, Packet { kind, to, from: me, term, ..Packet::NONE })?;
         }
         self.sync_raft_view(&mut next, node)?;
         Some(next)
@@ -248,7 +257,7 @@ impl Model {
 
     fn step_down(&mut self, state: &State, node: usize) -> Option<State> {
         let mut next = *state;
-        if !std::mem::take(&mut next.rafts[node].is_leader) {
+        if !std::mem::take(&mut next.raft_states[node].is_leader) {
             return None;
         }
         self.sync_raft_view(&mut next, node)?;
@@ -256,17 +265,18 @@ impl Model {
     }
 
     fn crash(&mut self, state: &State, node: usize) -> Option<State> {
-        if state.crashes >= self.scope.max_crashes {
+        if state.crash_count >= self.scope.max_crashes {
             return None;
         }
         let mut next = *state;
-        next.crashes += 1;
+        next.crash_count += 1;
         next.crashed_lease_ticks[node] = state.crashed_lease_ticks[node]
-            .max(self.summaries[usize::from(state.machines[node])].lease_ticks_left);
-        next.rafts[node].is_leader = false;
-        next.rafts[node].grants = 0;
-        let cause = NodeInput::Restart { term: state.rafts[node].term };
-        next.machines[node] = self.outcome(node, state.machines[node], cause).next_machine;
+            .max(self.machine_summaries[usize::from(state.machine_indexes[node])].lease_ticks_left);
+        next.raft_states[node].is_leader = false;
+        next.raft_states[node].votes_received = 0;
+        let cause = NodeInput::Restart { term: state.raft_states[node].term };
+        next.machine_indexes[node] =
+            self.cached_outcome(node, state.machine_indexes[node], cause).next_machine_index;
         self.compact_sequence_numbers(&mut next);
         Some(next)
     }
@@ -277,7 +287,7 @@ impl Model {
         if !self.scope.has_guard {
             return None;
         }
-        let summary = self.summaries[usize::from(state.machines[node])];
+        let summary = self.machine_summaries[usize::from(state.machine_indexes[node])];
         let mut next = self.crash(state, node)?;
         if !self.scope.agent_survives_guard {
             next.crashed_lease_ticks[node] = 0;
@@ -288,8 +298,8 @@ impl Model {
             for to in (0..NODES).filter(|to| *to != node) {
                 let to = u8::try_from(to).unwrap();
                 // A packet for which there is no free slot is lost.
-                let _lost =
-                    self.send(&mut next, Packet { kind, from, to, term, seq, ..Packet::NONE });
+                let _lost = self
+                    .send_packet(&mut next, Packet { kind, from, to, term, seq, ..Packet::NONE });
             }
         }
         self.compact_sequence_numbers(&mut next);
@@ -297,22 +307,22 @@ impl Model {
     }
 
     fn deliver_raft_view(&mut self, state: &State, node: usize) -> Option<State> {
-        if !self.scope.lagging_views {
+        if !self.scope.raft_views_may_lag {
             return None;
         }
-        let RaftState { term, is_leader, .. } = state.rafts[node];
+        let RaftState { term, is_leader, .. } = state.raft_states[node];
         self.state_after_input(state, node, NodeInput::RaftView { term, leads: is_leader })
     }
 
     fn transfer_leadership(&mut self, state: &State, node: usize) -> Option<State> {
-        if !self.scope.transfers_bypass_the_gate || !state.rafts[node].is_leader {
+        if !self.scope.transfers_bypass_the_gate || !state.raft_states[node].is_leader {
             return None;
         }
         let mut next = *state;
         let from = u8::try_from(node).unwrap();
         let to = if node == 0 { 1 } else { 0 };
-        let term = state.rafts[node].term;
-        self.send(
+        let term = state.raft_states[node].term;
+        self.send_packet(
             &mut next,
             Packet { kind: PacketKind::CampaignNow, from, to, term, ..Packet::NONE },
         )?;
@@ -321,10 +331,10 @@ impl Model {
 
     /// Delivers a packet that was already removed from the network. Returns `None` if the recipient ignores it or its
     /// vote gate defers it. A deferred packet is equivalent to one that arrives later.
-    fn deliver(&mut self, state: &State, packet: Packet) -> Option<State> {
+    fn deliver_packet(&mut self, state: &State, packet: Packet) -> Option<State> {
         let mut next = *state;
         let (from, node) = (usize::from(packet.from), usize::from(packet.to));
-        let raft = &mut next.rafts[node];
+        let raft = &mut next.raft_states[node];
         match packet.kind {
             PacketKind::Hold | PacketKind::Ack | PacketKind::Relinquish => {
                 self.step_node(&mut next, node, NodeInput::Packet(packet))?;
@@ -341,9 +351,9 @@ impl Model {
                     self.step_node(&mut next, node, gate)?;
                 }
                 let (term, voted_for) = (packet.term, packet.from + 1);
-                next.rafts[node] = RaftState { term, voted_for, ..RaftState::default() };
+                next.raft_states[node] = RaftState { term, voted_for, ..RaftState::default() };
                 let (from, to) = (packet.to, packet.from);
-                self.send(
+                self.send_packet(
                     &mut next,
                     Packet { kind: PacketKind::Grant, from, to, term, ..Packet::NONE },
                 )?;
@@ -355,8 +365,8 @@ impl Model {
                 {
                     return None;
                 }
-                raft.grants |= 1 << from;
-                raft.is_leader = raft.grants.count_ones() >= 2;
+                raft.votes_received |= 1 << from;
+                raft.is_leader = raft.votes_received.count_ones() >= 2;
             }
             PacketKind::CampaignNow => {
                 if raft.term != packet.term {
@@ -373,18 +383,19 @@ impl Model {
     /// Steps one node's lease state machine and enqueues the packets that it sends. Returns `None` if the network is
     /// full, or if the vote gate defers the input.
     fn step_node(&mut self, state: &mut State, node: usize, input: NodeInput) -> Option<()> {
-        let outcome = self.outcome(node, state.machines[node], input);
-        if matches!(input, NodeInput::Gate { .. }) && !outcome.gate_passed {
+        let outcome = self.cached_outcome(node, state.machine_indexes[node], input);
+        if matches!(input, NodeInput::Gate { .. }) && !outcome.vote_was_allowed {
             return None;
         }
-        state.machines[node] = outcome.next_machine;
-        for packet in outcome.sent.into_iter().take_while(|packet| *packet != Packet::NONE) {
-            self.send(state, packet)?;
+        state.machine_indexes[node] = outcome.next_machine_index;
+        for packet in outcome.sent_packets.into_iter().take_while(|packet| *packet != Packet::NONE)
+        {
+            self.send_packet(state, packet)?;
         }
-        let raft = &mut state.rafts[node];
+        let raft = &mut state.raft_states[node];
         if outcome.step_down_term == Some(raft.term) && raft.is_leader {
             raft.is_leader = false;
-            if !self.scope.lagging_views {
+            if !self.scope.raft_views_may_lag {
                 let term = raft.term;
                 self.step_node(state, node, NodeInput::RaftView { term, leads: false })?;
             }
@@ -394,8 +405,8 @@ impl Model {
 
     /// Passes a changed Raft state to the lease state machine, unless views lag, and compacts the state.
     fn sync_raft_view(&mut self, state: &mut State, node: usize) -> Option<()> {
-        if !self.scope.lagging_views {
-            let RaftState { term, is_leader, .. } = state.rafts[node];
+        if !self.scope.raft_views_may_lag {
+            let RaftState { term, is_leader, .. } = state.raft_states[node];
             self.step_node(state, node, NodeInput::RaftView { term, leads: is_leader })?;
         }
         self.compact_sequence_numbers(state);
@@ -403,12 +414,15 @@ impl Model {
     }
 
     /// Puts a packet in flight. Returns `None` if the network is full, which disables the action for now.
-    fn send(&self, state: &mut State, packet: Packet) -> Option<()> {
-        let used =
-            state.packets.iter().position(|slot| *slot == Packet::NONE).unwrap_or(PACKET_SLOTS);
-        if !state.packets[..used].contains(&packet) {
-            *state.packets[..self.scope.max_messages].get_mut(used)? = packet;
-            state.packets.sort_unstable();
+    fn send_packet(&self, state: &mut State, packet: Packet) -> Option<()> {
+        let used = state
+            .packets_in_flight
+            .iter()
+            .position(|slot| *slot == Packet::NONE)
+            .unwrap_or(PACKET_SLOTS);
+        if !state.packets_in_flight[..used].contains(&packet) {
+            *state.packets_in_flight[..self.scope.max_messages_in_flight].get_mut(used)? = packet;
+            state.packets_in_flight.sort_unstable();
         }
         Some(())
     }
@@ -417,18 +431,18 @@ impl Model {
     fn compact_sequence_numbers(&mut self, state: &mut State) {
         for sender in 0..NODES {
             let mut used_seqs = 0u64;
-            for (node, machine) in state.machines.into_iter().enumerate() {
-                let summary = &self.summaries[usize::from(machine)];
+            for (node, machine) in state.machine_indexes.into_iter().enumerate() {
+                let summary = &self.machine_summaries[usize::from(machine)];
                 if node == sender {
                     used_seqs |= 1 << summary.last_hold_seq;
                 }
-                if let Some((to, seq)) = summary.promised
+                if let Some((to, seq)) = summary.promised_node_and_seq
                     && to == sender
                 {
                     used_seqs |= 1 << seq;
                 }
             }
-            for packet in &state.packets {
+            for packet in &state.packets_in_flight {
                 if usize::from(packet.from) == sender && packet.has_seq() {
                     used_seqs |= 1 << packet.seq;
                 }
@@ -437,8 +451,8 @@ impl Model {
             if used_seqs & (used_seqs + 1) == 0 {
                 continue;
             }
-            for number in &mut state.machines {
-                let mut lease = self.machines[usize::from(*number)].clone();
+            for number in &mut state.machine_indexes {
+                let mut lease = self.state_machines[usize::from(*number)].clone();
                 lease.normalize(
                     Mono(BASE_TIME),
                     |_| {},
@@ -451,12 +465,12 @@ impl Model {
                 );
                 *number = self.intern(lease);
             }
-            for packet in &mut state.packets {
+            for packet in &mut state.packets_in_flight {
                 if usize::from(packet.from) == sender && packet.has_seq() {
                     packet.seq = u8::try_from(rank(packet.seq.into())).unwrap();
                 }
             }
         }
-        state.packets.sort_unstable();
+        state.packets_in_flight.sort_unstable();
     }
 }

@@ -13,23 +13,24 @@ pub(crate) struct SearchResult {
     pub(crate) states_with_lapsed_holder: usize,
     /// Number of distinct (node, term) pairs in which a lease was won.
     pub(crate) tenure_count: usize,
-    machine_count: usize,
-    seconds: f64,
+    distinct_machine_count: usize,
+    elapsed_seconds: f64,
     /// The shortest trace to a state with two leases.
-    pub(crate) violation: Option<Vec<String>>,
+    pub(crate) counterexample_trace: Option<Vec<String>>,
 }
 
 impl SearchResult {
     pub(crate) fn summary(&self) -> String {
-        let verdict = if self.violation.is_some() { "two leases at once" } else { "exhausted" };
+        let verdict =
+            if self.counterexample_trace.is_some() { "two leases at once" } else { "exhausted" };
         format!(
             "{verdict} after {} states ({} machines); {} with one lease; up to {} leaders; {} tenures; {:.1} s",
             self.state_count,
-            self.machine_count,
+            self.distinct_machine_count,
             self.states_with_one_holder,
             self.max_concurrent_leaders,
             self.tenure_count,
-            self.seconds
+            self.elapsed_seconds
         )
     }
 }
@@ -47,19 +48,19 @@ pub(crate) fn search(scope: Scope) -> SearchResult {
         max_concurrent_leaders: 0,
         states_with_lapsed_holder: 0,
         tenure_count: 0,
-        machine_count: 0,
-        seconds: 0.0,
-        violation: None,
+        distinct_machine_count: 0,
+        elapsed_seconds: 0.0,
+        counterexample_trace: None,
     };
     let mut next = 0;
-    while next < visited.states.len() && result.violation.is_none() {
+    while next < visited.states.len() && result.counterexample_trace.is_none() {
         let state = State::unpack(visited.states[next]);
         let (holders, leaders) = model.count_holders_and_leaders(&state);
         result.states_with_one_holder += usize::from(holders == 1);
         result.max_concurrent_leaders = result.max_concurrent_leaders.max(leaders);
         result.states_with_lapsed_holder += usize::from(model.has_lapsed_holder(&state));
         if holders > 1 {
-            result.violation = Some(trace_to(&model, &visited, &parents, next));
+            result.counterexample_trace = Some(trace_to(&model, &visited, &parents, next));
         }
         let from = u32::try_from(next).unwrap();
         model.for_each_successor(&state, |action, successor| {
@@ -70,9 +71,9 @@ pub(crate) fn search(scope: Scope) -> SearchResult {
         next += 1;
     }
     result.state_count = visited.states.len();
-    result.machine_count = model.machine_count();
+    result.distinct_machine_count = model.machine_count();
     result.tenure_count = model.tenure_count();
-    result.seconds = started_at.elapsed().as_secs_f64();
+    result.elapsed_seconds = started_at.elapsed().as_secs_f64();
     result
 }
 

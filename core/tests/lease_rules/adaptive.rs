@@ -15,7 +15,7 @@ struct LatencySim {
     in_flight: BTreeMap<(u64, u64), Input>,
     scheduled_count: u64,
     term: u64,
-    now: u64,
+    now_ms: u64,
 }
 
 impl LatencySim {
@@ -34,7 +34,7 @@ impl LatencySim {
             in_flight: BTreeMap::new(),
             scheduled_count: 0,
             term: 4,
-            now: 1000,
+            now_ms: 1000,
         };
         sim.schedule_election(1000);
         sim
@@ -42,7 +42,7 @@ impl LatencySim {
 
     fn schedule_election(&mut self, at: u64) {
         self.term += 1;
-        self.schedule_input(at, settled_leader_view(self.term));
+        self.schedule_input(at, committed_leader_view(self.term));
     }
 
     fn schedule_input(&mut self, at: u64, input: Input) {
@@ -50,7 +50,7 @@ impl LatencySim {
         self.in_flight.insert((at, self.scheduled_count), input);
     }
 
-    fn step(&mut self, at: u64, input: Input) {
+    fn step_node_at(&mut self, at: u64, input: Input) {
         for effect in self.node.step_at(at, input) {
             match effect {
                 Effect::Send { to, message: Message::Hold { term, seq, stamp, .. } } => {
@@ -59,7 +59,7 @@ impl LatencySim {
                 }
                 Effect::Prepare { epoch } => self.schedule_input(at, Input::TableReady { epoch }),
                 Effect::StepDown { .. } | Effect::HandOver { .. } => {
-                    self.schedule_input(at, unsettled_view(self.term, None));
+                    self.schedule_input(at, uncommitted_view(self.term, None));
                     self.schedule_election(at + self.round_trip_ms * 3);
                 }
                 Effect::Send { .. }
@@ -77,16 +77,16 @@ impl LatencySim {
 
     /// Advances the simulation to `end` in steps of one millisecond.
     fn run_until(&mut self, end: u64) {
-        for at in self.now..=end {
+        for at in self.now_ms..=end {
             while let Some(next) = self.in_flight.first_entry().filter(|next| next.key().0 <= at) {
                 let input = next.remove();
-                self.step(at, input);
+                self.step_node_at(at, input);
             }
             if self.node.lease.deadline() <= ms(at) {
-                self.step(at, Input::Timer);
+                self.step_node_at(at, Input::Timer);
             }
         }
-        self.now = end + 1;
+        self.now_ms = end + 1;
     }
 
     fn promise_at(&self, at: u64) -> Duration {
@@ -95,7 +95,7 @@ impl LatencySim {
 }
 
 #[test]
-fn promise_converges_to_the_shortest_step_that_fits_the_round_trip() {
+fn adaptive_promise_converges_to_the_shortest_duration_that_fits_the_round_trip() {
     const PROMISE_STEPS_MICROS: [u64; 7] =
         [200_000, 300_000, 450_000, 675_000, 1_012_500, 1_518_750, 2_000_000];
     let margins = [10, 0];
@@ -146,7 +146,7 @@ fn lapsed_adaptive_holder() -> Node {
     node.step_at(0, Input::ReleaseMargin(Duration::ZERO));
     node.step_at(0, voters_input(1..=3));
     node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
-    node.step_at(1000, settled_leader_view(5));
+    node.step_at(1000, committed_leader_view(5));
     node.step_at(1001, datagram_from(X, ack(5, 1, 1000)));
     node.step_at(1001, Input::TableReady { epoch: 5 });
     for beat in 1..=6 {
@@ -157,7 +157,7 @@ fn lapsed_adaptive_holder() -> Node {
 }
 
 #[test]
-fn lapse_lengthens_the_promise_only_if_late_acks_arrive() {
+fn lease_expiry_lengthens_the_promise_only_if_late_acks_arrive() {
     let mut cut = lapsed_adaptive_holder();
     cut.step_at(1175, Input::Timer);
     assert_eq!(

@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn lease_counts_from_the_newest_stamp_that_a_majority_acknowledged() {
+fn lease_starts_at_the_send_time_of_the_newest_heartbeat_acked_by_a_majority() {
     // Five voters. Table columns: sender of the ACK, echoed stamp, lease expiry afterwards.
     let mut node = Node::director(5);
-    node.step_at(1000, settled_leader_view(5));
+    node.step_at(1000, committed_leader_view(5));
     node.step_at(1025, Input::Timer);
     node.step_at(1050, Input::Timer);
     let table: [(u64, u64, Option<u64>); 7] = [
@@ -53,27 +53,30 @@ fn claim_waits_for_the_ipvs_table_and_enough_remaining_lease() {
 }
 
 #[test]
-fn leader_prepares_only_after_committing_an_entry_of_its_term() {
+fn leader_programs_ipvs_only_after_committing_an_entry_of_its_term() {
     let mut node = Node::director(3);
-    node.step_at(1000, unsettled_view(5, Some(ME)));
+    node.step_at(1000, uncommitted_view(5, Some(ME)));
     assert_eq!(node.step_at(1001, datagram_from(X, ack(5, 1, 1000))), vec![]);
     assert_eq!(node.lease.lease_until(), Some(ms(1170)));
-    assert_eq!(node.step_at(1002, settled_leader_view(5)), vec![Effect::Prepare { epoch: 5 }]);
+    assert_eq!(node.step_at(1002, committed_leader_view(5)), vec![Effect::Prepare { epoch: 5 }]);
 }
 
 #[test]
-fn holder_sends_a_hold_each_heartbeat_and_acks_extend_the_lease() {
+fn lease_is_extended_when_periodic_heartbeats_are_acknowledged() {
     let mut node = Node::holder();
     assert_eq!(node.lease.deadline(), ms(1025));
     let holds = node.step_at(1025, Input::Timer);
-    assert_eq!(holds, vec![send(X, hold(5, 2, 1025)), send(Y, hold(5, 2, 1025))]);
+    assert_eq!(
+        holds,
+        vec![send_effect(X, hold_message(5, 2, 1025)), send_effect(Y, hold_message(5, 2, 1025))]
+    );
     let extended = node.step_at(1026, datagram_from(Y, ack(5, 2, 1025)));
     assert_eq!(extended, vec![Effect::Extend { until: ms(1195) }]);
     assert_eq!(node.step_at(1027, datagram_from(X, ack(5, 2, 1025))), vec![], "nothing newer");
 }
 
 #[test]
-fn expired_holder_stops_heartbeats_and_backs_off_for_two_promises() {
+fn holder_stops_heartbeats_and_delays_its_campaign_when_its_lease_expires() {
     let mut node = Node::holder();
     let effects = node.step_at(1160, Input::Timer);
     assert_eq!(effects.first(), Some(&Effect::Release { epoch: 5, why: Loss::Expired }));
@@ -84,7 +87,7 @@ fn expired_holder_stops_heartbeats_and_backs_off_for_two_promises() {
     for _ in 0..20 {
         let next = node.lease.deadline();
         if next == Mono(u64::MAX) {
-            node.step_at(now, unsettled_view(5, None));
+            node.step_at(now, uncommitted_view(5, None));
             continue;
         }
         now = next.0.div_ceil(1_000_000);
@@ -134,13 +137,14 @@ fn leader_releases_if_the_ipvs_table_is_never_ready() {
 
 #[test]
 fn deposed_holder_releases_relinquishes_and_steps_down() {
-    let relinquishes = [send(X, relinquish(5, 1, None)), send(Y, relinquish(5, 1, None))];
+    let relinquishes =
+        [send_effect(X, relinquish(5, 1, None)), send_effect(Y, relinquish(5, 1, None))];
     let release = |reason| Effect::Release { epoch: 5, why: reason };
     let table: [(&str, Input, Loss); 5] = [
-        ("a follower", unsettled_view(5, None), Loss::Deposed),
-        ("a new term", unsettled_view(6, Some(X)), Loss::Deposed),
+        ("a follower", uncommitted_view(5, None), Loss::Deposed),
+        ("a new term", uncommitted_view(6, Some(X)), Loss::Deposed),
         ("a NACK", datagram_from(X, nack(5, 6)), Loss::Deposed),
-        ("a HOLD of a higher term", datagram_from(X, hold(6, 1, 0)), Loss::Deposed),
+        ("a HOLD of a higher term", datagram_from(X, hold_message(6, 1, 0)), Loss::Deposed),
         ("a suspended machine", Input::Suspended, Loss::Suspended),
     ];
     for (case, input, reason) in table {
@@ -161,8 +165,8 @@ fn planned_move_releases_then_relinquishes_then_hands_over() {
     let effects = node.step_at(1002, Input::Abdicate { successor: Some(Y) });
     let expected = vec![
         Effect::Release { epoch: 5, why: Loss::Abdicated },
-        send(X, relinquish(5, 1, Some(Y))),
-        send(Y, relinquish(5, 1, Some(Y))),
+        send_effect(X, relinquish(5, 1, Some(Y))),
+        send_effect(Y, relinquish(5, 1, Some(Y))),
         Effect::HandOver { term: 5, to: Y },
     ];
     assert_eq!(effects, expected);
@@ -171,9 +175,9 @@ fn planned_move_releases_then_relinquishes_then_hands_over() {
         assert_eq!(effects, expected[1..3], "repeat {repeat}");
     }
     assert_eq!(node.step_at(1100, Input::Timer), vec![], "ten in all");
-    assert_eq!(node.step_at(1101, settled_leader_view(5)), vec![], "never again in that term");
+    assert_eq!(node.step_at(1101, committed_leader_view(5)), vec![], "never again in that term");
     assert_eq!(node.step_at(1102, datagram_from(X, ack(5, 1, 1000))), vec![]);
-    let next_term_effects = node.step_at(1103, settled_leader_view(6));
+    let next_term_effects = node.step_at(1103, committed_leader_view(6));
     assert!(
         next_term_effects.iter().all(is_hold) && !next_term_effects.is_empty(),
         "the next term is another matter"
@@ -181,10 +185,10 @@ fn planned_move_releases_then_relinquishes_then_hands_over() {
 }
 
 #[test]
-fn leader_without_a_lease_hands_over_but_never_to_itself() {
+fn abdicating_leader_without_a_lease_hands_over_unless_it_is_the_successor() {
     let mut node = Node::without_voters();
     node.step_at(0, voters_input(1..=3));
-    node.step_at(1000, settled_leader_view(5));
+    node.step_at(1000, committed_leader_view(5));
     let effects = node.step_at(1001, Input::Abdicate { successor: Some(X) });
     assert_eq!(effects, [Effect::HandOver { term: 5, to: X }]);
     let effects = node.step_at(1002, Input::Abdicate { successor: Some(ME) });
@@ -198,11 +202,11 @@ fn leader_steps_down_if_it_has_voted_in_a_higher_term() {
     // The vote gate passed a vote for term 6, but Raft ignored it and became leader of term 5.
     let mut node = Node::director(3);
     node.step_at(990, vote_request(1, ME, 6));
-    let effects = node.step_at(1000, settled_leader_view(5));
+    let effects = node.step_at(1000, committed_leader_view(5));
     assert_eq!(effects, [Effect::StepDown { term: 5 }]);
-    assert_eq!(node.step_at(1001, settled_leader_view(5)), [], "said once");
-    node.step_at(1002, unsettled_view(5, None));
-    let effects = node.step_at(1003, settled_leader_view(6));
+    assert_eq!(node.step_at(1001, committed_leader_view(5)), [], "said once");
+    node.step_at(1002, uncommitted_view(5, None));
+    let effects = node.step_at(1003, committed_leader_view(6));
     assert!(effects.iter().all(is_hold) && effects.len() == 2, "the next term is high enough");
 
     // The node already holds, and has not yet learned that it is no longer the leader.
@@ -213,7 +217,7 @@ fn leader_steps_down_if_it_has_voted_in_a_higher_term() {
 }
 
 #[test]
-fn relinquish_cancels_exactly_the_promises_that_it_covers() {
+fn relinquish_cancels_a_promise_only_if_sender_term_and_sequence_number_cover_it() {
     // The promise is to X for term 5, seq 7. Columns: sender, term, last_seq, whether it is cancelled.
     let table = [
         (X, 5, 7, true),
@@ -225,7 +229,7 @@ fn relinquish_cancels_exactly_the_promises_that_it_covers() {
     ];
     for (sender, term, last_seq, cancels) in table {
         let mut node = Node::director(3);
-        node.step_at(10, datagram_from(X, hold(5, 7, 0)));
+        node.step_at(10, datagram_from(X, hold_message(5, 7, 0)));
         node.step_at(15, pre_vote_request(1, Y, 6));
         let effects = node.step_at(20, datagram_from(sender, relinquish(term, last_seq, None)));
         let case = format!("{sender:?} {term} {last_seq}");
@@ -236,18 +240,18 @@ fn relinquish_cancels_exactly_the_promises_that_it_covers() {
 }
 
 #[test]
-fn hold_overtaken_by_a_relinquish_is_ignored() {
+fn hold_message_is_ignored_when_it_arrives_after_its_relinquish() {
     let mut node = Node::director(3);
-    node.step_at(10, datagram_from(X, hold(5, 7, 0)));
+    node.step_at(10, datagram_from(X, hold_message(5, 7, 0)));
     node.step_at(20, datagram_from(X, relinquish(5, 8, None)));
-    assert_eq!(node.step_at(20, datagram_from(X, hold(5, 8, 19))), vec![]);
-    assert!(is_single_ack(&node.step_at(20, datagram_from(X, hold(5, 9, 20)))));
+    assert_eq!(node.step_at(20, datagram_from(X, hold_message(5, 8, 19))), vec![]);
+    assert!(is_single_ack(&node.step_at(20, datagram_from(X, hold_message(5, 9, 20)))));
 }
 
 #[test]
 fn late_relinquish_does_not_extend_an_expired_promise() {
     let mut node = Node::director(3);
-    node.step_at(10, datagram_from(X, hold(5, 7, 0)));
+    node.step_at(10, datagram_from(X, hold_message(5, 7, 0)));
     node.step_at(300, datagram_from(X, relinquish(5, 7, None)));
     assert_eq!(node.lease.promise().unwrap().until, ms(210));
 }
@@ -255,11 +259,14 @@ fn late_relinquish_does_not_extend_an_expired_promise() {
 #[test]
 fn lease_survives_one_voter_change() {
     let mut node = Node::director(1);
-    node.step_at(1000, settled_leader_view(5));
+    node.step_at(1000, committed_leader_view(5));
     node.step_at(1000, Input::TableReady { epoch: 5 });
     assert!(node.lease.may_emit(ms(1000)));
     let effects = node.step_at(1100, voters_input([1, 2]));
-    assert!(effects.contains(&send(X, hold(5, 2, 1100))), "the new voter is asked at once");
+    assert!(
+        effects.contains(&send_effect(X, hold_message(5, 2, 1100))),
+        "the new voter is asked at once"
+    );
     assert_eq!(node.lease.lease_until(), Some(ms(1270)));
     assert!(!node.lease.status(ms(1100)).confirmed);
     node.step_at(1105, datagram_from(X, ack(5, 2, 1100)));
@@ -272,7 +279,7 @@ fn lease_survives_one_voter_change() {
 #[test]
 fn two_voter_changes_without_a_renewal_end_the_lease() {
     let mut node = Node::director(1);
-    node.step_at(1000, settled_leader_view(5));
+    node.step_at(1000, committed_leader_view(5));
     node.step_at(1000, Input::TableReady { epoch: 5 });
     node.step_at(1001, voters_input([1, 2]));
     let effects = node.step_at(1002, voters_input([1, 2, 3]));
@@ -280,9 +287,9 @@ fn two_voter_changes_without_a_renewal_end_the_lease() {
 }
 
 #[test]
-fn lease_survives_removal_of_a_voter_but_not_of_the_holder() {
+fn removing_a_voter_ends_the_lease_only_if_it_is_the_holder() {
     let mut node = Node::director(5);
-    node.step_at(1000, settled_leader_view(5));
+    node.step_at(1000, committed_leader_view(5));
     for voter in [2, 3] {
         node.step_at(1001, datagram_from(NodeId(voter), ack(5, 1, 1000)));
     }
@@ -294,10 +301,10 @@ fn lease_survives_removal_of_a_voter_but_not_of_the_holder() {
 }
 
 #[test]
-fn ineligible_leader_sends_no_holds_and_stays_leader() {
+fn ineligible_leader_stays_leader_without_requesting_a_lease() {
     let mut node = Node::without_voters();
     node.step_at(0, voters_input(1..=3));
-    assert_eq!(node.step_at(1000, settled_leader_view(5)), vec![]);
+    assert_eq!(node.step_at(1000, committed_leader_view(5)), vec![]);
     assert_eq!(node.lease.deadline(), Mono(u64::MAX));
     let eligible = Input::Standing(Standing { eligible: true, rank: 0, witness: false });
     let effects = node.step_at(2000, eligible);
@@ -309,7 +316,7 @@ fn holder_releases_when_it_becomes_ineligible() {
     let mut node = Node::holder();
     let effects = node.step_at(1002, Input::Standing(Standing::default()));
     assert_eq!(effects[0], Effect::Release { epoch: 5, why: Loss::Ineligible });
-    assert_eq!(effects[1], send(X, relinquish(5, 1, None)));
+    assert_eq!(effects[1], send_effect(X, relinquish(5, 1, None)));
     assert_eq!(effects[3], Effect::StepDown { term: 5 });
 }
 
@@ -329,11 +336,18 @@ fn zero_release_margin_allows_renewal_until_expiry() {
 
 impl Node {
     /// Returns a holder with a zero release margin whose thread was stalled from 1001 until `at`.
-    fn lapsed_at(at: u64) -> Self {
+    fn holder_stalled_until(at: u64) -> Self {
         let mut node = Self::holder();
         node.step_at(1001, Input::ReleaseMargin(Duration::ZERO));
         let effects = node.step_at(at, Input::Timer);
-        assert_eq!(effects, [Effect::Lapse, send(X, hold(5, 2, at)), send(Y, hold(5, 2, at))]);
+        assert_eq!(
+            effects,
+            [
+                Effect::Lapse,
+                send_effect(X, hold_message(5, 2, at)),
+                send_effect(Y, hold_message(5, 2, at))
+            ]
+        );
         assert!(!node.lease.may_emit(ms(at)));
         assert_eq!(node.lease.status(ms(at)).phase, Some(Phase::Holding));
         node
@@ -343,15 +357,15 @@ impl Node {
 const EXPIRED_RELEASE: Effect = Effect::Release { epoch: 5, why: Loss::Expired };
 
 #[test]
-fn lapsed_holder_stops_emitting_and_retries_during_the_grace_period() {
-    let mut node = Node::lapsed_at(1190);
+fn holder_stops_emitting_but_retries_renewal_in_the_grace_period_after_expiry() {
+    let mut node = Node::holder_stalled_until(1190);
     let resumed = node.step_at(1191, datagram_from(Y, ack(5, 2, 1190)));
     assert_eq!(resumed, [Effect::Resume { until: ms(1360) }]);
     assert!(node.lease.may_emit(ms(1359)));
     assert_eq!(node.step_at(1192, datagram_from(X, ack(5, 2, 1190))), [], "once");
 
     // Without ACKs, the holder keeps sending HOLDs for P - L, and then releases.
-    let mut node = Node::lapsed_at(1190);
+    let mut node = Node::holder_stalled_until(1190);
     assert_eq!(node.lease.deadline(), ms(1215));
     assert!(node.step_at(1215, Input::Timer).iter().all(is_hold));
     assert_eq!(node.step_at(1219, Input::Timer), []);
@@ -363,7 +377,7 @@ fn lapsed_holder_stops_emitting_and_retries_during_the_grace_period() {
 
 #[test]
 fn stall_restarts_the_grace_period_at_most_three_times() {
-    let mut node = Node::lapsed_at(1190);
+    let mut node = Node::holder_stalled_until(1190);
     for at in [1251, 1311, 1371] {
         assert!(node.step_at(at, Input::Timer).iter().all(is_hold), "{at}");
     }
@@ -374,8 +388,8 @@ fn stall_restarts_the_grace_period_at_most_three_times() {
 }
 
 #[test]
-fn nearly_expired_renewal_does_not_resume_a_lapsed_holder() {
-    let mut node = Node::lapsed_at(1170);
+fn expired_holder_does_not_resume_when_the_renewed_lease_is_nearly_over() {
+    let mut node = Node::holder_stalled_until(1170);
     // Resuming needs more than L/4 (42 ms) of the lease left.
     assert_eq!(node.step_at(1190, datagram_from(X, ack(5, 1, 1060))), [], "40 ms are left");
     assert!(!node.lease.may_emit(ms(1190)));
@@ -384,13 +398,13 @@ fn nearly_expired_renewal_does_not_resume_a_lapsed_holder() {
 }
 
 #[test]
-fn lapsed_holder_releases_on_a_vote_for_another_node_or_a_nonzero_margin() {
-    let mut node = Node::lapsed_at(1190);
+fn expired_holder_stops_retrying_when_it_votes_or_gets_a_release_margin() {
+    let mut node = Node::holder_stalled_until(1190);
     let effects = node.step_at(1201, vote_request(1, Y, 6));
     assert_eq!(effects.first(), Some(&Effect::Release { epoch: 5, why: Loss::Deposed }));
     assert_eq!(effects.last(), Some(&Effect::Pass(1)), "its own promise to itself is over");
 
-    let mut node = Node::lapsed_at(1190);
+    let mut node = Node::holder_stalled_until(1190);
     let effects = node.step_at(1191, Input::ReleaseMargin(duration_ms(10)));
     assert_eq!(effects.first(), Some(&EXPIRED_RELEASE));
 }

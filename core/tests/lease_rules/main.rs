@@ -53,8 +53,14 @@ impl Node {
     /// Returns the leader of three voters. It won term 5 at 1000 and has sent one HOLD.
     fn leader() -> Self {
         let mut node = Self::director(3);
-        let effects = node.step_at(1000, settled_leader_view(5));
-        assert_eq!(effects, vec![send(X, hold(5, 1, 1000)), send(Y, hold(5, 1, 1000))]);
+        let effects = node.step_at(1000, committed_leader_view(5));
+        assert_eq!(
+            effects,
+            vec![
+                send_effect(X, hold_message(5, 1, 1000)),
+                send_effect(Y, hold_message(5, 1, 1000))
+            ]
+        );
         node
     }
 
@@ -85,11 +91,11 @@ fn raft_view(term: u64, leader: Option<NodeId>, settled: bool) -> Input {
     Input::Raft(RaftView { term, leader, settled })
 }
 
-fn settled_leader_view(term: u64) -> Input {
+fn committed_leader_view(term: u64) -> Input {
     raft_view(term, Some(ME), true)
 }
 
-fn unsettled_view(term: u64, leader: Option<NodeId>) -> Input {
+fn uncommitted_view(term: u64, leader: Option<NodeId>) -> Input {
     raft_view(term, leader, false)
 }
 
@@ -97,11 +103,11 @@ fn datagram_from(from: NodeId, message: Message) -> Input {
     Input::Datagram { from, message }
 }
 
-fn send(to: NodeId, message: Message) -> Effect {
+fn send_effect(to: NodeId, message: Message) -> Effect {
     Effect::Send { to, message }
 }
 
-fn hold(term: u64, seq: u64, stamp: u64) -> Message {
+fn hold_message(term: u64, seq: u64, stamp: u64) -> Message {
     let promise = duration_ms(200);
     Message::Hold { group: 0, epoch: term, term, seq, stamp: ms(stamp), promise, hint: None }
 }
@@ -120,19 +126,19 @@ fn relinquish(term: u64, last_seq: u64, successor: Option<NodeId>) -> Message {
     Message::Relinquish { group: 0, epoch: term, term, last_seq, successor, by }
 }
 
-fn gate_request(ticket: u64, candidate: NodeId, term: u64, binding: bool) -> Input {
+fn vote_gate_request(ticket: u64, candidate: NodeId, term: u64, binding: bool) -> Input {
     Input::Gate(GateRequest { ticket, candidate, term, binding })
 }
 
 fn vote_request(ticket: u64, candidate: NodeId, term: u64) -> Input {
-    gate_request(ticket, candidate, term, true)
+    vote_gate_request(ticket, candidate, term, true)
 }
 
 fn pre_vote_request(ticket: u64, candidate: NodeId, term: u64) -> Input {
-    gate_request(ticket, candidate, term, false)
+    vote_gate_request(ticket, candidate, term, false)
 }
 
-fn busy(term: u64, remaining: u64) -> Message {
+fn busy_message(term: u64, remaining: u64) -> Message {
     Message::Busy { group: 0, epoch: 0, term, remaining: duration_ms(remaining) }
 }
 

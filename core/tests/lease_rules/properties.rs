@@ -11,11 +11,11 @@ fn any_input() -> impl Strategy<Value = Input> {
     let term_seq_stamp = (term(), 0u64..6, 0u64..3000);
     prop_oneof![
         8 => Just(Input::Timer),
-        4 => (node(), term_seq_stamp.clone()).prop_map(|(n, (t, s, at))| datagram_from(n, hold(t, s, at))),
+        4 => (node(), term_seq_stamp.clone()).prop_map(|(n, (t, s, at))| datagram_from(n, hold_message(t, s, at))),
         8 => (node(), term_seq_stamp).prop_map(|(n, (t, s, at))| datagram_from(n, ack(t, s, at))),
         1 => (node(), term()).prop_map(|(n, t)| datagram_from(n, nack(t, t))),
         1 => (node(), term(), 0u64..6).prop_map(|(n, t, s)| datagram_from(n, relinquish(t, s, None))),
-        1 => (node(), term(), 0u64..300).prop_map(|(n, t, r)| datagram_from(n, busy(t, r))),
+        1 => (node(), term(), 0u64..300).prop_map(|(n, t, r)| datagram_from(n, busy_message(t, r))),
         6 => (term(), leader, any::<bool>()).prop_map(|(t, l, s)| raft_view(t, l, s)),
         1 => Just(Input::LeaderHeard),
         1 => proptest::collection::btree_set(1u64..=11, 0..11).prop_map(voters_input),
@@ -23,7 +23,7 @@ fn any_input() -> impl Strategy<Value = Input> {
             Input::Standing(Standing { eligible, rank, witness: false })
         }),
         4 => (any::<u64>(), node(), term(), any::<bool>())
-            .prop_map(|(ticket, n, t, b)| gate_request(ticket, n, t, b)),
+            .prop_map(|(ticket, n, t, b)| vote_gate_request(ticket, n, t, b)),
         2 => term().prop_map(|epoch| Input::TableReady { epoch }),
         1 => proptest::option::of(node()).prop_map(|successor| Input::Abdicate { successor }),
         1 => Just(Input::Suspended),

@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
-/// The feature level that a document's newest key requires. Holds `None` if every release supports all its keys.
+/// The feature level that an agent needs to support every key in a document. `None` if all releases support them.
 #[derive(Debug)]
 pub(crate) struct RequiredLevel(Option<Need>);
 
@@ -19,9 +19,12 @@ impl RequiredLevel {
         Self(newest_unsupported_key(document, OLDEST))
     }
 
-    /// Fails if the agent on this connection, or a leader that it forwards to, would drop a key. From level 4 on, an
-    /// agent checks the leader itself.
-    pub(crate) async fn check(&self, control: &mut ControlClient<Channel>) -> Result<(), Status> {
+    /// Fails if the connected agent, or the leader that it forwards to, is too old and would silently drop a key of the
+    /// document. Agents of feature level 4 or higher check the leader themselves.
+    pub(crate) async fn check_agent_support(
+        &self,
+        control: &mut ControlClient<Channel>,
+    ) -> Result<(), Status> {
         let Some(Need { path, word, level }) = &self.0 else { return Ok(()) };
         let mut agent = control.version(VersionRequest {}).await?.into_inner();
         if agent.level >= *level {

@@ -25,7 +25,7 @@ pub(crate) struct Apply {
     file: PathBuf,
 
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 
     /// Fail unless the fleet is at this revision (0: it has no document yet).
     #[arg(long, value_name = "N")]
@@ -34,7 +34,7 @@ pub(crate) struct Apply {
 
 impl Apply {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let Self { file, consent: change_options, expected_revision } = self;
+        let Self { file, change_options, expected_revision } = self;
         change_options.validate()?;
         let document = manifest::read(&file)?;
         ChangeRequest { document, expected_revision, change_options }

@@ -3,10 +3,10 @@
 mod rpcs_per_command;
 
 use lvsmesh_proto::v1;
-use rpcs_per_command::{VERBS, Verb};
+use rpcs_per_command::{ALL_COMMANDS, CommandRpcs};
 
 use super::submit_revision::local_author;
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -25,7 +25,7 @@ pub(crate) enum Auth {
 #[derive(Debug, clap::Args)]
 pub(crate) struct CanI {
     /// An lvsctl command, such as `apply` or `node remove`.
-    #[arg(required_unless_present = "list", add = Names::Commands)]
+    #[arg(required_unless_present = "list", add = Names::Subcommands)]
     verb: Vec<String>,
 
     /// List every command with its required role.
@@ -45,8 +45,10 @@ impl Auth {
             }
             Self::CanI(CanI { list: true, .. }) => {
                 let identity = fetch_identity(options).await?;
-                let access_list: Vec<CommandAccess> =
-                    VERBS.iter().map(|verb| verb.check_access(&identity.permissions)).collect();
+                let access_list: Vec<CommandAccess> = ALL_COMMANDS
+                    .iter()
+                    .map(|verb| verb.check_access(&identity.permissions))
+                    .collect();
                 format_output(options.format(), &access_list, || {
                     render::auth::access_table(&access_list)
                 })
@@ -54,15 +56,15 @@ impl Auth {
             }
             Self::CanI(CanI { verb, list: false }) => {
                 let words = verb.join(" ");
-                let verb = Verb::find_by_name(&words).ok_or_else(|| {
+                let verb = CommandRpcs::find_by_name(&words).ok_or_else(|| {
                     Failure::usage(format!("unknown command `{words}`"))
-                        .hint("`lvsctl auth can-i --list` lists the commands")
+                        .with_hint("`lvsctl auth can-i --list` lists the commands")
                 })?;
                 let access = verb.check_access(&fetch_identity(options).await?.permissions);
                 let exit = if access.allowed { Exit::Success } else { Exit::Failed };
                 let text =
                     format_output(options.format(), &access, || format!("{}\n", access.summary()))?;
-                Ok(Outcome::success(text).with_exit(exit))
+                Ok(Outcome::success(text).with_exit_code(exit))
             }
         }
     }
@@ -72,6 +74,8 @@ async fn fetch_identity(options: &Options) -> Result<v1::WhoAmIResponse, Failure
     let request = v1::WhoAmIRequest { unverified_author: local_author() };
     options
         .client()?
-        .call(Retry::Idempotent, request, async |control, request| control.who_am_i(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.who_am_i(request).await
+        })
         .await
 }

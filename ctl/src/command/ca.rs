@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -56,10 +56,10 @@ impl Ca {
                 format_output(format, &response, table).map(Outcome::success)
             }
             Self::Rotate(Rotate { without, wait, deadline }) => {
-                let renewal = renewal::Renewal::new()?;
+                let renewal = renewal::LoginRenewal::new()?;
                 let request = v1::RotateAuthorityRequest { without, renewal: renewal.csr.clone() };
                 let mut rotation = client
-                    .call(Retry::Idempotent, request, async |control, request| {
+                    .call(RetryPolicy::Idempotent, request, async |control, request| {
                         control.rotate_authority(request).await
                     })
                     .await?;
@@ -80,7 +80,7 @@ impl Ca {
                 if wait {
                     wait_for_rotation(&client, &rotation.to, deadline).await?;
                 }
-                let table = || render::certificates::rotation_result(&rotation, wait);
+                let table = || render::certificates::render_rotation_result(&rotation, wait);
                 format_output(format, &rotation, table).map(Outcome::success)
             }
         }
@@ -101,7 +101,7 @@ async fn wait_until_login_accepted(client: Client) -> Client {
 async fn list_certificates(client: &Client) -> Result<v1::ListCertificatesResponse, Failure> {
     let request = v1::ListCertificatesRequest {};
     client
-        .call(Retry::Idempotent, request, async |control, request| {
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
             control.list_certificates(request).await
         })
         .await
@@ -127,7 +127,7 @@ async fn wait_for_rotation(
         if started_at.elapsed() >= timeout {
             let timeout_text = text::duration(timeout);
             let message = format!("the CA rotation did not finish within {timeout_text}{pending}");
-            return Err(Failure::new(Exit::TimedOut, message).hint(
+            return Err(Failure::new(Exit::TimedOut, message).with_hint(
                 "the rotation continues in the background; `--without NODE` skips a node, which then has to rejoin",
             ));
         }
@@ -139,8 +139,7 @@ async fn wait_for_rotation(
     }
 }
 
-/// Whether the node trusts only the new CA. A node that does not respond counts as done, because the rotation skipped
-/// it.
+/// Whether the node trusts only the new CA. Also true for an unreachable node, because the rotation skipped it.
 fn has_finished_rotation(node: &v1::NodeCertificate, new_ca_id: &str) -> bool {
     !node.silent.is_empty() || node.trusts.iter().all(|authority| authority.id == new_ca_id)
 }

@@ -46,26 +46,26 @@ impl Context {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let contexts = user_contexts()?;
         match self {
-            Self::List => list(&contexts, options),
+            Self::List => list_contexts(&contexts, options),
             Self::Use { name } => {
                 contexts.set_current(&name)?;
-                present_result(options, &name, format!("switched to context {name}\n"))
+                render_context_result(options, &name, format!("switched to context {name}\n"))
             }
             Self::Remove { name } => {
                 contexts.remove(&name)?;
-                present_result(options, &name, format!("removed context {name}\n"))
+                render_context_result(options, &name, format!("removed context {name}\n"))
             }
         }
     }
 }
 
-fn present_result(options: &Options, name: &str, text: String) -> Result<Outcome, Failure> {
+fn render_context_result(options: &Options, name: &str, text: String) -> Result<Outcome, Failure> {
     let json = NameJson { name };
     format_output(options.format(), &json, || text).map(Outcome::success)
 }
 
-fn list(contexts: &Contexts, options: &Options) -> Result<Outcome, Failure> {
-    let current = contexts.current()?;
+fn list_contexts(contexts: &Contexts, options: &Options) -> Result<Outcome, Failure> {
+    let current = contexts.current_name()?;
     let mut entries = Vec::new();
     for name in contexts.names()? {
         let file = contexts.read(&name)?;
@@ -75,18 +75,18 @@ fn list(contexts: &Contexts, options: &Options) -> Result<Outcome, Failure> {
     let json = entries.iter().map(context_json).collect::<Vec<_>>();
     let table = || {
         let rows = entries.iter().map(|(name, in_use, file)| {
-            let ConfigFile { operator, role, expires_at, endpoints, fleet, .. } = file.clone();
+            let ConfigFile { operator, role, cert_expires_at, endpoints, fleet, .. } = file.clone();
             render::context::ContextRow {
                 is_current: *in_use,
                 name: name.clone(),
                 operator,
                 role,
-                expires_at,
-                agents: endpoints.join(", "),
+                expires_at: cert_expires_at,
+                endpoints: endpoints.join(", "),
                 fleet,
             }
         });
-        render::context::table(&rows.collect::<Vec<_>>(), options.format().is_wide())
+        render::context::render_table(&rows.collect::<Vec<_>>(), options.format().is_wide())
     };
     format_output(options.format(), &json, table).map(Outcome::success)
 }
@@ -103,8 +103,8 @@ struct ContextJson<'a> {
 }
 
 fn context_json((name, in_use, file): &(String, bool, ConfigFile)) -> ContextJson<'_> {
-    let ConfigFile { fleet, operator, role, expires_at, endpoints, .. } = file;
-    ContextJson { name, in_use: *in_use, fleet, operator, role, until: expires_at, endpoints }
+    let ConfigFile { fleet, operator, role, cert_expires_at, endpoints, .. } = file;
+    ContextJson { name, in_use: *in_use, fleet, operator, role, until: cert_expires_at, endpoints }
 }
 
 #[derive(Debug, Serialize)]

@@ -6,8 +6,8 @@ use lvsmesh_core::document::{self};
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::get::{Desired, fetch_revision};
-use crate::client::Retry;
+use super::get::{DesiredState, fetch_revision};
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -54,7 +54,7 @@ impl Diff {
             return diff_kernels(self.node.unwrap_or_default(), options).await;
         }
         if self.from.is_none() && self.file.is_none() {
-            return Err(Failure::usage("nothing to compare the fleet with").hint(
+            return Err(Failure::usage("nothing to compare the fleet with").with_hint(
                 "specify a revision, a file with -f, or --kernel; see `lvsctl diff --help`",
             ));
         }
@@ -66,9 +66,9 @@ impl Diff {
         let (to, after, warning) = match from_file {
             Some((name, document)) => (name, document, ""),
             None => {
-                let Desired { revision, document, warning } =
+                let DesiredState { revision, document, stale_warning } =
                     fetch_revision(&client, self.to.unwrap_or(0)).await?;
-                (format!("revision {revision}"), document, warning)
+                (format!("revision {revision}"), document, stale_warning)
             }
         };
         let from = format!("revision {}", before.revision);
@@ -76,9 +76,9 @@ impl Diff {
         let json = Json { from: &from, to: &to, changes: &changes };
         let stdout =
             format_output(options.format(), &json, || render_changes(&from, &to, &changes))?;
-        let exit = if changes.is_empty() { Exit::Success } else { Exit::Pending };
-        let stderr = if before.warning.is_empty() { warning } else { before.warning };
-        Ok(Outcome { stderr: stderr.to_owned(), exit, stdout })
+        let exit_code = if changes.is_empty() { Exit::Success } else { Exit::ChangesPending };
+        let stderr = if before.stale_warning.is_empty() { warning } else { before.stale_warning };
+        Ok(Outcome { stderr: stderr.to_owned(), exit_code, stdout })
     }
 }
 
@@ -87,7 +87,9 @@ async fn diff_kernels(node: String, options: &Options) -> Result<Outcome, Failur
     let request = v1::PlanRequest { node, ..v1::PlanRequest::default() };
     let response = options
         .client()?
-        .call(Retry::Idempotent, request, async |control, request| control.plan(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.plan(request).await
+        })
         .await?;
     let nodes = &response.nodes;
     let json = KernelJson { revision: response.revision, nodes };
@@ -98,15 +100,15 @@ async fn diff_kernels(node: String, options: &Options) -> Result<Outcome, Failur
                 .iter()
                 .map(|key| format!("{}: {key} is not managed by lvsmesh, and is kept\n", node.node))
         });
-        plan::node_operations(nodes, &in_sync_text, Painter::for_stdout())
+        plan::render_node_operations(nodes, &in_sync_text, Painter::for_stdout())
             + &unmanaged.collect::<String>()
     };
     let text = format_output(options.format(), &json, table)?;
     let is_in_sync = |node: &v1::PlannedNode| {
         node.count == 0 && node.withheld.is_empty() && node.fault.is_empty()
     };
-    let exit = if nodes.iter().all(is_in_sync) { Exit::Success } else { Exit::Pending };
-    Ok(Outcome::success(text).with_exit(exit))
+    let exit = if nodes.iter().all(is_in_sync) { Exit::Success } else { Exit::ChangesPending };
+    Ok(Outcome::success(text).with_exit_code(exit))
 }
 
 fn render_changes(from: &str, to: &str, changes: &[String]) -> String {

@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use serde::Deserialize;
 use tonic::{Code, Response};
 
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -47,18 +47,22 @@ pub(crate) struct Doctor {
 impl Doctor {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let reports = match self.local {
-            true => vec![self.diagnose_local()?],
+            true => vec![self.diagnose_local_machine()?],
             false => self.diagnose_nodes(&options.client()?).await?,
         };
         let text = format_output(options.format(), &PerNode::from_iter(&reports), || {
-            render::table(&reports)
+            render::render_findings(&reports)
         })?;
         let healthy = reports.iter().all(|report| report.findings.is_empty());
-        Ok(Outcome::success(text).with_exit(if healthy { Exit::Success } else { Exit::Degraded }))
+        Ok(Outcome::success(text).with_exit_code(if healthy {
+            Exit::Success
+        } else {
+            Exit::Degraded
+        }))
     }
 
     /// Runs `lvs-agent doctor`, because the agent binary has the code to inspect the kernel.
-    fn diagnose_local(&self) -> Result<v1::ExamineResponse, Failure> {
+    fn diagnose_local_machine(&self) -> Result<v1::ExamineResponse, Failure> {
         let sibling_path = std::env::current_exe()
             .ok()
             .map(|lvsctl_path| lvsctl_path.with_file_name(AGENT_BINARY));
@@ -77,7 +81,7 @@ impl Doctor {
         };
         let output = command.output().map_err(|error| {
             doctor_error(error.to_string())
-                .hint("--local needs lvs-agent on this machine, next to lvsctl or in PATH")
+                .with_hint("--local needs lvs-agent on this machine, next to lvsctl or in PATH")
         })?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
@@ -90,9 +94,11 @@ impl Doctor {
 
     async fn diagnose_nodes(&self, client: &Client) -> Result<Vec<v1::ExamineResponse>, Failure> {
         let status = client
-            .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
-                control.status(request).await
-            })
+            .call(
+                RetryPolicy::Idempotent,
+                v1::StatusRequest::default(),
+                async |control, request| control.status(request).await,
+            )
             .await?;
         let via_node = &status.answered_by;
         let name = self.node.as_ref().unwrap_or(via_node);
@@ -100,7 +106,7 @@ impl Doctor {
             status.nodes.iter().filter(|node| self.all || node.name == *name).collect();
         if nodes.is_empty() {
             return Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
-                .hint("`lvsctl node list` lists the nodes"));
+                .with_hint("`lvsctl node list` lists the nodes"));
         }
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(join_all(nodes.into_iter().map(|node| diagnose_node(client, node, via_node))).await)
@@ -163,7 +169,7 @@ pub(super) async fn diagnose_node(
 async fn call_examine(client: &Client, node: &str) -> Result<Option<v1::ExamineResponse>, Failure> {
     let request = v1::ExamineRequest { node: node.to_owned() };
     client
-        .call(Retry::Idempotent, request, async |control, request| {
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
             match control.examine(request).await {
                 Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
                 result => result.map(|result| result.map(Some)),

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::submit_revision::{check_message_len, local_author};
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -67,10 +67,10 @@ struct ServiceFilter {
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Drain {
     #[command(flatten)]
-    which: DrainTarget,
+    target: DrainTarget,
 
     #[command(flatten)]
-    alone: ServiceFilter,
+    service_filter: ServiceFilter,
 
     /// The reason, shown in the status; at most 1000 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
@@ -93,10 +93,10 @@ pub(crate) struct Drain {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Undrain {
     #[command(flatten)]
-    which: DrainTarget,
+    target: DrainTarget,
 
     #[command(flatten)]
-    alone: ServiceFilter,
+    service_filter: ServiceFilter,
 
     /// Undo only a drain made with --for-reboot, once the machine's agent is ready.
     #[arg(long)]
@@ -132,7 +132,7 @@ impl DrainTarget {
         let client = options.local_client()?;
         let request = v1::VersionRequest {};
         let response = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.version(request).await
             })
             .await?;
@@ -143,7 +143,7 @@ impl DrainTarget {
 impl Drain {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         check_message_len(&self.message)?;
-        if let Some(name) = self.which.director {
+        if let Some(name) = self.target.director {
             return director::drain(
                 options,
                 name,
@@ -153,7 +153,7 @@ impl Drain {
             .await;
         }
         let format = options.format();
-        let (client, target) = self.which.resolve(options).await?;
+        let (client, target) = self.target.resolve(options).await?;
         let message = match self.for_reboot && self.message.is_empty() {
             true => REBOOT_MESSAGE.to_owned(),
             false => self.message,
@@ -165,7 +165,7 @@ impl Drain {
             message,
             unverified_author: local_author(),
             for_reboot,
-            service: self.alone.service.clone(),
+            service: self.service_filter.service.clone(),
         };
         let v1::DrainResponse { real_servers: drained, services, warnings } =
             call_drain(&client, request).await?;
@@ -180,12 +180,14 @@ impl Drain {
                 );
                 let failure =
                     Failure { details: warnings, ..Failure::new(Exit::TimedOut, message) };
-                return Err(failure.hint("it stays drained; run the command again to keep waiting"));
+                return Err(
+                    failure.with_hint("it stays drained; run the command again to keep waiting")
+                );
             }
         }
         let waited = self.wait;
-        let service_filter = self.alone;
-        present_real_servers(format, &drained, || {
+        let service_filter = self.service_filter;
+        render_drain_result(format, &drained, || {
             if drained.is_empty() {
                 return format!("{target} is not in any pool\n");
             }
@@ -203,10 +205,10 @@ impl Drain {
 
 impl Undrain {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        if let Some(name) = self.which.director {
+        if let Some(name) = self.target.director {
             return director::undrain(options, name).await;
         }
-        let (client, target) = self.which.resolve(options).await?;
+        let (client, target) = self.target.resolve(options).await?;
         if self.for_reboot {
             wait_until_converged(&client, &target, options.connection.timeout).await?;
         }
@@ -216,12 +218,12 @@ impl Undrain {
             message: String::new(),
             unverified_author: local_author(),
             for_reboot: self.for_reboot,
-            service: self.alone.service.clone(),
+            service: self.service_filter.service.clone(),
         };
         let v1::DrainResponse { real_servers: undrained, warnings, .. } =
             call_drain(&client, request).await?;
-        let service_suffix = self.alone.message_suffix();
-        present_real_servers(options.format(), &undrained, || match undrained.as_slice() {
+        let service_suffix = self.service_filter.message_suffix();
+        render_drain_result(options.format(), &undrained, || match undrained.as_slice() {
             [] => format!("{target} was not drained\n"),
             undrained => {
                 format!("{} gets new connections{service_suffix} again\n", undrained.join(", "))
@@ -242,7 +244,7 @@ async fn wait_until_converged(
     loop {
         let request = v1::StatusRequest::default();
         let status = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.status(request).await
             })
             .await?;
@@ -250,13 +252,13 @@ async fn wait_until_converged(
         match node_status {
             None => {
                 return Err(Failure::new(Exit::NotFound, format!("node `{node}` not found"))
-                    .hint("--for-reboot requires a node with an agent"));
+                    .with_hint("--for-reboot requires a node with an agent"));
             }
             Some(status) if status.reachable && status.converged => return Ok(()),
             Some(_) if started_at.elapsed() >= timeout => {
                 let message = format!("{node} is not ready yet, and stays drained");
                 return Err(Failure::new(Exit::TimedOut, message)
-                    .hint(format!("diagnose it with `lvsctl doctor {node}`")));
+                    .with_hint(format!("diagnose it with `lvsctl doctor {node}`")));
             }
             Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
@@ -268,11 +270,13 @@ async fn call_drain(
     request: v1::DrainRequest,
 ) -> Result<v1::DrainResponse, Failure> {
     client
-        .call(Retry::Idempotent, request, async |control, request| control.drain(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.drain(request).await
+        })
         .await
 }
 
-fn present_real_servers(
+fn render_drain_result(
     format: Format,
     real_servers: &[String],
     table: impl FnOnce() -> String,
@@ -291,7 +295,7 @@ mod tests {
     use crate::command::Command;
 
     #[tokio::test]
-    async fn drain_needs_one_target_and_self_rejects_remote_endpoint() {
+    async fn invalid_combinations_of_drain_arguments_are_rejected() {
         #[rustfmt::skip]
         let cases = [
             ("drain rs-1",                                  true),
@@ -305,8 +309,9 @@ mod tests {
             ("drain --self --service web --for-reboot",     false),
             ("drain rs-1 --deadline 5m",                    false),
         ];
-        let parse =
-            |line: &str| Args::parse_with_name(std::iter::once("lvsctl").chain(line.split(' ')));
+        let parse = |line: &str| {
+            Args::parse_with_subcommand_name(std::iter::once("lvsctl").chain(line.split(' ')))
+        };
         for (line, valid) in cases {
             assert_eq!(parse(line).is_ok(), valid, "{line}");
         }

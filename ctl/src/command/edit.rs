@@ -8,7 +8,7 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
-use super::get::{Desired, fetch_desired};
+use super::get::{DesiredState, fetch_latest_revision};
 use super::prompt;
 use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::error::{Exit, Failure};
@@ -28,17 +28,18 @@ The editor is $VISUAL, else $EDITOR, else vi.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Edit {
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 }
 
 impl Edit {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        self.consent.validate()?;
+        self.change_options.validate()?;
         let client = options.client()?;
-        let Desired { revision, document, warning } = fetch_desired(&client).await?;
-        if !warning.is_empty() {
+        let DesiredState { revision, document, stale_warning } =
+            fetch_latest_revision(&client).await?;
+        if !stale_warning.is_empty() {
             return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be changed")
-                .hint("`lvsctl status` shows which nodes are reachable"));
+                .with_hint("`lvsctl status` shows which nodes are reachable"));
         }
         let text = format!(
             "# Revision {revision} of fleet {}. To cancel, exit without making changes.\n{}",
@@ -55,11 +56,11 @@ impl Edit {
         let change = ChangeRequest {
             document,
             expected_revision: Some(revision),
-            change_options: self.consent,
+            change_options: self.change_options,
         };
         match change.submit(&client, options.format()).await {
             Ok(outcome) => Ok(outcome),
-            Err(failure) => Err(keep_edits(path, failure)),
+            Err(failure) => Err(keep_edited_file(path, failure)),
         }
     }
 }
@@ -100,13 +101,13 @@ fn open_editor(path: &Path) -> Result<(), Failure> {
             Exit::Failed,
             format!("`{editor}` exited with {status}; nothing was changed"),
         )
-        .hint("set the editor with EDITOR")),
+        .with_hint("set the editor with EDITOR")),
         Err(error) => Err(io_failure("run the editor")(error)),
     }
 }
 
 /// Keeps the temporary file, and adds its path to `failure`.
-fn keep_edits(path: tempfile::TempPath, failure: Failure) -> Failure {
+fn keep_edited_file(path: tempfile::TempPath, failure: Failure) -> Failure {
     match path.keep() {
         Ok(path) => with_saved_path(failure, &path),
         Err(_) => failure,

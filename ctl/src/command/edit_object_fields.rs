@@ -6,7 +6,7 @@ use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::{Document, tiers};
 
-use super::get::{Desired, fetch_desired, object_name};
+use super::get::{DesiredState, fetch_latest_revision, object_name};
 use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -15,20 +15,19 @@ use crate::options::Options;
 use crate::output::Outcome;
 
 /// Maximum number of attempts. After a conflict with a concurrent change, the edit is retried on the new revision.
-const MAX_ATTEMPTS: u32 = 5;
+const MAX_EDIT_ATTEMPTS: u32 = 5;
 
 /// A kind of object that can be edited individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ObjectKind {
     /// Document key of the list that holds these objects.
     list_key: &'static str,
-    /// Name of the kind in messages.
-    noun: &'static str,
+    display_name: &'static str,
 }
 
-pub(super) const SERVICE: ObjectKind = ObjectKind { list_key: "services", noun: "service" };
-pub(super) const POOL: ObjectKind = ObjectKind { list_key: "pools", noun: "pool" };
-pub(super) const VIP: ObjectKind = ObjectKind { list_key: "vips", noun: "VIP group" };
+pub(super) const SERVICE: ObjectKind = ObjectKind { list_key: "services", display_name: "service" };
+pub(super) const POOL: ObjectKind = ObjectKind { list_key: "pools", display_name: "pool" };
+pub(super) const VIP: ObjectKind = ObjectKind { list_key: "vips", display_name: "VIP group" };
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Add {
@@ -56,33 +55,33 @@ pub(crate) struct Remove {
     name: String,
 
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Settings {
     /// Document keys, such as scheduler=rr, persistence=50s or 'addresses=[192.0.2.1]'. An empty value restores the default.
-    #[arg(value_name = "KEY=VALUE", required = true, value_parser = parse_setting, add = Names::Keys)]
+    #[arg(value_name = "KEY=VALUE", required = true, value_parser = parse_setting, add = Names::DocumentKeys)]
     settings: Vec<Setting>,
 
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 }
 
 /// A parsed `KEY=VALUE` argument.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Setting {
     argument: String,
-    path: Vec<String>,
-    /// `None` restores the default.
+    key_path: Vec<String>,
+    /// The key's new value, or `None` to restore its default.
     value: Option<Value>,
 }
 
 pub(super) fn parse_setting(argument: &str) -> Result<Setting, String> {
     let syntax_error = || format!("invalid `{argument}`: expected KEY=VALUE");
     let (key, value) = argument.split_once('=').ok_or_else(syntax_error)?;
-    let path: Vec<String> = key.split('.').map(ToOwned::to_owned).collect();
-    if path.iter().any(String::is_empty) {
+    let key_path: Vec<String> = key.split('.').map(ToOwned::to_owned).collect();
+    if key_path.iter().any(String::is_empty) {
         return Err(syntax_error());
     }
     let value = match value {
@@ -93,14 +92,14 @@ pub(super) fn parse_setting(argument: &str) -> Result<Setting, String> {
             Some(text::yaml(&text).map_err(|fault| fault.format_for_file(key))?)
         }
     };
-    Ok(Setting { argument: argument.to_owned(), path, value })
+    Ok(Setting { argument: argument.to_owned(), key_path, value })
 }
 
 impl Add {
     pub(super) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
-        let Self { name, settings: Settings { settings, consent } } = self;
-        let description = format!("add {} {name}", kind.noun);
-        submit_edit(options, consent, &description, |document| {
+        let Self { name, settings: Settings { settings, change_options } } = self;
+        let description = format!("add {} {name}", kind.display_name);
+        submit_edit(options, change_options, &description, |document| {
             add_object(document, kind, &name, &settings)
         })
         .await
@@ -109,13 +108,13 @@ impl Add {
 
 impl Set {
     pub(super) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
-        let Self { name, settings: Settings { settings, consent } } = self;
-        submit_settings(kind, &name, &settings, consent, options).await
+        let Self { name, settings: Settings { settings, change_options } } = self;
+        submit_settings(kind, &name, &settings, change_options, options).await
     }
 }
 
 impl Settings {
-    /// Changes keys of `fleet`.
+    /// Applies the settings to the document's `fleet` section, and submits the document.
     pub(super) async fn apply_to_fleet(self, options: &Options) -> Result<Outcome, Failure> {
         let arguments: Vec<&str> =
             self.settings.iter().map(|setting| setting.argument.as_str()).collect();
@@ -129,7 +128,7 @@ impl Settings {
         };
         submit_edit(
             options,
-            self.consent,
+            self.change_options,
             &format!("set {} of the fleet", arguments.join(" ")),
             change,
         )
@@ -146,7 +145,7 @@ pub(super) async fn submit_settings(
     options: &Options,
 ) -> Result<Outcome, Failure> {
     let arguments: Vec<&str> = settings.iter().map(|setting| setting.argument.as_str()).collect();
-    let description = format!("set {} of {} {name}", arguments.join(" "), kind.noun);
+    let description = format!("set {} of {} {name}", arguments.join(" "), kind.display_name);
     submit_edit(options, change_options, &description, |document| {
         set_object_fields(document, kind, name, settings)
     })
@@ -155,10 +154,12 @@ pub(super) async fn submit_settings(
 
 impl Remove {
     pub(super) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
-        let Self { name, consent } = self;
-        let description = format!("remove {} {name}", kind.noun);
-        submit_edit(options, consent, &description, |document| remove_object(document, kind, &name))
-            .await
+        let Self { name, change_options } = self;
+        let description = format!("remove {} {name}", kind.display_name);
+        submit_edit(options, change_options, &description, |document| {
+            remove_object(document, kind, &name)
+        })
+        .await
     }
 }
 
@@ -192,12 +193,12 @@ pub(super) async fn submit_edit(
     let client = options.client()?;
     let mut attempt = 1;
     loop {
-        let Desired { revision, document, .. } = fetch_desired(&client).await?;
+        let DesiredState { revision, document, .. } = fetch_latest_revision(&client).await?;
         let (document, expected_revision) = (change(&document)?, Some(revision));
         let change =
             ChangeRequest { document, expected_revision, change_options: change_options.clone() };
         match change.submit(&client, options.format()).await {
-            Err(failure) if failure.exit == Exit::Conflict && attempt < MAX_ATTEMPTS => {
+            Err(failure) if failure.exit_code == Exit::Conflict && attempt < MAX_EDIT_ATTEMPTS => {
                 attempt += 1;
             }
             result => return result,
@@ -213,12 +214,12 @@ fn add_object(
 ) -> Result<Document, Failure> {
     with_changed_list(document, kind, |objects| {
         if objects.iter().any(|object| is_named(object, name)) {
-            let message = format!("{} `{name}` already exists", kind.noun);
+            let message = format!("{} `{name}` already exists", kind.display_name);
             return Err(Failure::new(Exit::Failed, message)
-                .hint("change it with the `set` subcommand instead of `add`"));
+                .with_hint("change it with the `set` subcommand instead of `add`"));
         }
         let mut object = Value::Map(vec![("name".to_owned(), name.into())]);
-        if kind == POOL && settings.iter().all(|setting| setting.path[0] != "discovery") {
+        if kind == POOL && settings.iter().all(|setting| setting.key_path[0] != "discovery") {
             list_mut(&mut object, "real_servers");
         }
         settings.iter().try_for_each(|setting| setting.apply_to(&mut object))?;
@@ -335,18 +336,19 @@ fn is_named(object: &Value, name: &str) -> bool {
 fn find_object_index(objects: &[Value], kind: ObjectKind, name: &str) -> Result<usize, Failure> {
     objects.iter().position(|object| is_named(object, name)).ok_or_else(|| {
         let names: Vec<&str> = objects.iter().filter_map(object_name).collect();
-        let failure = Failure::new(Exit::NotFound, format!("{} `{name}` not found", kind.noun));
+        let failure =
+            Failure::new(Exit::NotFound, format!("{} `{name}` not found", kind.display_name));
         if names.is_empty() {
             failure
         } else {
-            failure.hint(format!("the document has {}", names.join(", ")))
+            failure.with_hint(format!("the document has {}", names.join(", ")))
         }
     })
 }
 
 impl Setting {
     fn apply_to(&self, object: &mut Value) -> Result<(), Failure> {
-        let Some((last, parents)) = self.path.split_last() else { return Ok(()) };
+        let Some((last, parents)) = self.key_path.split_last() else { return Ok(()) };
         if parents.is_empty() && last == "name" {
             return Err(Failure::usage(
                 "objects cannot be renamed: add a new one, and remove this one",
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_added_set_and_removed_by_document_keys() {
+    fn add_set_and_remove_edit_the_named_object_or_reject_invalid_input() {
         let before = sample_document();
         let keys = parse_settings(&["vip=web", "port=81", "protocol=tcp", "pool=other"]);
         let missing = add_object(&before, SERVICE, "more", &keys).unwrap_err();
@@ -412,7 +414,7 @@ mod tests {
         assert!(remove_object(&before, SERVICE, "web").unwrap().services.is_empty());
         assert!(remove_object(&before, VIP, "web").is_err(), "a service needs it");
         let unknown = remove_object(&before, VIP, "wbe").unwrap_err();
-        assert_eq!(unknown.exit, Exit::NotFound);
+        assert_eq!(unknown.exit_code, Exit::NotFound);
         let keys = parse_settings(&["addresses=[192.0.2.101]", "interface=eth1", "vrrp.vrid=52"]);
         assert_eq!(add_object(&before, VIP, "mail", &keys).unwrap().vips[1].vrrp.vrid, 52);
         for invalid in ["scheduler", "=rr", "a..b=1"] {
@@ -424,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn service_file_changes_only_its_services_and_their_dependencies() {
+    fn merged_file_may_contain_only_services_and_the_objects_they_use() {
         let before = sample_document();
         let merge_yaml = |text: &str| {
             let tree = text::yaml(&Text::decode(text.into()).unwrap()).unwrap();

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 
 use super::get::STALE_WARNING;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
@@ -33,18 +33,18 @@ impl Events {
         let client = options.client()?;
         let request = v1::ListEventsRequest { limit: self.limit };
         let response = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.list_events(request).await
             })
             .await?;
         if self.watch {
-            return follow_events(client, response.events, options.stream_format()?).await;
+            return follow_events(client, response.events, options.watch_format()?).await;
         }
         let json = response.events.iter().map(v1::Event::timed).collect::<Vec<_>>();
         let format = options.format();
         let text = format_output(format, &json, || match response.events.is_empty() {
             true => "no events yet\n".to_owned(),
-            false => render::events::table(&response.events, format.is_wide()),
+            false => render::events::render_events(&response.events, format.is_wide()),
         })?;
         let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
         Ok(Outcome { stderr, ..Outcome::success(text) })
@@ -75,7 +75,7 @@ async fn follow_events(
                 }
             }
             Err(failure)
-                if matches!(failure.exit, Exit::Failed | Exit::NoQuorum | Exit::TimedOut) => {}
+                if matches!(failure.exit_code, Exit::Failed | Exit::NoQuorum | Exit::TimedOut) => {}
             Err(failure) => return Err(failure),
         }
         client.rotate_endpoints();
@@ -90,7 +90,7 @@ fn print_events(events: &[v1::Event], format: Format) -> Result<bool, Failure> {
     }
     let trees = events.iter().map(v1::Event::timed);
     let text = match format {
-        Format::Table | Format::Wide => render::events::table(events, format.is_wide()),
+        Format::Table | Format::Wide => render::events::render_events(events, format.is_wide()),
         Format::Json => trees.map(|json| to_json_line(&json)).collect::<Result<String, _>>()?,
         Format::Yaml => format_output(format, &trees.collect::<Vec<_>>(), String::new)?,
     };

@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1;
 
 use super::watch::WatchOption;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -36,14 +36,14 @@ pub(crate) struct Explain {
     real_server: String,
 
     #[command(flatten)]
-    again: WatchOption,
+    watch_option: WatchOption,
 }
 
 impl Explain {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let Self { service, real_server, again } = self;
+        let Self { service, real_server, watch_option } = self;
         let request = v1::ExplainRequest { service, real_server };
-        again
+        watch_option
             .run_or_watch(options, async |client, format| explain(client, format, &request).await)
             .await
     }
@@ -55,10 +55,11 @@ async fn explain(
     request: &v1::ExplainRequest,
 ) -> Result<Outcome, Failure> {
     let response = client
-        .call(Retry::Idempotent, request.clone(), async |control, request| {
+        .call(RetryPolicy::Idempotent, request.clone(), async |control, request| {
             control.explain(request).await
         })
         .await?;
     let detailed = format.is_wide() || !request.real_server.is_empty();
-    format_output(format, &response, || render::table(&response, detailed)).map(Outcome::success)
+    format_output(format, &response, || render::render_explanation(&response, detailed))
+        .map(Outcome::success)
 }

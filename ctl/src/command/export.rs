@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use lvsmesh_core::model::{Document, Peers};
 use lvsmesh_proto::v1;
 
-use super::get::{Desired, fetch_desired};
-use crate::client::Retry;
+use super::get::{DesiredState, fetch_latest_revision};
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -49,11 +49,11 @@ impl Export {
             return render_export(&self, &manifest::read(file)?, &known);
         }
         let client = options.client()?;
-        let Desired { document, warning, .. } = fetch_desired(&client).await?;
+        let DesiredState { document, stale_warning, .. } = fetch_latest_revision(&client).await?;
         if document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast) {
             let request = v1::StatusRequest::default();
             let status = client
-                .call(Retry::Idempotent, request, async |control, request| {
+                .call(RetryPolicy::Idempotent, request, async |control, request| {
                     control.status(request).await
                 })
                 .await?;
@@ -63,7 +63,7 @@ impl Export {
                 .collect();
         }
         let outcome = render_export(&self, &document, &known)?;
-        Ok(Outcome { stderr: format!("{warning}{}", outcome.stderr), ..outcome })
+        Ok(Outcome { stderr: format!("{stale_warning}{}", outcome.stderr), ..outcome })
     }
 
     const fn source(&self) -> &ExportSource {
@@ -109,5 +109,5 @@ fn check_preferred_director(document: &Document, node: &str) -> Result<(), Failu
         Exit::NotFound,
         format!("`{node}` is not a preferred director of any VIP group"),
     )
-    .hint(format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "))))
+    .with_hint(format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "))))
 }

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -27,7 +27,7 @@ impl Failover {
         let request = v1::FailoverRequest { to: self.to };
         let response = options
             .client()?
-            .call(Retry::IfNotExecuted, request, async |control, request| {
+            .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
                 control.failover(request).await
             })
             .await?;

@@ -6,7 +6,7 @@ use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
 use super::watch::WatchOption;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -44,7 +44,7 @@ impl Part {
             let names: Vec<&str> = objects.iter().filter_map(object_name).collect();
             if !names.contains(&name) {
                 let failure = Failure::new(Exit::NotFound, format!("{key} has no `{name}`"));
-                return Err(failure.hint(format!("available names: {}", names.join(", "))));
+                return Err(failure.with_hint(format!("available names: {}", names.join(", "))));
             }
             objects.retain(|object| object_name(object) == Some(name));
         }
@@ -75,7 +75,7 @@ pub(crate) struct Get {
     revision: u64,
 
     #[command(flatten)]
-    again: WatchOption,
+    watch_option: WatchOption,
 }
 
 impl Get {
@@ -88,11 +88,11 @@ impl Get {
                 None => Ok(document),
             })
         };
-        self.again.run_or_watch(options, fetch_and_render).await
+        self.watch_option.run_or_watch(options, fetch_and_render).await
     }
 }
 
-/// Warning for a response that the leader has not confirmed.
+/// Warning for a document that may be outdated, because the Raft leader did not confirm the read.
 pub(super) const STALE_WARNING: &str =
     "warning: the leader is unreachable; a newer revision may exist\n";
 
@@ -100,41 +100,40 @@ pub(super) const STALE_WARNING: &str =
 async fn call_get(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure> {
     let request = v1::GetRequest { revision };
     client
-        .call(Retry::Idempotent, request, async |control, request| control.get(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| control.get(request).await)
         .await
 }
 
-/// The desired state of the fleet.
 #[derive(Debug)]
-pub(super) struct Desired {
+pub(super) struct DesiredState {
     pub(super) revision: u64,
     pub(super) document: Document,
     /// [`STALE_WARNING`] if the response may be stale, otherwise empty.
-    pub(super) warning: &'static str,
+    pub(super) stale_warning: &'static str,
 }
 
-/// Fetches the latest revision.
-pub(super) async fn fetch_desired(client: &Client) -> Result<Desired, Failure> {
+pub(super) async fn fetch_latest_revision(client: &Client) -> Result<DesiredState, Failure> {
     fetch_revision(client, 0).await
 }
 
 /// Fetches and decodes a revision. Revision 0 is the latest.
-pub(super) async fn fetch_revision(client: &Client, number: u64) -> Result<Desired, Failure> {
+pub(super) async fn fetch_revision(client: &Client, number: u64) -> Result<DesiredState, Failure> {
     let v1::GetResponse { revision, document, stale, .. } = call_get(client, number).await?;
     let document = if revision == 0 {
         empty_document(client).await?
     } else {
         decode_document(revision, document)?
     };
-    Ok(Desired { revision, document, warning: if stale { STALE_WARNING } else { "" } })
+    Ok(DesiredState { revision, document, stale_warning: if stale { STALE_WARNING } else { "" } })
 }
 
 /// Returns the document of a fleet that has no revision yet.
 async fn empty_document(client: &Client) -> Result<Document, Failure> {
-    let status =
-        client.call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        });
+    let status = client.call(
+        RetryPolicy::Idempotent,
+        v1::StatusRequest::default(),
+        async |control, request| control.status(request).await,
+    );
     let mut document = Document::default();
     document.fleet.name = status.await?.fleet;
     Ok(document)
@@ -148,7 +147,7 @@ fn decode_document(revision: u64, document: Option<v1::Document>) -> Result<Docu
                 "revision {revision} has settings that this version of lvsctl does not support"
             ),
         )
-        .hint("use the same version of lvsctl as the agents; `lvsctl version` shows both")
+        .with_hint("use the same version of lvsctl as the agents; `lvsctl version` shows both")
     })
 }
 

@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 
 use super::get::STALE_WARNING;
 use super::watch::WatchOption;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -33,16 +33,16 @@ pub(crate) struct History {
     acts: bool,
 
     #[command(flatten)]
-    about: HistoryFilter,
+    filter: HistoryFilter,
 
     #[command(flatten)]
-    again: WatchOption,
+    watch_option: WatchOption,
 }
 
 impl History {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let show = async |client: &Client, format| self.fetch_and_render(client, format).await;
-        self.again.run_or_watch(options, show).await
+        self.watch_option.run_or_watch(options, show).await
     }
 
     async fn fetch_and_render(&self, client: &Client, format: Format) -> Result<Outcome, Failure> {
@@ -52,9 +52,11 @@ impl History {
         }
         let max_entries = if self.limit == 0 { usize::MAX } else { self.limit as usize };
         let is_empty = response.revisions.is_empty() && response.acts.is_empty();
-        let table = || match is_empty && self.about.is_set() {
-            true => format!("no recorded change affects {}\n", self.about.describe()),
-            false => render::history::table(&response.revisions, &response.acts, self.limit),
+        let table = || match is_empty && self.filter.has_any_filter() {
+            true => format!("no recorded change affects {}\n", self.filter.describe_selection()),
+            false => {
+                render::history::render_history(&response.revisions, &response.acts, self.limit)
+            }
         };
         let text = if self.acts {
             let acts = response.acts.iter().take(max_entries).map(|it| it.timed());
@@ -69,30 +71,30 @@ impl History {
 
     /// Fetches the history. With a filter, fetches all of it and filters on the client.
     async fn fetch_history(&self, client: &Client) -> Result<v1::HistoryResponse, Failure> {
-        let limit = if self.about.is_set() { 0 } else { self.limit };
+        let limit = if self.filter.has_any_filter() { 0 } else { self.limit };
         let request = v1::HistoryRequest { limit };
         let history = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.history(request).await
             })
             .await?;
-        if !self.about.is_set() {
+        if !self.filter.has_any_filter() {
             return Ok(history);
         }
-        let Some(name) = &self.about.real_server else {
-            return Ok(self.about.apply(history, &[]));
+        let Some(name) = &self.filter.real_server else {
+            return Ok(self.filter.filter_history(history, &[]));
         };
         let request = v1::StatusRequest::default();
         let status = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.status(request).await
             })
             .await?;
-        if !filter::is_valid_target(name, &status.nodes) {
+        if !filter::is_resolvable_real_server(name, &status.nodes) {
             let message = format!("`{name}` is not a node, ADDRESS or ADDRESS:PORT");
             return Err(Failure::new(Exit::NotFound, message)
-                .hint("`lvsctl status` lists nodes and real servers"));
+                .with_hint("`lvsctl status` lists nodes and real servers"));
         }
-        Ok(self.about.apply(history, &status.nodes))
+        Ok(self.filter.filter_history(history, &status.nodes))
     }
 }

@@ -8,7 +8,7 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_proto::v1;
 
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -31,7 +31,7 @@ pub(crate) enum Import {
         file: PathBuf,
 
         #[command(flatten)]
-        given: ImportOptions,
+        import_options: ImportOptions,
     },
     /// Convert a node's live IPVS table.
     Kernel {
@@ -40,7 +40,7 @@ pub(crate) enum Import {
         node: String,
 
         #[command(flatten)]
-        given: ImportOptions,
+        import_options: ImportOptions,
     },
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Keepalived {
     out: Option<PathBuf>,
 
     #[command(flatten)]
-    given: ImportOptions,
+    import_options: ImportOptions,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -105,30 +105,30 @@ impl Import {
             Self::Keepalived(arguments) => {
                 import_keepalived(options.requested_format(), &arguments)
             }
-            Self::Ipvsadm { file, given } => {
-                require_vip_interface(&given)?;
-                let names = import_names(&given)?;
+            Self::Ipvsadm { file, import_options } => {
+                require_vip_interface(&import_options)?;
+                let names = validated_import_settings(&import_options)?;
                 let Text { name, text, .. } = files::read(&file)?;
                 render_import(
                     options.requested_format(),
                     import::ipvsadm::import(&name, &text, &names),
-                    &given,
+                    &import_options,
                 )
             }
-            Self::Kernel { node, given } => {
-                require_vip_interface(&given)?;
-                let names = import_names(&given)?;
+            Self::Kernel { node, import_options } => {
+                require_vip_interface(&import_options)?;
+                let names = validated_import_settings(&import_options)?;
                 let request = v1::ListIpvsRequest { node };
                 let response = options
                     .client()?
-                    .call(Retry::Idempotent, request, async |control, request| {
+                    .call(RetryPolicy::Idempotent, request, async |control, request| {
                         control.list_ipvs(request).await
                     })
                     .await?;
                 render_import(
                     options.requested_format(),
                     import::live_ipvs_table::import(&response, &names),
-                    &given,
+                    &import_options,
                 )
             }
         }
@@ -145,15 +145,15 @@ fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outc
     if sources.is_empty() {
         return Err(Failure::usage("no input: specify a keepalived.conf, or --node NAME=FILE"));
     }
-    let names = import_names(&import.given)?;
+    let names = validated_import_settings(&import.import_options)?;
     let mut imported =
         import::keepalived::import(&sources, &LocalFiles, import.id.as_deref(), &names);
     let Some(directory) = import.out.as_ref().filter(|_| !imported.document.vips.is_empty()) else {
         if imported.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
             let reason = "scripts and tracking need an `agent.toml` on each director: import with --out DIR to generate them";
-            imported.report.prepend_differences(vec![reason.to_owned()]);
+            imported.report.prepend_behaviour_differences(vec![reason.to_owned()]);
         }
-        return render_import(format, imported, &import.given);
+        return render_import(format, imported, &import.import_options);
     };
     let mut outputs = vec![
         (
@@ -167,7 +167,7 @@ fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outc
         outputs.push((PathBuf::from(name).join("agent.toml"), text));
     }
     let stdout = files::write_new_files(directory, &outputs)?;
-    Ok(Outcome { stdout, ..render_import(format, imported, &import.given)? })
+    Ok(Outcome { stdout, ..render_import(format, imported, &import.import_options)? })
 }
 
 /// Requires `--vip-interface`, because an IPVS table does not record interfaces.
@@ -176,14 +176,14 @@ fn require_vip_interface(import_options: &ImportOptions) -> Result<(), Failure> 
         return Ok(());
     }
     Err(Failure::usage("an IPVS table does not record the interface of its VIPs")
-        .hint("specify the directors' interface: --vip-interface eth0"))
+        .with_hint("specify the directors' interface: --vip-interface eth0"))
 }
 
-fn import_names(import_options: &ImportOptions) -> Result<ImportSettings, Failure> {
+fn validated_import_settings(import_options: &ImportOptions) -> Result<ImportSettings, Failure> {
     if !lvsmesh_core::model::text::is_name(&import_options.fleet) {
         let fleet = &import_options.fleet;
         return Err(Failure::usage(format!("--fleet: `{fleet}` is not a valid name"))
-            .hint("use 1 to 63 characters of a-z, 0-9 and `-`"));
+            .with_hint("use 1 to 63 characters of a-z, 0-9 and `-`"));
     }
     Ok(ImportSettings {
         fleet: import_options.fleet.clone(),
@@ -220,17 +220,18 @@ fn render_import(
             String::new()
         }
     };
-    let exit = if import_options.strict && (report.has_loss() || report.differs) {
-        Exit::Pending
+    let exit_code = if import_options.strict && (report.has_loss() || report.differs) {
+        Exit::ChangesPending
     } else {
         Exit::Success
     };
     if document.vips.is_empty() {
-        let exit = if exit == Exit::Success { Exit::Failed } else { exit };
-        let mut failure = Failure::new(exit, "the input contains nothing that can be imported");
+        let exit_code = if exit_code == Exit::Success { Exit::Failed } else { exit_code };
+        let mut failure =
+            Failure::new(exit_code, "the input contains nothing that can be imported");
         failure.details.extend(report.reason());
         let stderr = stderr + &failure.render();
-        return Ok(Outcome { stdout: String::new(), stderr, exit });
+        return Ok(Outcome { stdout: String::new(), stderr, exit_code });
     }
-    Ok(Outcome { stdout, stderr, exit })
+    Ok(Outcome { stdout, stderr, exit_code })
 }

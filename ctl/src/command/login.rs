@@ -40,7 +40,7 @@ impl Login {
                     "{source} is not a credentials file from `lvsctl operator create`: {reason}"
                 ),
             )
-            .hint(
+            .with_hint(
                 "create one with `lvsctl operator create NAME --role ROLE`, as root on a director",
             )
         };
@@ -59,7 +59,7 @@ impl Login {
         let name = self.name.unwrap_or_else(|| file.fleet.clone());
         if !is_name(&name) || name == DEFAULT_CONTEXT {
             return Err(Failure::usage(format!("invalid context name `{name}`"))
-                .hint("choose a name with --as: 1 to 63 characters of a-z, 0-9 and `-`"));
+                .with_hint("choose a name with --as: 1 to 63 characters of a-z, 0-9 and `-`"));
         }
         let contexts = context::user_contexts()?;
         let existing = ConfigFile::read(&contexts.config_path(&name))?;
@@ -70,13 +70,13 @@ impl Login {
             let reason = format!(
                 "context `{name}` belongs to operator {old_operator}, but {source} is a login for operator {new_operator}"
             );
-            return Err(Failure::new(Exit::Failed, reason).hint(format!(
+            return Err(Failure::new(Exit::Failed, reason).with_hint(format!(
                 "use --as to keep both, or delete the existing context and its key with `lvsctl context remove {name}`"
             )));
         }
         if existing.is_some_and(|existing| existing.ca != file.ca) {
             let reason = format!("context `{name}` belongs to another fleet, or to an older CA");
-            return Err(Failure::new(Exit::Failed, reason).hint(format!(
+            return Err(Failure::new(Exit::Failed, reason).with_hint(format!(
                 "use --as to keep both, or delete the existing context with `lvsctl context remove {name}`"
             )));
         }
@@ -86,11 +86,11 @@ impl Login {
             name: &name,
             operator: &file.operator,
             role: &file.role,
-            until: &file.expires_at,
+            until: &file.cert_expires_at,
         };
         let text = format_output(options.format(), &json, || {
-            let ConfigFile { operator, role, expires_at, .. } = &file;
-            format!("logged in to {name} as {operator} ({role}), valid until {expires_at}\n")
+            let ConfigFile { operator, role, cert_expires_at, .. } = &file;
+            format!("logged in to {name} as {operator} ({role}), valid until {cert_expires_at}\n")
         })?;
         let mut outcome = Outcome::success(text);
         if self.file.as_os_str() != "-" {

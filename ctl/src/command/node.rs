@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::prompt;
 use super::watch::WatchOption;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -47,35 +47,39 @@ pub(crate) enum Node {
 impl Node {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
-            Self::List(watch) => watch.run_or_watch(options, list).await,
+            Self::List(watch) => watch.run_or_watch(options, list_nodes).await,
             Self::CanStop { name } => {
                 check_can_stop(&options.client()?, options.format(), &name).await
             }
             Self::Remove { name, yes, force } => {
-                remove(&options.client()?, options.format(), name, yes, force).await
+                remove_node(&options.client()?, options.format(), name, yes, force).await
             }
         }
     }
 }
 
-async fn list(client: &Client, format: Format) -> Result<Outcome, Failure> {
+async fn list_nodes(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
         .await?;
-    format_output(format, &status.nodes, || render::node::table(&status.nodes, format.is_wide()))
-        .map(Outcome::success)
+    format_output(format, &status.nodes, || {
+        render::node::render_table(&status.nodes, format.is_wide())
+    })
+    .map(Outcome::success)
 }
 
 async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
-    let status = fetch_status_with_node(client, name).await?;
+    let status = fetch_status_requiring_node(client, name).await?;
     let node = status.nodes.iter().find(|node| node.name == name);
     let outage = node.and_then(|node| node.stop_outage.clone()).ok_or_else(|| {
         Failure::new(
             Exit::Failed,
             format!("the agent on {} is too old for this command", status.answered_by),
         )
-        .hint("use an upgraded agent: --endpoint HOST")
+        .with_hint("use an upgraded agent: --endpoint HOST")
     })?;
     let unheld_vip = status.vips.iter().find(|vip| vip.holder.is_empty());
     let reason = unheld_vip.map_or(outage, |vip| match vip.routed {
@@ -90,14 +94,14 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
     let warnings = Vec::from_iter(
         node.map(|node| node.stop_warning.clone()).filter(|it| !it.is_empty() && reason.is_empty()),
     );
-    Ok(Outcome::success(text).with_warnings(&warnings).with_exit(if reason.is_empty() {
+    Ok(Outcome::success(text).with_warnings(&warnings).with_exit_code(if reason.is_empty() {
         Exit::Success
     } else {
         Exit::Degraded
     }))
 }
 
-async fn remove(
+async fn remove_node(
     client: &Client,
     format: Format,
     name: String,
@@ -105,14 +109,14 @@ async fn remove(
     force: bool,
 ) -> Result<Outcome, Failure> {
     if !yes {
-        fetch_status_with_node(client, &name).await?;
+        fetch_status_requiring_node(client, &name).await?;
     }
     if !yes && !confirm_removal(&name)? {
         return Err(Failure::new(Exit::Failed, format!("node `{name}` was not removed")));
     }
     let request = v1::RemoveNodeRequest { name: name.clone() };
     let response = client
-        .call(Retry::IfNotExecuted, request, async |control, request| {
+        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
             if force {
                 control.force_remove_node(request).await
             } else {
@@ -148,20 +152,22 @@ async fn remove(
 }
 
 /// Fetches the status, and fails if the fleet has no node `name`.
-async fn fetch_status_with_node(
+async fn fetch_status_requiring_node(
     client: &Client,
     name: &str,
 ) -> Result<v1::StatusResponse, Failure> {
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
         .await?;
     if status.nodes.iter().any(|node| node.name == name) {
         return Ok(status);
     }
     let names: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
     Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
-        .hint(format!("the fleet has {}", names.join(", "))))
+        .with_hint(format!("the fleet has {}", names.join(", "))))
 }
 
 fn confirm_removal(name: &str) -> Result<bool, Failure> {

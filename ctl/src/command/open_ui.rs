@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use lvsmesh_proto::v1::{OpenPageRequest, OpenPageResponse};
 use qrcodegen::{QrCode, QrCodeEcc};
 
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -33,7 +33,7 @@ impl Open {
         // A retry only creates a second link, which is harmless.
         let response = options
             .client()?
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.open_page(request).await
             })
             .await?;

@@ -9,7 +9,7 @@ use rcgen::{CertificateParams, KeyPair};
 use serde::Serialize;
 
 use super::get::STALE_WARNING;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::config::file::ConfigFile;
 use crate::error::{Exit, Failure};
@@ -40,7 +40,7 @@ pub(crate) struct Create {
     name: String,
 
     /// The role: viewer, operator, editor or admin.
-    #[arg(long, value_name = "ROLE", add = Names::Roles)]
+    #[arg(long, value_name = "ROLE", add = Names::OperatorRoles)]
     role: String,
 
     /// Validity, such as 8h or 30d.
@@ -72,27 +72,30 @@ impl Operator {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
         match self {
-            Self::Create(args) => create(&client, format, args).await,
-            Self::List => list(&client, format).await,
-            Self::Revoke { which } => revoke(&client, format, which).await,
+            Self::Create(args) => create_operator(&client, format, args).await,
+            Self::List => list_operators(&client, format).await,
+            Self::Revoke { which } => revoke_operator(&client, format, which).await,
         }
     }
 }
 
-async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
+async fn create_operator(
+    client: &Client,
+    format: Format,
+    args: Create,
+) -> Result<Outcome, Failure> {
     let Create { name, role, lifetime, file, pem } = args;
     let as_pem = pem.is_some();
     let file = pem.or(file).unwrap_or_else(|| PathBuf::from(format!("{name}.login")));
     let to_stdout = !as_pem && file == Path::new("-");
     let display_path = file.display().to_string();
     if !to_stdout && file.exists() {
-        return Err(Failure::new(Exit::Failed, format!("{display_path} already exists")).hint(
-            if as_pem {
+        return Err(Failure::new(Exit::Failed, format!("{display_path} already exists"))
+            .with_hint(if as_pem {
                 "choose a directory that does not exist yet"
             } else {
                 "choose another file with -f"
-            },
-        ));
+            }));
     }
     let key_error =
         |error: rcgen::Error| Failure::new(Exit::Failed, format!("cannot generate a key: {error}"));
@@ -106,7 +109,7 @@ async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome
         request: request.der().to_vec(),
     };
     let response = client
-        .call(Retry::IfNotExecuted, request, async |control, request| {
+        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
             control.create_operator(request).await
         })
         .await?;
@@ -125,7 +128,7 @@ async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome
         fleet: response.fleet,
         operator: operator.name.clone(),
         role: operator.role.clone(),
-        expires_at: time(operator.end_unix_ms),
+        cert_expires_at: time(operator.end_unix_ms),
     };
     if to_stdout {
         return Ok(Outcome::success(login.to_yaml()));
@@ -139,8 +142,9 @@ async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome
         false => write_private(&file, login.to_yaml().as_bytes()),
     };
     written.map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot write {display_path}: {error}"))
-            .hint(format!("revoke the certificate with `lvsctl operator revoke {}`", operator.id))
+        Failure::new(Exit::Failed, format!("cannot write {display_path}: {error}")).with_hint(
+            format!("revoke the certificate with `lvsctl operator revoke {}`", operator.id),
+        )
     })?;
     let json = Json { operator: &operator, file: &display_path };
     format_output(format, &json, || {
@@ -153,30 +157,34 @@ async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome
         };
         format!(
             "{display_path} contains the credentials of operator {} ({}), valid until {}. {next_steps}\n",
-            operator.name, operator.role, login.expires_at
+            operator.name, operator.role, login.cert_expires_at
         )
     })
     .map(Outcome::success)
 }
 
-async fn list(client: &Client, format: Format) -> Result<Outcome, Failure> {
+async fn list_operators(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListOperatorsRequest {};
     let response = client
-        .call(Retry::Idempotent, request, async |control, request| {
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
             control.list_operators(request).await
         })
         .await?;
     let text = format_output(format, &response.operators, || {
-        render::operator_certificates::table(&response.operators)
+        render::operator_certificates::render_table(&response.operators)
     })?;
     let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
     Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 
-async fn revoke(client: &Client, format: Format, name_or_id: String) -> Result<Outcome, Failure> {
+async fn revoke_operator(
+    client: &Client,
+    format: Format,
+    name_or_id: String,
+) -> Result<Outcome, Failure> {
     let request = v1::RevokeOperatorRequest { which: name_or_id };
     let response = client
-        .call(Retry::IfNotExecuted, request, async |control, request| {
+        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
             control.revoke_operator(request).await
         })
         .await?;

@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 
 use super::duration::parse_duration_with_days;
 use super::submit_revision::{check_message_len, local_author};
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -68,7 +68,7 @@ impl Override {
         };
         let response = options
             .client()?
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.set_override(request).await
             })
             .await?;
@@ -118,7 +118,7 @@ mod tests {
         ];
         for (line, valid) in cases {
             let words = std::iter::once("lvsctl").chain(line.split(' '));
-            assert_eq!(Args::parse_with_name(words).is_ok(), valid, "{line}");
+            assert_eq!(Args::parse_with_subcommand_name(words).is_ok(), valid, "{line}");
         }
         assert_eq!(parse_duration_with_days("7d"), Ok(Duration::from_secs(7 * 24 * 3600)));
     }

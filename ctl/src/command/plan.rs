@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use lvsmesh_proto::v1;
 
-use crate::client::{RequiredLevel, Retry};
+use crate::client::{RequiredLevel, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
@@ -40,15 +40,15 @@ impl Plan {
         let request = v1::PlanRequest { document, expected_revision, node: String::new() };
         let response = options
             .client()?
-            .call(Retry::Idempotent, request, async |control, request| {
-                required_level.check(control).await?;
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
+                required_level.check_agent_support(control).await?;
                 control.plan(request).await
             })
             .await?;
         let apply = plan::format_apply_command(&file, response.revision);
-        let table = || plan::table(&response, &apply, Painter::for_stdout());
+        let table = || plan::render_plan(&response, &apply, Painter::for_stdout());
         let text = format_output(options.format(), &response, table)?;
-        let exit = if response.unchanged { Exit::Success } else { Exit::Pending };
-        Ok(Outcome::success(text).with_exit(exit))
+        let exit = if response.unchanged { Exit::Success } else { Exit::ChangesPending };
+        Ok(Outcome::success(text).with_exit_code(exit))
     }
 }

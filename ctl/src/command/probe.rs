@@ -3,12 +3,12 @@
 use lvsmesh_proto::internal::status::HopResult;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
-use crate::render::probe::table;
+use crate::render::probe::render_table;
 
 /// Test the way of a client's packets to each real server of a service, and name the hop that fails.
 ///
@@ -31,7 +31,7 @@ impl Probe {
             v1::ProbeServiceRequest { service: service.clone(), real_server, node: String::new() };
         let client: Client = options.client()?;
         let response = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.probe_service(request).await
             })
             .await?;
@@ -50,8 +50,12 @@ impl Probe {
         }
         let passed = stderr.is_empty() && response.paths.iter().all(|it| it.failed_hop.is_empty());
         let outcome = Outcome::success(format_output(options.format(), &response, || {
-            table(&response.paths)
+            render_table(&response.paths)
         })?);
-        Ok(Outcome { stderr, exit: if passed { Exit::Success } else { Exit::Degraded }, ..outcome })
+        Ok(Outcome {
+            stderr,
+            exit_code: if passed { Exit::Success } else { Exit::Degraded },
+            ..outcome
+        })
     }
 }

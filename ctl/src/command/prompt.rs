@@ -23,7 +23,7 @@ pub(super) fn ask_yes_no(question: &str) -> Result<bool, Failure> {
 /// Prompts for confirmation. Without a terminal, fails with `usage_error` and a hint to add `--yes`.
 pub(super) fn confirm(usage_error: &str, question: &str) -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::usage(usage_error).hint("if that is intended, add --yes"));
+        return Err(Failure::usage(usage_error).with_hint("if that is intended, add --yes"));
     }
     ask_yes_no(question)
 }

@@ -11,7 +11,7 @@ use lvsmesh_proto::v1;
 
 use super::edit_object_fields::submit_edit;
 use super::submit_revision::ChangeOptions;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -52,29 +52,29 @@ pub(crate) struct Add {
     weight: u32,
 
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Set {
     #[command(flatten)]
-    named: RealServerSelector,
+    selector: RealServerSelector,
 
     /// The weight.
     #[arg(short, long, value_name = "N")]
     weight: u32,
 
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Remove {
     #[command(flatten)]
-    named: RealServerSelector,
+    selector: RealServerSelector,
 
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 }
 
 /// Selects real servers that are listed in the document.
@@ -133,22 +133,22 @@ enum RealServerChange {
 impl Realserver {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
-            Self::Add(Add { which: target, pool, weight, consent }) => {
+            Self::Add(Add { which: target, pool, weight, change_options }) => {
                 let description = format!("add {target} to pool {pool}");
-                submit_edit(options, consent, &description, |document| {
+                submit_edit(options, change_options, &description, |document| {
                     add_real_server(document, &target, &pool, weight)
                 })
                 .await
             }
-            Self::Set(Set { named: selector, weight, consent }) => {
+            Self::Set(Set { selector, weight, change_options }) => {
                 let description = format!("weight of {} to {weight}", selector.which);
                 let change = RealServerChange::SetWeight(weight);
-                selector.submit_change(options, consent, &description, change).await
+                selector.submit_change(options, change_options, &description, change).await
             }
-            Self::Remove(Remove { named: selector, consent }) => {
+            Self::Remove(Remove { selector, change_options }) => {
                 let description = format!("remove {}", selector.which);
                 selector
-                    .submit_change(options, consent, &description, RealServerChange::Remove)
+                    .submit_change(options, change_options, &description, RealServerChange::Remove)
                     .await
             }
         }
@@ -158,11 +158,13 @@ impl Realserver {
 async fn fetch_node_addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> {
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
         .await?;
     let node = status.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("node `{name}` not found"))
-            .hint("`lvsctl node list` lists the nodes")
+            .with_hint("`lvsctl node list` lists the nodes")
     })?;
     Ok(node.addresses.iter().filter_map(|address| address.parse().ok()).collect())
 }
@@ -183,7 +185,7 @@ fn add_real_server(
         RealServerRef::Node(name) => {
             let message = format!("`{name}` is not an address");
             return Err(
-                Failure::usage(message).hint("`lvsctl node list` shows the nodes' addresses")
+                Failure::usage(message).with_hint("`lvsctl node list` shows the nodes' addresses")
             );
         }
     };
@@ -193,12 +195,12 @@ fn add_real_server(
     };
     let PoolSource::Listed(listed) = &mut target_pool.source else {
         let message = format!("the real servers of {pool} come from service discovery");
-        return Err(Failure::new(Exit::Failed, message).hint("add it in the discovery source"));
+        return Err(Failure::new(Exit::Failed, message).with_hint("add it in the discovery source"));
     };
     if listed.iter().any(|one| one.socket_addr() == new.socket_addr()) {
         let message = format!("pool `{pool}` already lists {target}");
         return Err(Failure::new(Exit::Failed, message)
-            .hint("change its weight with `lvsctl realserver set`"));
+            .with_hint("change its weight with `lvsctl realserver set`"));
     }
     listed.push(new);
     Ok(document)
@@ -284,8 +286,8 @@ impl RealServerSelector {
             },
         );
         Err(match discovered.as_slice() {
-            [] => failure.hint("`lvsctl status` shows the real servers"),
-            names => failure.hint(format!(
+            [] => failure.with_hint("`lvsctl status` shows the real servers"),
+            names => failure.with_hint(format!(
                 "the real servers of {} come from service discovery: change them in the source",
                 names.join(", ")
             )),
@@ -310,8 +312,7 @@ mod tests {
         }
     }
 
-    /// Returns the real server weights of each pool.
-    fn weights(document: &Document) -> Vec<Vec<u32>> {
+    fn weights_by_pool(document: &Document) -> Vec<Vec<u32>> {
         let listed = document.pools.iter().map(|pool| match &pool.source {
             PoolSource::Listed(all) => all.iter().map(|one| one.weight).collect(),
             PoolSource::Discovery(_) => vec![],
@@ -329,7 +330,7 @@ mod tests {
                 &addresses,
                 change,
             );
-            document.map(|document| weights(&document)).map_err(|failure| failure.message)
+            document.map(|document| weights_by_pool(&document)).map_err(|failure| failure.message)
         };
         let set = |which: &str, pool| edit(which, pool, RealServerChange::SetWeight(0));
         assert_eq!(set("192.0.2.3", None), Ok(vec![vec![0, 0, 1], vec![0]]));
@@ -351,7 +352,7 @@ mod tests {
     fn duplicate_or_invalid_real_server_is_not_added() {
         let added = |which: &str, pool: &str| {
             let document = add_real_server(&sample_document(), &which.parse().unwrap(), pool, 3);
-            document.map(|document| weights(&document)).map_err(|failure| failure.message)
+            document.map(|document| weights_by_pool(&document)).map_err(|failure| failure.message)
         };
         assert_eq!(added("192.0.2.4:80", "mail"), Ok(vec![vec![1, 1, 1], vec![1, 3]]));
         let duplicate = added("192.0.2.3:80", "mail").unwrap_err();

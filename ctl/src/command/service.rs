@@ -41,7 +41,7 @@ pub(crate) struct Set {
         value_name = "KEY=VALUE",
         required_unless_present = "file",
         value_parser = parse_setting,
-        add = Names::Keys
+        add = Names::DocumentKeys
     )]
     settings: Vec<Setting>,
 
@@ -50,18 +50,18 @@ pub(crate) struct Set {
     file: Option<PathBuf>,
 
     #[command(flatten)]
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
 }
 
 impl Service {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
             Self::Add(add) => add.run(SERVICE, options).await,
-            Self::Set(Set { name, settings, file, consent }) => match (file, name) {
-                (Some(file), _) => merge_file(&file, consent, options).await,
+            Self::Set(Set { name, settings, file, change_options }) => match (file, name) {
+                (Some(file), _) => merge_file(&file, change_options, options).await,
                 (None, name) => {
                     let name = name.unwrap_or_default();
-                    submit_settings(SERVICE, &name, &settings, consent, options).await
+                    submit_settings(SERVICE, &name, &settings, change_options, options).await
                 }
             },
             Self::Remove(remove) => remove.run(SERVICE, options).await,

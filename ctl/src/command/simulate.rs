@@ -10,7 +10,7 @@ use lvsmesh_core::command::Candidate;
 use lvsmesh_core::model::{Role, text};
 use lvsmesh_proto::v1;
 
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -101,13 +101,13 @@ impl Simulate {
         }
         if let Some(unknown) = self.kill.iter().find(|name| !known.contains(name)) {
             return Err(Failure::new(Exit::NotFound, format!("node `{unknown}` not found"))
-                .hint(format!("available nodes: {}", names.join(", "))));
+                .with_hint(format!("available nodes: {}", names.join(", "))));
         }
         let dead: BTreeSet<String> = self.kill.into_iter().collect();
         let mut candidates = nodes.into_iter().filter_map(NodeSpec::into_candidate);
         let first = candidates.next().ok_or_else(|| Failure::usage("the fleet has no nodes"))?;
         let result = simulate(document, first, candidates.collect(), &dead);
-        let table = || simulation::table(&result);
+        let table = || simulation::render_simulation(&result);
         format_output(options.format(), &simulation::json(&result), table).map(Outcome::success)
     }
 }
@@ -116,11 +116,13 @@ async fn fetch_fleet_nodes(options: &Options) -> Result<Vec<NodeSpec>, Failure> 
     let request = v1::StatusRequest::default();
     let status = options
         .client()?
-        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
         .await
         .map_err(|failure| match failure.hint {
             Some(_) => failure,
-            None => failure.hint("define the nodes with --node to simulate without an agent"),
+            None => failure.with_hint("define the nodes with --node to simulate without an agent"),
         })?;
     let to_spec = |node: v1::NodeStatus| NodeSpec {
         name: node.name,

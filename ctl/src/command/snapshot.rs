@@ -8,7 +8,7 @@ use lvsmesh_proto::v1;
 
 use super::prompt;
 use super::submit_revision::{self, RunMode};
-use crate::client::{Client, RequiredLevel, Retry};
+use crate::client::{Client, RequiredLevel, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -107,7 +107,7 @@ fn inspect_snapshot(format: Format, file: &Path) -> Result<Outcome, Failure> {
     let backup = read_snapshot(file)?;
     let name = file.display().to_string();
     format_output(format, &render::snapshot::json(&name, &backup), || {
-        render::snapshot::table(&name, &backup)
+        render::snapshot::render_summary(&name, &backup)
     })
     .map(Outcome::success)
 }
@@ -122,8 +122,8 @@ fn read_snapshot(file: &Path) -> Result<Backup, Failure> {
 
 fn decode_snapshot(name: &str, bytes: &[u8]) -> Result<Backup, Failure> {
     backup::decode(bytes).map_err(|error| {
-        Failure::new(Exit::Failed, format!("{name}: {}", crate::error::error_chain(&error)))
-            .hint(error.hint())
+        Failure::new(Exit::Failed, format!("{name}: {}", crate::error::format_error_chain(&error)))
+            .with_hint(error.hint())
     })
 }
 
@@ -144,13 +144,13 @@ async fn restore_snapshot(
         return Err(Failure::new(Exit::Failed, text));
     }
     let current = client
-        .call(Retry::Idempotent, v1::GetRequest { revision: 0 }, async |control, request| {
+        .call(RetryPolicy::Idempotent, v1::GetRequest { revision: 0 }, async |control, request| {
             control.get(request).await
         })
         .await?;
     if current.stale {
         return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be restored")
-            .hint("`lvsctl status` shows which nodes are reachable; docs/recovery.md explains how to recover from a lost quorum"));
+            .with_hint("`lvsctl status` shows which nodes are reachable; docs/recovery.md explains how to recover from a lost quorum"));
     }
     let taken_at = render::time(backup.header.taken_unix_ms);
     let message = match args.message.as_str() {
@@ -175,8 +175,8 @@ async fn restore_snapshot(
             &submit_revision::result_json(&preview, RunMode::DryRun),
             || submit_revision::render_result(&preview, RunMode::DryRun, &[]),
         )?;
-        return Ok(Outcome::success(text).with_exit(if pending {
-            Exit::Pending
+        return Ok(Outcome::success(text).with_exit_code(if pending {
+            Exit::ChangesPending
         } else {
             Exit::Success
         }));
@@ -206,8 +206,8 @@ async fn call_apply(
     request: v1::ApplyRequest,
 ) -> Result<v1::ApplyResponse, Failure> {
     client
-        .call(Retry::IfNotExecuted, request, async |control, request| {
-            required_level.check(control).await?;
+        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+            required_level.check_agent_support(control).await?;
             control.apply(request).await
         })
         .await

@@ -7,8 +7,8 @@ use lvsmesh_proto::v1;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
 
-use super::watch::{Screen, WatchOption};
-use crate::client::{Client, Retry};
+use super::watch::{WatchOption, WatchPrinter};
+use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::print_stderr;
@@ -21,14 +21,14 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Status {
     #[command(flatten)]
-    again: WatchOption,
+    watch_option: WatchOption,
 }
 
 impl Status {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let client = options.client()?;
-        if self.again.watch {
-            watch_status(&client, options.stream_format()?).await
+        if self.watch_option.watch {
+            watch_status(&client, options.watch_format()?).await
         } else {
             show_status(&client, options.format()).await
         }
@@ -38,7 +38,9 @@ impl Status {
 async fn show_status(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
         .await?;
     let text = format_status(format, &status)?;
     let outcome = Outcome::success(text);
@@ -48,16 +50,16 @@ async fn show_status(client: &Client, format: Format) -> Result<Outcome, Failure
             return Ok(outcome);
         }
         let stderr = degraded.iter().map(|line| format!("degraded: {line}\n")).collect();
-        return Ok(Outcome { stderr, exit: Exit::Degraded, ..outcome });
+        return Ok(Outcome { stderr, exit_code: Exit::Degraded, ..outcome });
     }
     // Print the status anyway, because this node's own view is still useful.
     let stderr = no_quorum_error(&status).render();
-    Ok(Outcome { stderr, exit: Exit::NoQuorum, ..outcome })
+    Ok(Outcome { stderr, exit_code: Exit::NoQuorum, ..outcome })
 }
 
 fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {
-    let table = || render::status::table(status, format.is_wide());
-    format_output(format, &render::status::json(status), table)
+    let table = || render::status::render_status(status, format.is_wide());
+    format_output(format, &render::status::with_missing_fields_filled(status), table)
 }
 
 /// Builds an error that explains why the responding node sees no leader with a quorum.
@@ -70,18 +72,19 @@ fn no_quorum_error(status: &v1::StatusResponse) -> Failure {
             status.answered_by
         );
         return failure(&message)
-            .hint("for the fleet's status, use one of its nodes: --endpoint HOST");
+            .with_hint("for the fleet's status, use one of its nodes: --endpoint HOST");
     }
     if let Some(fault) = status.nodes.iter().find_map(|node| node.faults.first()) {
-        return failure("no quorum").hint(fault);
+        return failure("no quorum").with_hint(fault);
     }
     let voters = status.nodes.iter().filter(|node| node.raft_role() != Some(RaftRole::Learner));
     let reachable_voters = voters.clone().filter(|node| node.reachable).count();
     if reachable_voters > voters.count() / 2 {
-        return failure("no leader yet: an election is in progress").hint("try again in a moment");
+        return failure("no leader yet: an election is in progress")
+            .with_hint("try again in a moment");
     }
     failure("no quorum: a majority of the voters is unreachable")
-        .hint("start the voters that are down, or, after a network partition, use an agent on the other side: --endpoint HOST. Meanwhile, real servers keep their VIPs, and directors that are not also real servers keep their IPVS tables")
+        .with_hint("start the voters that are down, or, after a network partition, use an agent on the other side: --endpoint HOST. Meanwhile, real servers keep their VIPs, and directors that are not also real servers keep their IPVS tables")
 }
 
 /// Prints each status that the agent streams, until standard output is closed. If the agent stops, reconnects to the
@@ -95,7 +98,7 @@ async fn watch_status(client: &Client, format: Format) -> Result<Outcome, Failur
             .await
     };
     let mut statuses = open().await?;
-    let mut screen = Screen::new(format);
+    let mut screen = WatchPrinter::new(format);
     loop {
         let status = match statuses.next().await {
             Some(Ok(status)) => status,
@@ -107,7 +110,7 @@ async fn watch_status(client: &Client, format: Format) -> Result<Outcome, Failur
                 statuses = loop {
                     match open().await {
                         Ok(statuses) => break statuses,
-                        Err(failure) if failure.exit == Exit::Denied => return Err(failure),
+                        Err(failure) if failure.exit_code == Exit::Denied => return Err(failure),
                         Err(_) => tokio::time::sleep(RECONNECT_DELAY).await,
                     }
                 };

@@ -9,7 +9,7 @@ use lvsmesh_core::document::{self};
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::get::fetch_desired;
+use super::get::fetch_latest_revision;
 use super::prompt;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
@@ -19,7 +19,7 @@ pub(super) use apply_request::{
     ChangeOptions, ChangeRequest, check_message_len, check_request_len, local_author,
     new_request_id,
 };
-use removals::{DEFAULT_MAX_DELETE, Removals};
+use removals::{DEFAULT_MAX_DELETE, RemovalCounts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunMode {
@@ -42,8 +42,8 @@ impl ChangeRequest {
         let should_prompt =
             !change_options.dry_run && !change_options.yes && prompt::is_interactive();
         if should_prompt || change_options.max_delete.is_some() {
-            let before = fetch_desired(client).await?;
-            let removals = Removals::between(&before.document, &self.document);
+            let before = fetch_latest_revision(client).await?;
+            let removals = RemovalCounts::between(&before.document, &self.document);
             removals.check_limit(change_options.max_delete.unwrap_or(DEFAULT_MAX_DELETE))?;
             if should_prompt {
                 known_warnings = document::advice(&before.document);
@@ -84,10 +84,18 @@ impl ChangeRequest {
             let result = wait::wait_for_rollout(client, response.revision, until).await;
             if let Err(failure) = result {
                 // The change is committed even though the wait failed.
-                return Ok(Outcome { stdout, stderr: failure.render(), exit: failure.exit });
+                return Ok(Outcome {
+                    stdout,
+                    stderr: failure.render(),
+                    exit_code: failure.exit_code,
+                });
             }
         }
-        Ok(Outcome::success(stdout).with_exit(if pending { Exit::Pending } else { Exit::Success }))
+        Ok(Outcome::success(stdout).with_exit_code(if pending {
+            Exit::ChangesPending
+        } else {
+            Exit::Success
+        }))
     }
 }
 

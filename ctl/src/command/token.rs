@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::get::STALE_WARNING;
 use super::operator::parse_lifetime;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -65,14 +65,14 @@ impl Token {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
         match self {
-            Self::Create(args) => create(&client, format, args).await,
-            Self::List => list(&client, format).await,
-            Self::Revoke { id } => revoke(&client, format, id).await,
+            Self::Create(args) => create_token(&client, format, args).await,
+            Self::List => list_tokens(&client, format).await,
+            Self::Revoke { id } => revoke_token(&client, format, id).await,
         }
     }
 }
 
-async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
+async fn create_token(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
     let Create { roles, uses, lifetime, name, from } = args;
     let request = v1::CreateTokenRequest {
         roles,
@@ -82,7 +82,7 @@ async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome
         from,
     };
     let response = client
-        .call(Retry::IfNotExecuted, request, async |control, request| {
+        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
             control.create_token(request).await
         })
         .await?;
@@ -90,22 +90,23 @@ async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome
     Ok(Outcome::success(text))
 }
 
-async fn list(client: &Client, format: Format) -> Result<Outcome, Failure> {
+async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListTokensRequest {};
     let response = client
-        .call(Retry::Idempotent, request, async |control, request| {
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
             control.list_tokens(request).await
         })
         .await?;
-    let text = format_output(format, &response.tokens, || render::token::table(&response.tokens))?;
+    let text =
+        format_output(format, &response.tokens, || render::token::render_table(&response.tokens))?;
     let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
     Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 
-async fn revoke(client: &Client, format: Format, id: String) -> Result<Outcome, Failure> {
+async fn revoke_token(client: &Client, format: Format, id: String) -> Result<Outcome, Failure> {
     let request = v1::RevokeTokenRequest { id: id.clone() };
     client
-        .call(Retry::IfNotExecuted, request, async |control, request| {
+        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
             control.revoke_token(request).await
         })
         .await?;

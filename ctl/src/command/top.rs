@@ -16,7 +16,7 @@ use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
 use crate::render::top::{self, View};
-use terminal::{Key, Terminal};
+use terminal::{InputEvent, Terminal};
 
 /// Delay before reconnecting after the traffic stream ends or fails.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
@@ -55,13 +55,13 @@ type TrafficUpdate = Option<Box<WatchTrafficResponse>>;
 /// Streams traffic samples, and reconnects to the next agent if the stream ends. Ends with an error if the first
 /// connection fails or access is denied.
 fn traffic_updates(client: Client) -> impl Stream<Item = Result<TrafficUpdate, Failure>> {
-    struct Source {
+    struct TrafficSource {
         client: Client,
         stream: Option<Streaming<WatchTrafficResponse>>,
         /// Whether any agent has responded yet.
         has_connected: bool,
     }
-    let source = Source { client, stream: None, has_connected: false };
+    let source = TrafficSource { client, stream: None, has_connected: false };
     stream::unfold(Some(source), async |source| {
         let mut source = source?;
         if let Some(samples) = &mut source.stream {
@@ -80,17 +80,17 @@ fn traffic_updates(client: Client) -> impl Stream<Item = Result<TrafficUpdate, F
         match source.client.open_stream(WatchTrafficRequest {}, call).await {
             Ok(mut samples) => match samples.next().await {
                 Some(Ok(sample)) => {
-                    source = Source { stream: Some(samples), has_connected: true, ..source };
+                    source = TrafficSource { stream: Some(samples), has_connected: true, ..source };
                     Some((Ok(Some(Box::new(sample))), Some(source)))
                 }
                 Some(Err(status)) if !source.has_connected => {
                     Some((Err(Failure::from_status(&status)), None))
                 }
                 Some(Err(_)) | None => {
-                    Some((Ok(None), Some(Source { has_connected: true, ..source })))
+                    Some((Ok(None), Some(TrafficSource { has_connected: true, ..source })))
                 }
             },
-            Err(failure) if source.has_connected && failure.exit != Exit::Denied => {
+            Err(failure) if source.has_connected && failure.exit_code != Exit::Denied => {
                 Some((Ok(None), Some(source)))
             }
             Err(failure) => Some((Err(failure), None)),
@@ -123,7 +123,7 @@ async fn print_samples(
                 format!("---\n{}", format_output(format, &json, String::new)?)
             }
             Format::Table | Format::Wide | Format::Json | Format::Yaml => {
-                format_output(format, &json, || top::plain_report(&sample))?
+                format_output(format, &json, || top::render_plain_text(&sample))?
             }
         };
         printed += 1;
@@ -144,24 +144,24 @@ async fn run_interactive(client: Client, mut terminal: Terminal) -> Result<Outco
     let mut view = View::default();
     loop {
         let (width, height) = terminal.size();
-        terminal.draw(&view.render_frame(width, height, terminal.colours));
+        terminal.draw(&view.render_frame(width, height, terminal.use_colours));
         tokio::select! {
             update = updates.next() => match update {
                 Some(update) => view.update(update?),
                 None => break,
             },
-            event = terminal.next_key() => match event {
-                Key::Quit => break,
-                Key::Resized => {}
-                Key::Left => view.shift_sort_column(-1),
-                Key::Right => view.shift_sort_column(1),
-                Key::Reverse => view.toggle_reverse(),
-                Key::ToggleList => view.toggle_list_mode(),
-                Key::Up => view.scroll(-1),
-                Key::Down => view.scroll(1),
-                Key::PageUp => view.scroll(-isize::try_from(height / 2).unwrap_or(1)),
-                Key::PageDown => view.scroll(isize::try_from(height / 2).unwrap_or(1)),
-                Key::Home => view.scroll(isize::MIN),
+            event = terminal.next_event() => match event {
+                InputEvent::Quit => break,
+                InputEvent::Resized => {}
+                InputEvent::Left => view.shift_sort_column(-1),
+                InputEvent::Right => view.shift_sort_column(1),
+                InputEvent::ReverseSort => view.toggle_sort_order(),
+                InputEvent::ToggleListMode => view.toggle_list_mode(),
+                InputEvent::Up => view.scroll(-1),
+                InputEvent::Down => view.scroll(1),
+                InputEvent::PageUp => view.scroll(-isize::try_from(height / 2).unwrap_or(1)),
+                InputEvent::PageDown => view.scroll(isize::try_from(height / 2).unwrap_or(1)),
+                InputEvent::Home => view.scroll(isize::MIN),
             },
         }
     }

@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 
 use super::prompt;
 use super::submit_revision::local_author;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -29,7 +29,7 @@ impl Upgrade {
         let (client, format) = (options.client()?, options.format());
         let status = fetch_upgrade_status(&client).await?;
         let Self::Finalize { yes } = self else {
-            let table = || render::table(&status);
+            let table = || render::render_upgrade_status(&status);
             return format_output(format, &render::json(&status), table).map(Outcome::success);
         };
         let (from, to) = (status.cluster_version, status.latest);
@@ -41,7 +41,7 @@ impl Upgrade {
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
         let v1::FinalizeUpgradeResponse { from, to } = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.finalize_upgrade(request).await
             })
             .await?;
@@ -58,7 +58,7 @@ impl Upgrade {
 
 async fn fetch_upgrade_status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
     client
-        .call(Retry::Idempotent, v1::GetUpgradeRequest {}, async |control, request| {
+        .call(RetryPolicy::Idempotent, v1::GetUpgradeRequest {}, async |control, request| {
             match control.get_upgrade(request).await {
                 // Map the error to `Unavailable`, so that the next endpoint is tried.
                 Err(status) if status.code() == Code::Unimplemented => {

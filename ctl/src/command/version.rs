@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 use lvsmesh_proto::version::{build, commit};
 use serde::Serialize;
 
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -20,7 +20,7 @@ impl Version {
         let request = v1::VersionRequest {};
         let result = options
             .client()?
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.version(request).await
             })
             .await;
@@ -38,7 +38,9 @@ impl Version {
         Ok(match result {
             Ok(_) => outcome,
             // Print lvsctl's own version even if no agent responds.
-            Err(failure) => Outcome { stderr: failure.render(), exit: failure.exit, ..outcome },
+            Err(failure) => {
+                Outcome { stderr: failure.render(), exit_code: failure.exit_code, ..outcome }
+            }
         })
     }
 }

@@ -4,10 +4,10 @@ use lvsmesh_core::model::{Coexist, Document, NoQuorum};
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Add, Remove, Set, VIP};
-use super::get::{Desired, fetch_desired};
+use super::get::{DesiredState, fetch_latest_revision};
 use super::submit_revision::{local_author, new_request_id};
 use super::watch::WatchOption;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -24,7 +24,7 @@ pub(crate) enum Vip {
         group: Option<String>,
 
         #[command(flatten)]
-        again: WatchOption,
+        watch_option: WatchOption,
     },
     /// Add a VIP group: `lvsctl vip add mail 'addresses=[192.0.2.5]' interface=eth0 vrrp.vrid=52`.
     Add(Add),
@@ -63,7 +63,7 @@ impl Vip {
             Self::Add(add) => add.run(VIP, options).await,
             Self::Set(set) => set.run(VIP, options).await,
             Self::Remove(remove) => remove.run(VIP, options).await,
-            Self::Status { group, again: watch } => {
+            Self::Status { group, watch_option: watch } => {
                 let status =
                     async |client: &_, format| show_status(client, format, group.as_deref()).await;
                 watch.run_or_watch(options, status).await
@@ -83,7 +83,9 @@ impl Vip {
 async fn check_can_preempt(client: &Client, group: &str, priority: u8) -> Result<(), Failure> {
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
         .await?;
     match status.vips.iter().find(|vip| vip.name == group).map(|vip| vip.external_priority) {
         Some(external_priority) if external_priority > priority.into() => {
@@ -91,7 +93,7 @@ async fn check_can_preempt(client: &Client, group: &str, priority: u8) -> Result
                 "priority {priority} cannot preempt the external VRRP master, which has {external_priority}"
             );
             Err(Failure::new(Exit::Failed, message)
-                .hint("lower its priority, or stop it: the fleet then takes over"))
+                .with_hint("lower its priority, or stop it: the fleet then takes over"))
         }
         Some(_) | None => Ok(()),
     }
@@ -105,7 +107,7 @@ async fn submit_coexistence(
     coexist: Coexist,
     priority: Option<u8>,
 ) -> Result<Outcome, Failure> {
-    let Desired { revision, mut document, .. } = fetch_desired(client).await?;
+    let DesiredState { revision, mut document, .. } = fetch_latest_revision(client).await?;
     let priority = priority.unwrap_or_else(|| min_priority(&document));
     set_coexistence(&mut document, group, coexist, priority)?;
     let subcommand = match coexist {
@@ -134,24 +136,28 @@ async fn show_status(
     format: Format,
     group: Option<&str>,
 ) -> Result<Outcome, Failure> {
-    let Desired { document, .. } = fetch_desired(client).await?;
+    let DesiredState { document, .. } = fetch_latest_revision(client).await?;
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
         .await?;
     if let Some(group) = group {
         check_group_exists(&document, group)?;
     }
     let groups = render::vip::select_groups(&document, &status, group);
     let json = render::vip::json(&document, &status, &groups);
-    let text = format_output(format, &json, || render::vip::table(&document, &status, &groups))?;
+    let text = format_output(format, &json, || {
+        render::vip::render_vip_status(&document, &status, &groups)
+    })?;
     let outcome = Outcome::success(text);
     if status.quorum {
         return Ok(outcome);
     }
     let failure =
         Failure::new(Exit::NoQuorum, "no quorum: a majority of the voters is unreachable");
-    Ok(Outcome { stderr: failure.render(), exit: Exit::NoQuorum, ..outcome })
+    Ok(Outcome { stderr: failure.render(), exit_code: Exit::NoQuorum, ..outcome })
 }
 
 /// Fails if the document has no VIP group named `group`.
@@ -164,7 +170,7 @@ fn check_group_exists(document: &Document, group: &str) -> Result<(), Failure> {
         [] => "the document has no VIP group".to_owned(),
         names => format!("the document has {}", names.join(", ")),
     };
-    Err(Failure::new(Exit::NotFound, format!("VIP group {group:?} not found")).hint(hint))
+    Err(Failure::new(Exit::NotFound, format!("VIP group {group:?} not found")).with_hint(hint))
 }
 
 /// Returns the lowest valid VRRP priority. Unless `no_quorum` is `strict`, priority 1 is reserved for a holder without
@@ -182,7 +188,7 @@ fn set_coexistence(
     check_group_exists(document, group)?;
     if document.routed().any(|vip| vip.name == group) {
         return Err(Failure::usage(format!("VIP group {group} is routed and does not use VRRP"))
-            .hint("`lvsctl drain --director` moves traffic off a director"));
+            .with_hint("`lvsctl drain --director` moves traffic off a director"));
     }
     for vip in document.vips.iter_mut().filter(|vip| vip.name == group) {
         vip.vrrp.coexist = coexist;
@@ -235,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn take_then_yield_restores_the_document() {
+    fn vip_yield_reverts_the_document_change_of_vip_take() {
         let before = sample_document();
         let mut taken = before.clone();
         set_coexistence(&mut taken, "web", Coexist::Contest, 254).unwrap();
@@ -246,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn yield_defaults_to_lowest_valid_priority() {
+    fn vip_yield_defaults_to_lowest_valid_priority() {
         for policy in NoQuorum::ALL {
             let mut yielded = sample_document();
             yielded.fleet.no_quorum = policy;
@@ -264,13 +270,13 @@ mod tests {
     fn unknown_group_is_not_found() {
         let failure =
             set_coexistence(&mut sample_document(), "wbe", Coexist::Contest, 254).unwrap_err();
-        assert_eq!(failure.exit, Exit::NotFound);
+        assert_eq!(failure.exit_code, Exit::NotFound);
         assert_eq!(failure.message, "VIP group \"wbe\" not found");
         assert_eq!(failure.hint.as_deref(), Some("the document has web"));
     }
 
     #[test]
-    fn take_and_yield_output_describes_next_step() {
+    fn output_of_vip_take_and_vip_yield_states_the_advertised_priority() {
         let response = v1::ApplyResponse {
             revision: 7,
             changes: vec!["vips/web: vrrp.coexist yield -> contest".into()],

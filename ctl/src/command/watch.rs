@@ -32,8 +32,8 @@ impl WatchOption {
         if !self.watch {
             return query(&client, options.format()).await;
         }
-        let format = options.stream_format()?;
-        let mut screen = Screen::new(format);
+        let format = options.watch_format()?;
+        let mut screen = WatchPrinter::new(format);
         let mut last = query(&client, format).await?;
         loop {
             if !screen.print(&last.stdout)? {
@@ -60,30 +60,33 @@ impl WatchOption {
 
 /// Whether a retry may succeed.
 pub(super) fn is_transient(failure: &Failure) -> bool {
-    matches!(failure.exit, Exit::Failed | Exit::NoQuorum | Exit::TimedOut)
+    matches!(failure.exit_code, Exit::Failed | Exit::NoQuorum | Exit::TimedOut)
 }
 
-/// Output for successive results. On a terminal, each table replaces the previous one. Otherwise a blank line separates
-/// the results.
+/// Prints the successive results of `--watch`. On a terminal, each table replaces the previous one. Otherwise a blank
+/// line separates the results.
 #[derive(Debug)]
-pub(super) struct Screen {
-    should_clear: bool,
-    is_first: bool,
+pub(super) struct WatchPrinter {
+    should_clear_screen: bool,
+    is_first_result: bool,
 }
 
-impl Screen {
+impl WatchPrinter {
     pub(super) fn new(format: Format) -> Self {
-        Self { should_clear: format.is_table() && std::io::stdout().is_terminal(), is_first: true }
+        Self {
+            should_clear_screen: format.is_table() && std::io::stdout().is_terminal(),
+            is_first_result: true,
+        }
     }
 
     /// Prints `text`. Returns `false` if standard output is closed.
     pub(super) fn print(&mut self, text: &str) -> Result<bool, Failure> {
-        let prefix = match (self.should_clear, self.is_first) {
+        let prefix = match (self.should_clear_screen, self.is_first_result) {
             (true, _) => CLEAR_SCREEN,
             (false, true) => "",
             (false, false) => "\n",
         };
-        self.is_first = false;
+        self.is_first_result = false;
         write_stdout_with_prefix(prefix, text)
     }
 }

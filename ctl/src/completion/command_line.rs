@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use crate::args::Args;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::Failure;
 use crate::options::Options;
 
@@ -51,7 +51,7 @@ impl CommandLine {
     pub(super) fn fetch_status(&self) -> v1::StatusResponse {
         let request = v1::StatusRequest::default();
         let call = async |client: &Client| {
-            let call = client.call(Retry::Idempotent, request, async |control, request| {
+            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.status(request).await
             });
             call.await
@@ -78,7 +78,7 @@ impl CommandLine {
     pub(super) fn fetch_revisions(&self) -> Vec<v1::Revision> {
         let request = v1::HistoryRequest { limit: MAX_REVISIONS };
         let call = async |client: &Client| {
-            let call = client.call(Retry::Idempotent, request, async |control, request| {
+            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.history(request).await
             });
             call.await
@@ -89,7 +89,7 @@ impl CommandLine {
     pub(super) fn fetch_tokens(&self) -> Vec<v1::Token> {
         let request = v1::ListTokensRequest {};
         let call = async |client: &Client| {
-            let call = client.call(Retry::Idempotent, request, async |control, request| {
+            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.list_tokens(request).await
             });
             call.await
@@ -100,7 +100,7 @@ impl CommandLine {
     pub(super) fn fetch_operators(&self) -> Vec<v1::Operator> {
         let request = v1::ListOperatorsRequest {};
         let call = async |client: &Client| {
-            let call = client.call(Retry::Idempotent, request, async |control, request| {
+            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.list_operators(request).await
             });
             call.await

@@ -29,7 +29,7 @@ fn unique_candidates<'a>(
     words.map(|(text, description)| candidate(text, description)).collect()
 }
 
-/// Returns the candidates of the kind `names`. Those that come from the fleet are empty if no agent responds.
+/// Returns the completion candidates for one kind of name. Names stored in the fleet are omitted if no agent responds.
 pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCandidate> {
     match names {
         Names::Nodes | Names::Directors => {
@@ -60,7 +60,7 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
             None if line.has_subcommand("vip") => candidates(Names::Vips, line),
             Some(_) | None => candidates(Names::Services, line),
         },
-        Names::Keys => {
+        Names::DocumentKeys => {
             let kind = if line.has_subcommand("vip") {
                 "Vip"
             } else if line.has_subcommand("pool") {
@@ -99,7 +99,9 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
         Names::Operators => unique_candidates(
             line.fetch_operators().iter().map(|operator| (&operator.name, &operator.role)),
         ),
-        Names::Roles => OperatorRole::ALL.into_iter().map(|it| candidate(it.name(), "")).collect(),
+        Names::OperatorRoles => {
+            OperatorRole::ALL.into_iter().map(|it| candidate(it.name(), "")).collect()
+        }
         Names::Contexts => {
             let home = std::env::var_os("HOME").map(PathBuf::from);
             let Some(contexts) = home.as_deref().map(Contexts::in_home) else { return vec![] };
@@ -107,7 +109,7 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
             let names = contexts.names().unwrap_or_default();
             names.iter().map(|name| candidate(name, &fleet(name))).collect()
         }
-        Names::Forms => [
+        Names::OutputFormats => [
             ("table", "human-readable"),
             ("wide", "a table with more columns"),
             ("json", "machine-readable"),
@@ -117,7 +119,7 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
         .into_iter()
         .map(|(value, describe)| candidate(value, describe))
         .collect(),
-        Names::Commands => {
+        Names::Subcommands => {
             let mut command = Args::command();
             for word in line.argument_values("verb") {
                 let Some(next) = command.find_subcommand(&word) else { return vec![] };

@@ -1,5 +1,5 @@
-//! Saved logins for several fleets. Each context is a file in `~/.config/lvsmesh/contexts`, where the file `current`
-//! names the one in use.
+//! Saved logins for several fleets. Each context is a file in `~/.config/lvsmesh/contexts`, where the file
+//! `current` names the one in use.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -20,30 +20,29 @@ const FILE_SUFFIX: &str = ".yaml";
 /// The saved contexts of one user.
 #[derive(Clone, Debug)]
 pub(crate) struct Contexts {
-    /// `~/.config/lvsmesh`
-    dir: PathBuf,
+    /// The directory `~/.config/lvsmesh`.
+    config_dir: PathBuf,
 }
 
 impl Contexts {
     pub(crate) fn in_home(home: &Path) -> Self {
-        Self { dir: home.join(".config/lvsmesh") }
+        Self { config_dir: home.join(".config/lvsmesh") }
     }
 
     /// Returns the path of the context's configuration file.
     pub(crate) fn config_path(&self, name: &str) -> PathBuf {
         match name {
-            DEFAULT_CONTEXT => self.dir.join("config.yaml"),
-            name => self.dir.join("contexts").join(format!("{name}{FILE_SUFFIX}")),
+            DEFAULT_CONTEXT => self.config_dir.join("config.yaml"),
+            name => self.config_dir.join("contexts").join(format!("{name}{FILE_SUFFIX}")),
         }
     }
 
     /// Returns the path of the file that names the current context.
     fn current_marker_path(&self) -> PathBuf {
-        self.dir.join("contexts/current")
+        self.config_dir.join("contexts/current")
     }
 
-    /// Returns the name of the current context.
-    pub(crate) fn current(&self) -> Result<String, Failure> {
+    pub(crate) fn current_name(&self) -> Result<String, Failure> {
         let marker_path = self.current_marker_path();
         match fs::read_to_string(&marker_path) {
             Ok(name) => Ok(name.trim().to_owned()),
@@ -56,7 +55,7 @@ impl Contexts {
     pub(crate) fn read(&self, name: &str) -> Result<ConfigFile, Failure> {
         let not_found = || {
             Failure::new(Exit::NotFound, format!("context `{name}` not found"))
-                .hint("`lvsctl context list` lists them; `lvsctl login FILE` adds one")
+                .with_hint("`lvsctl context list` lists them; `lvsctl login FILE` adds one")
         };
         if !is_name(name) {
             return Err(not_found());
@@ -70,7 +69,7 @@ impl Contexts {
 
     /// Returns all context names: the default context first, then the others in sorted order.
     pub(crate) fn names(&self) -> Result<Vec<String>, Failure> {
-        let dir = self.dir.join("contexts");
+        let dir = self.config_dir.join("contexts");
         let entries = match fs::read_dir(&dir) {
             Ok(entries) => entries.collect::<io::Result<Vec<_>>>(),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(vec![]),
@@ -103,11 +102,11 @@ impl Contexts {
         self.read(name)?;
         let file = self.config_path(name);
         fs::remove_file(&file).map_err(|error| io_failure("remove", &file, &error))?;
-        if self.current()? == name { self.set_current(DEFAULT_CONTEXT) } else { Ok(()) }
+        if self.current_name()? == name { self.set_current(DEFAULT_CONTEXT) } else { Ok(()) }
     }
 
     fn write(&self, file: &Path, text: &str) -> Result<(), Failure> {
-        let dir = self.dir.join("contexts");
+        let dir = self.config_dir.join("contexts");
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created
             .and_then(|()| write_private(file, text.as_bytes()))

@@ -35,12 +35,11 @@ pub(crate) struct ConfigFile {
     pub(crate) cert: Option<Pem>,
     pub(crate) key: Option<Pem>,
     pub(crate) insecure: bool,
-    /// The fleet's name. Informational only, like `operator`, `role` and `until`.
+    /// The fleet's name. It is only displayed, and does not affect the connection.
     pub(crate) fleet: String,
     pub(crate) operator: String,
     pub(crate) role: String,
-    /// Expiry time of the certificate.
-    pub(crate) expires_at: String,
+    pub(crate) cert_expires_at: String,
 }
 
 impl ConfigFile {
@@ -82,7 +81,7 @@ impl ConfigFile {
             fleet: map.optional("fleet", string).unwrap_or_default(),
             operator: map.optional("operator", string).unwrap_or_default(),
             role: map.optional("role", string).unwrap_or_default(),
-            expires_at: map.optional("until", string).unwrap_or_default(),
+            cert_expires_at: map.optional("until", string).unwrap_or_default(),
         };
         if faults.0.is_empty() {
             return Ok(file);
@@ -99,7 +98,7 @@ impl ConfigFile {
             ("fleet", &self.fleet),
             ("operator", &self.operator),
             ("role", &self.role),
-            ("until", &self.expires_at),
+            ("until", &self.cert_expires_at),
         ];
         for (key, value) in metadata.into_iter().filter(|(_, value)| !value.is_empty()) {
             text += &format!("{key}: \"{value}\"\n");

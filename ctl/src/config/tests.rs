@@ -112,8 +112,8 @@ fn ca_cert_and_key_are_required_unless_insecure() {
         ..ConnectionArgs::default()
     };
 
-    let found = load(&connection(Some("my.key"), false), Some(file.path())).unwrap().security;
-    let expected = Security::Tls {
+    let found = load(&connection(Some("my.key"), false), Some(file.path())).unwrap().authentication;
+    let expected = Authentication::Tls {
         ca: base.join("tls/ca.pem").into(),
         cert: "/abs/cert.pem".into(),
         key: "my.key".into(),
@@ -121,15 +121,15 @@ fn ca_cert_and_key_are_required_unless_insecure() {
     assert_eq!(found, expected);
 
     let missing = load(&connection(None, false), Some(file.path())).unwrap_err();
-    assert_eq!(missing.exit, Exit::Usage);
+    assert_eq!(missing.exit_code, Exit::Usage);
     assert!(missing.message.contains("--key missing"), "{}", missing.message);
     assert_eq!(
-        load(&connection(None, true), Some(file.path())).unwrap().security,
-        Security::Insecure
+        load(&connection(None, true), Some(file.path())).unwrap().authentication,
+        Authentication::Insecure
     );
     assert_eq!(
-        load(&connection(None, false), Some(insecure.path())).unwrap().security,
-        Security::Insecure
+        load(&connection(None, false), Some(insecure.path())).unwrap().authentication,
+        Authentication::Insecure
     );
     let incomplete = load(&connection(Some("my.key"), false), Some(insecure.path())).unwrap_err();
     assert!(incomplete.message.contains("--ca, --cert missing"), "{}", incomplete.message);
@@ -139,7 +139,7 @@ fn ca_cert_and_key_are_required_unless_insecure() {
 fn invalid_config_file_error_lists_all_faults() {
     let home = home_with_config("endpoint: [a]\nca: 7\nkey: a\nkey: b\n");
     let failure = load(&insecure_connection(&[], &[]), Some(home.path())).unwrap_err();
-    assert_eq!(failure.exit, Exit::Usage);
+    assert_eq!(failure.exit_code, Exit::Usage);
     assert!(failure.message.ends_with("/config.yaml"), "{}", failure.message);
     let faults = [
         "endpoint: unknown key; did you mean \"endpoints\"?",
@@ -163,7 +163,8 @@ fn config_file_accepts_yaml_variants_and_relative_paths() {
     }
 
     let home = home_with_config("ca: ca.pem\ncert: ~/me.pem\nkey: /etc/me.key\n");
-    let Security::Tls { ca, cert, key } = load(&connection, Some(home.path())).unwrap().security
+    let Authentication::Tls { ca, cert, key } =
+        load(&connection, Some(home.path())).unwrap().authentication
     else {
         panic!("no certificates");
     };
@@ -177,8 +178,8 @@ fn insecure_with_certificates_in_config_file_is_rejected() {
     let failure = load(&ConnectionArgs::default(), Some(home.path())).unwrap_err();
     assert!(failure.message.contains("`insecure: true` cannot be combined"), "{}", failure.message);
     assert_eq!(
-        load(&insecure_connection(&[], &[]), Some(home.path())).unwrap().security,
-        Security::Insecure
+        load(&insecure_connection(&[], &[]), Some(home.path())).unwrap().authentication,
+        Authentication::Insecure
     );
 }
 
@@ -199,7 +200,7 @@ fn local_socket_is_used_when_nothing_is_configured() {
     };
     let stopped = load_config(&unconfigured, &empty).unwrap_err();
     assert_eq!(
-        (stopped.exit, &*stopped.message),
+        (stopped.exit_code, &*stopped.message),
         (Exit::Usage, "lvs-agent is not running on this machine")
     );
     let no_agent = super::load(&unconfigured, Some(empty.path()), &path.join("none")).unwrap_err();
@@ -207,15 +208,21 @@ fn local_socket_is_used_when_nothing_is_configured() {
 
     let _listener = UnixListener::bind(&path).unwrap();
     let found = load_config(&unconfigured, &empty).unwrap();
-    assert_eq!(found, Config { endpoints: vec![local.clone()], security: Security::Local });
+    assert_eq!(
+        found,
+        Config { endpoints: vec![local.clone()], authentication: Authentication::Local }
+    );
     assert_eq!(load_config(&unconfigured, &file).unwrap().endpoints, ["file:7400"]);
     assert_eq!(
         load_config(&with_endpoint("lvs-1", true), &empty).unwrap().endpoints,
         ["lvs-1:7400"]
     );
     assert_eq!(
-        load_config(&with_endpoint(&local, false), &file).unwrap().security,
-        Security::Local
+        load_config(&with_endpoint(&local, false), &file).unwrap().authentication,
+        Authentication::Local
     );
-    assert_eq!(load_config(&with_endpoint("lvs-1", false), &empty).unwrap_err().exit, Exit::Usage);
+    assert_eq!(
+        load_config(&with_endpoint("lvs-1", false), &empty).unwrap_err().exit_code,
+        Exit::Usage
+    );
 }

@@ -35,7 +35,7 @@ fn grpc_codes_map_to_exit_codes() {
         (status_with_trailers(Code::Internal, "", &[]),                               1),
     ];
     for (status, exit) in cases {
-        assert_eq!(Failure::from_status(&status).exit.code(), exit, "{status:?}");
+        assert_eq!(Failure::from_status(&status).exit_code.code(), exit, "{status:?}");
     }
 }
 
@@ -133,17 +133,17 @@ fn error_chain_includes_each_cause_once() {
 
     let inner = rustls::Error::General("wrong certificate".into());
     let error = Outer(std::io::Error::other(inner));
-    assert_eq!(error_chain(&error), "transport error: unexpected error: wrong certificate");
+    assert_eq!(format_error_chain(&error), "transport error: unexpected error: wrong certificate");
     assert_eq!(tls_error_message(&error).as_deref(), Some("unexpected error: wrong certificate"));
     let version_1 = "invalid peer certificate: Other(OtherError(UnsupportedCertVersion))";
     let version_1 = Outer(std::io::Error::other(rustls::Error::General(version_1.into())));
     let message = tls_error_message(&version_1).unwrap();
     assert!(message.starts_with("the certificate is X.509 version 1: issue it"), "{message}");
     let refused = Outer(std::io::Error::from(std::io::ErrorKind::ConnectionRefused));
-    assert_eq!(error_chain(&refused), "transport error: connection refused");
+    assert_eq!(format_error_chain(&refused), "transport error: connection refused");
     assert_eq!(tls_error_message(&refused), None);
     let closed = Outer(std::io::Error::from_raw_os_error(104));
-    let message = error_chain(&closed);
+    let message = format_error_chain(&closed);
     assert_eq!(message, "transport error: the agent closed the connection; it may be overloaded");
 }
 

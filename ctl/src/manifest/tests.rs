@@ -40,7 +40,7 @@ fn read_error(bytes: &[u8]) -> Failure {
     let path = directory.path().join("lvs.yaml");
     std::fs::write(&path, bytes).unwrap();
     let failure = read(&path).unwrap_err();
-    assert_eq!((failure.exit, failure.message.lines().count()), (Exit::Failed, 1));
+    assert_eq!((failure.exit_code, failure.message.lines().count()), (Exit::Failed, 1));
     let prefix = format!("{}/", directory.path().display());
     Failure { message: failure.message.replace(&prefix, ""), ..failure }
 }
@@ -80,7 +80,7 @@ fn invalid_document_is_rejected_with_every_fault() {
     let file = directory.path().join("lvs.yaml");
     std::fs::write(&file, "fleet: {name: blue}\nvips: 3\nservices:\n- {name: web, schedular: rr}\nfleet: {name: green}\n").unwrap();
     let failure = read(&file).unwrap_err();
-    assert_eq!(failure.exit, Exit::Failed);
+    assert_eq!(failure.exit_code, Exit::Failed);
     let all = failure.details.join("\n");
     for path in ["fleet: ", "vips: ", "services[0].schedular: "] {
         assert!(all.contains(path), "{path} in\n{all}");

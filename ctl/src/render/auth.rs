@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::Align::Left;
 use super::{format_columns, time};
 
-/// Whether the caller may run a command.
+/// The result of checking whether the caller may run one `lvsctl` command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct CommandAccess {
     #[serde(rename = "command")]

@@ -33,12 +33,12 @@ pub(crate) fn status_report(response: &ListCertificatesResponse) -> String {
     };
     let mut text = issuer_line.to_owned();
     if let Some(rotation) = &response.rotation {
-        text.push_str(&rotation_progress(rotation));
+        text.push_str(&render_rotation_progress(rotation));
     }
     format!("{text}\n{}\n{}", ca_table(&response.nodes), node_certificate_table(&response.nodes))
 }
 
-fn rotation_progress(rotation: &Rotation) -> String {
+fn render_rotation_progress(rotation: &Rotation) -> String {
     let (from, to) = (short_id(&rotation.from), short_id(&rotation.to));
     let step = match rotation.phase() {
         Some(RotationPhase::Trust) => {
@@ -106,7 +106,10 @@ fn node_certificate_table(nodes: &[NodeCertificate]) -> String {
 }
 
 /// Renders the result of `lvsctl ca rotate`. `is_complete` is set if the command waited until the rotation ended.
-pub(crate) fn rotation_result(response: &RotateAuthorityResponse, is_complete: bool) -> String {
+pub(crate) fn render_rotation_result(
+    response: &RotateAuthorityResponse,
+    is_complete: bool,
+) -> String {
     let to = short_id(&response.to);
     if is_complete {
         let tokens = match response.tokens {

@@ -13,7 +13,7 @@ pub(crate) enum Tone {
     Removed,
 }
 
-/// Colours text if the flag is set.
+/// Colours text. The `bool` is whether colours are enabled; otherwise text is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Painter(pub(crate) bool);
 
@@ -34,8 +34,8 @@ impl Painter {
     }
 }
 
-/// An ANSI colour code. Rendered text holds a Unicode noncharacter as its placeholder, because all control characters
-/// are escaped when the text is printed.
+/// An ANSI colour code. Until the text is printed, a Unicode noncharacter represents the code, because printing escapes
+/// all control characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AnsiCode {
     Tone(Tone),

@@ -10,12 +10,12 @@ pub(crate) struct ContextRow {
     pub(crate) operator: String,
     pub(crate) role: String,
     pub(crate) expires_at: String,
-    pub(crate) agents: String,
+    pub(crate) endpoints: String,
     pub(crate) fleet: String,
 }
 
 /// Renders one row per context, with a star on the current one. The fleet is shown only if `wide`.
-pub(crate) fn table(contexts: &[ContextRow], wide: bool) -> String {
+pub(crate) fn render_table(contexts: &[ContextRow], wide: bool) -> String {
     let rows: Vec<[String; 7]> = contexts
         .iter()
         .map(|context| {
@@ -25,7 +25,7 @@ pub(crate) fn table(contexts: &[ContextRow], wide: bool) -> String {
                 or_dash(&context.operator),
                 or_dash(&context.role),
                 or_dash(&context.expires_at),
-                or_dash(&context.agents),
+                or_dash(&context.endpoints),
                 if wide { or_dash(&context.fleet) } else { String::new() },
             ]
         })

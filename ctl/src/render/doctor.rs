@@ -4,7 +4,7 @@ use lvsmesh_core::doctor::Severity;
 use lvsmesh_proto::v1::{ExamineResponse, Finding};
 
 /// Renders one line per finding, and a summary line.
-pub(crate) fn table(reports: &[ExamineResponse]) -> String {
+pub(crate) fn render_findings(reports: &[ExamineResponse]) -> String {
     let mut text = String::new();
     // List the faults of all nodes before any warning.
     for severity in [Severity::Fault, Severity::Warning] {
@@ -64,13 +64,16 @@ mod tests {
             node_report("lvs-2", &[("fault", "port"), ("warning", "fsync")]),
             node_report("rs-1", &[]),
         ];
-        insta::assert_snapshot!(table(&reports), @r"
+        insta::assert_snapshot!(render_findings(&reports), @r"
         fault: lvs-2: port is wrong; put it right [port]
         warning: lvs-1: clock is wrong; put it right [clock]
         warning: lvs-2: fsync is wrong; put it right [fsync]
         3 nodes: 1 fault, 2 warnings
         ");
-        assert_eq!(table(&reports[2..]), "rs-1: healthy\n");
-        assert_eq!(table(&[node_report("a", &[]), node_report("b", &[])]), "2 nodes: healthy\n");
+        assert_eq!(render_findings(&reports[2..]), "rs-1: healthy\n");
+        assert_eq!(
+            render_findings(&[node_report("a", &[]), node_report("b", &[])]),
+            "2 nodes: healthy\n"
+        );
     }
 }

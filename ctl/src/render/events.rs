@@ -6,7 +6,7 @@ use lvsmesh_proto::v1::Event;
 use super::time;
 
 /// Renders one line per event, with fixed column widths so that more lines can be appended. `wide` adds the event kind.
-pub(crate) fn table(events: &[Event], wide: bool) -> String {
+pub(crate) fn render_events(events: &[Event], wide: bool) -> String {
     let kind_width = Kind::ALL.iter().map(|kind| kind.name().len()).max().unwrap_or_default();
     let line = |event: &Event| {
         let Event { number, kind, text, .. } = event;
@@ -33,9 +33,9 @@ mod tests {
         };
         let events = [event];
         let line = "     7  2024-02-29T12:34:56Z  node lvs-1 is unreachable\n";
-        assert_eq!(table(&events, false), line);
+        assert_eq!(render_events(&events, false), line);
         let kind = "node-lost            node lvs-1";
-        assert_eq!(table(&events, true), line.replace("node lvs-1", kind));
+        assert_eq!(render_events(&events, true), line.replace("node lvs-1", kind));
         insta::assert_snapshot!(format_output(Format::Yaml, &events[0].timed(), String::new).unwrap(), @r#"
         number: 7
         unix_ms: 1709210096789

@@ -4,8 +4,8 @@ use lvsmesh_proto::v1::{
     ExplainResponse, ExplainedLink, ExplainedPool, ExplainedRealServer, KernelWeight,
 };
 
-/// Renders one line per real server, followed by its factors if it needs attention or if `detailed` is set.
-pub(crate) fn table(response: &ExplainResponse, detailed: bool) -> String {
+/// Renders one line per real server. Adds the factors that decide its weight if it has a problem or `detailed` is set.
+pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> String {
     let ExplainResponse {
         service,
         listens,
@@ -48,7 +48,7 @@ pub(crate) fn table(response: &ExplainResponse, detailed: bool) -> String {
         for real_server in &pool.real_servers {
             text += &real_server_summary(real_server);
             if detailed || needs_attention(real_server) {
-                text += &render_factors(real_server);
+                text += &render_weight_factors(real_server);
             }
         }
     }
@@ -77,7 +77,7 @@ fn real_server_summary(real_server: &ExplainedRealServer) -> String {
     format!("{address}{node}  {verdict}\n")
 }
 
-/// Whether a factor other than the pool blocks the real server, or a kernel's weight differs from the desired one.
+/// Whether something other than its pool keeps traffic from the real server, or a kernel lacks the desired weight.
 fn needs_attention(real_server: &ExplainedRealServer) -> bool {
     let ExplainedRealServer { links, kernels, weight, .. } = real_server;
     let is_blocked = links.iter().any(|link| link.holds_back && link.name != "pool");
@@ -86,7 +86,7 @@ fn needs_attention(real_server: &ExplainedRealServer) -> bool {
     is_blocked || kernels.iter().any(differs) || (weight.is_some() && kernels.is_empty())
 }
 
-fn render_factors(real_server: &ExplainedRealServer) -> String {
+fn render_weight_factors(real_server: &ExplainedRealServer) -> String {
     let ExplainedRealServer { links, kernels, .. } = real_server;
     let has_several_listens = kernels.iter().any(|one| {
         kernels.iter().any(|two| one.director == two.director && one.listen != two.listen)
@@ -136,7 +136,7 @@ fn format_kernel_entry(kernel: &KernelWeight) -> String {
 mod tests {
     use super::*;
 
-    fn link(name: &str, holds_back: bool, what: &str, remedy: &str) -> ExplainedLink {
+    fn sample_link(name: &str, holds_back: bool, what: &str, remedy: &str) -> ExplainedLink {
         ExplainedLink { name: name.into(), holds_back, what: what.into(), remedy: remedy.into() }
     }
 
@@ -153,8 +153,8 @@ mod tests {
 
     fn sample_response() -> ExplainResponse {
         let passing = [
-            link("weight", false, "3, from the document", ""),
-            link("pool", false, "web serves", ""),
+            sample_link("weight", false, "3, from the document", ""),
+            sample_link("pool", false, "web serves", ""),
         ];
         let drained = ExplainedRealServer {
             address: "192.168.3.3:80".into(),
@@ -162,7 +162,7 @@ mod tests {
             weight: Some(0),
             links: vec![
                 passing[0].clone(),
-                link(
+                sample_link(
                     "drain",
                     true,
                     "drained by operator/ann: new kernel",
@@ -187,7 +187,7 @@ mod tests {
         };
         let standby = ExplainedRealServer {
             address: "192.168.3.9:80".into(),
-            links: vec![passing[0].clone(), link("pool", true, "pool web serves", "")],
+            links: vec![passing[0].clone(), sample_link("pool", true, "pool web serves", "")],
             kernels: vec![KernelWeight { director: "lvs-1".into(), ..<_>::default() }],
             ..<_>::default()
         };
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn explain_marks_factors_that_block_traffic() {
-        insta::assert_snapshot!(table(&sample_response(), false), @r"
+        insta::assert_snapshot!(render_explanation(&sample_response(), false), @r"
         service web  tcp 192.168.3.100:80  wlc
         lvs-1 holds the VIP
 
@@ -232,7 +232,7 @@ mod tests {
         ");
         let without_holder = ExplainResponse { holder: String::new(), ..sample_response() };
         assert!(
-            table(&without_holder, false)
+            render_explanation(&without_holder, false)
                 .contains("\nno director holds the VIP, so clients get no response")
         );
     }
@@ -242,7 +242,7 @@ mod tests {
         let mut response = sample_response();
         response.pools.truncate(1);
         response.pools[0].real_servers.remove(0);
-        assert!(!table(&response, false).contains("from the document"));
-        assert!(table(&response, true).contains("from the document"));
+        assert!(!render_explanation(&response, false).contains("from the document"));
+        assert!(render_explanation(&response, true).contains("from the document"));
     }
 }

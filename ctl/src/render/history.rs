@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::{Act, Revision};
 use super::time;
 
 /// Renders revisions and audit log entries, newest first. Shows at most `limit` of them, or all if it is 0.
-pub(crate) fn table(revisions: &[Revision], audit_entries: &[Act], limit: u32) -> String {
+pub(crate) fn render_history(revisions: &[Revision], audit_entries: &[Act], limit: u32) -> String {
     if revisions.is_empty() && audit_entries.is_empty() {
         return "no changes yet\n".to_owned();
     }
@@ -13,10 +13,10 @@ pub(crate) fn table(revisions: &[Revision], audit_entries: &[Act], limit: u32) -
     // revision.
     let mut blocks: Vec<((u64, bool), String)> = audit_entries
         .iter()
-        .map(|entry| ((entry.revision, true), audit_entry_block(entry)))
+        .map(|entry| ((entry.revision, true), render_audit_entry(entry)))
         .collect();
     blocks.extend(
-        revisions.iter().map(|revision| ((revision.revision, false), revision_block(revision))),
+        revisions.iter().map(|revision| ((revision.revision, false), render_revision(revision))),
     );
     blocks.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
@@ -29,7 +29,7 @@ fn format_author(author: &str, from: &str) -> String {
     if from.is_empty() { author.to_owned() } else { format!("{author} from {from}") }
 }
 
-fn audit_entry_block(entry: &Act) -> String {
+fn render_audit_entry(entry: &Act) -> String {
     let Act { unix_ms, author, from, what, revision: _ } = entry;
     format!(
         "{}  {}\n  {}\n",
@@ -39,7 +39,7 @@ fn audit_entry_block(entry: &Act) -> String {
     )
 }
 
-fn revision_block(revision: &Revision) -> String {
+fn render_revision(revision: &Revision) -> String {
     let Revision { revision, author, unix_ms, message, changes, from } = revision;
     let mut text =
         format!("revision {revision}  {}  {}\n", time(*unix_ms), format_author(author, from));

@@ -18,7 +18,7 @@ const HEADINGS: [(&str, Align); 8] = [
 
 /// Renders one row per node. `wide` adds the counts of kernel operations and drift repairs, and unmanaged IPVS
 /// services.
-pub(crate) fn table(nodes: &[NodeStatus], wide: bool) -> String {
+pub(crate) fn render_table(nodes: &[NodeStatus], wide: bool) -> String {
     if !wide {
         return format_columns(HEADINGS, &nodes.iter().map(node_row).collect::<Vec<_>>(), "");
     }

@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::Operator;
 use super::Align::Left;
 use super::{format_columns, time};
 
-pub(crate) fn table(operators: &[Operator]) -> String {
+pub(crate) fn render_table(operators: &[Operator]) -> String {
     let row = |operator: &Operator| {
         let Operator { id, name, role, end_unix_ms, author, outgoing } = operator.clone();
         let end = if outgoing { "when the CA rotation ends".to_owned() } else { time(end_unix_ms) };

@@ -11,7 +11,11 @@ use super::colour::{Painter, Tone};
 const MAX_SHOWN_OPERATIONS: usize = 30;
 
 /// Renders the plan. `apply_command` is the command line that applies it.
-pub(crate) fn table(response: &PlanResponse, apply_command: &str, painter: Painter) -> String {
+pub(crate) fn render_plan(
+    response: &PlanResponse,
+    apply_command: &str,
+    painter: Painter,
+) -> String {
     let PlanResponse { revision, unchanged, changes, warnings, nodes, outages, connections_cut } =
         response;
     if *unchanged {
@@ -31,8 +35,8 @@ pub(crate) fn table(response: &PlanResponse, apply_command: &str, painter: Paint
         };
         text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
-    text += &format!("\n{}", node_operations(nodes, "nothing to do", painter));
-    text += &match connections_cut.unwrap_or_else(|| dropped_connections(nodes)) {
+    text += &format!("\n{}", render_node_operations(nodes, "nothing to do", painter));
+    text += &match connections_cut.unwrap_or_else(|| count_dropped_connections(nodes)) {
         0 => "\nno open connections are dropped\n".to_owned(),
         1 => format!("\n{}\n", painter.paint(Tone::Removed, "1 open connection is dropped")),
         count => {
@@ -47,7 +51,11 @@ pub(crate) fn table(response: &PlanResponse, apply_command: &str, painter: Paint
 }
 
 /// Renders each node's kernel operations. `idle_text` is shown for a node without any.
-pub(crate) fn node_operations(nodes: &[PlannedNode], idle_text: &str, painter: Painter) -> String {
+pub(crate) fn render_node_operations(
+    nodes: &[PlannedNode],
+    idle_text: &str,
+    painter: Painter,
+) -> String {
     let mut text = String::new();
     for (index, node) in nodes.iter().enumerate() {
         let holds = if node.holding { ", which holds the VIPs" } else { "" };
@@ -105,8 +113,8 @@ fn operation_line(operation: &PlannedOperation, painter: Painter) -> String {
     format!("  {}\n", painter.paint(tone, &format!("{sign} {what}{later}{dropped}")))
 }
 
-/// Counts the dropped connections on the holder only, because other directors have at most copies of them.
-fn dropped_connections(nodes: &[PlannedNode]) -> u64 {
+/// Counts the connections that the plan would drop on the holder. Other directors have at most copies of them.
+fn count_dropped_connections(nodes: &[PlannedNode]) -> u64 {
     nodes.iter().filter(|node| node.holding).map(|node| node.connections_cut).sum()
 }
 
@@ -125,12 +133,12 @@ pub(crate) fn format_apply_command(file: &Path, revision: u64) -> String {
 mod tests {
     use super::*;
 
-    fn operation(what: &str, connections_cut: u64, later: bool) -> PlannedOperation {
+    fn sample_operation(what: &str, connections_cut: u64, later: bool) -> PlannedOperation {
         let kind = what.split(' ').next().unwrap().to_owned();
         PlannedOperation { what: what.into(), kind, connections_cut, later, ..Default::default() }
     }
 
-    fn node(name: &str, operations: Vec<PlannedOperation>) -> PlannedNode {
+    fn planned_node(name: &str, operations: Vec<PlannedOperation>) -> PlannedNode {
         let connections_cut = operations.iter().map(|operation| operation.connections_cut).sum();
         let count = operations.len() as u64;
         PlannedNode { node: name.into(), operations, count, connections_cut, ..Default::default() }
@@ -139,28 +147,28 @@ mod tests {
     fn sample_response() -> PlanResponse {
         let operations = || {
             vec![
-                operation("set service tcp 192.168.3.100:80 to rr", 0, false),
-                operation(
+                sample_operation("set service tcp 192.168.3.100:80 to rr", 0, false),
+                sample_operation(
                     "remove real server 192.168.3.4:80 from tcp 192.168.3.100:80",
                     214,
                     false,
                 ),
-                operation("add real server 192.168.3.5:80 to tcp 192.168.3.100:80", 0, true),
+                sample_operation("add real server 192.168.3.5:80 to tcp 192.168.3.100:80", 0, true),
             ]
         };
-        let standby = node("lvs-2", operations());
+        let standby = planned_node("lvs-2", operations());
         let unreachable =
-            PlannedNode { fault: "request timed out".into(), ..node("web-2", vec![]) };
+            PlannedNode { fault: "request timed out".into(), ..planned_node("web-2", vec![]) };
         PlanResponse {
             revision: 7,
             unchanged: false,
             changes: vec!["services/web: scheduler wlc -> rr".into(), "pools/old: removed".into()],
             warnings: vec!["services/web: beware".into()],
             nodes: vec![
-                PlannedNode { holding: true, ..node("lvs-1", operations()) },
+                PlannedNode { holding: true, ..planned_node("lvs-1", operations()) },
                 standby,
-                node("web-1", vec![]),
-                PlannedNode { withheld: vec!["no IPVS".into()], ..node("lvs-3", vec![]) },
+                planned_node("web-1", vec![]),
+                PlannedNode { withheld: vec!["no IPVS".into()], ..planned_node("lvs-3", vec![]) },
                 unreachable,
             ],
             ..Default::default()
@@ -170,7 +178,7 @@ mod tests {
     #[test]
     fn plan_lists_changes_operations_and_dropped_connections() {
         let apply = format_apply_command(Path::new("lvs.yaml"), 7);
-        insta::assert_snapshot!(table(&sample_response(), &apply, Painter(false)), @r"
+        insta::assert_snapshot!(render_plan(&sample_response(), &apply, Painter(false)), @r"
         2 changes to revision 7:
           ~ services/web: scheduler wlc -> rr
           - pools/old: removed
@@ -193,13 +201,13 @@ mod tests {
         ");
         let unchanged = PlanResponse { revision: 7, unchanged: true, ..PlanResponse::default() };
         let text = "revision 7 already matches; there is nothing to change\n";
-        assert_eq!(table(&unchanged, "", Painter(true)), text);
+        assert_eq!(render_plan(&unchanged, "", Painter(true)), text);
     }
 
     #[test]
     fn coloured_plan_has_same_text_as_plain_plan() {
         let coloured = crate::render::colour::prepare_for_output(
-            &table(&sample_response(), "lvsctl apply", Painter(true)),
+            &render_plan(&sample_response(), "lvsctl apply", Painter(true)),
             true,
         );
         assert!(coloured.contains("\x1b[31m- pools/old: removed\x1b[0m"), "{coloured}");
@@ -207,7 +215,7 @@ mod tests {
         for colour in ["\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"] {
             plain = plain.replace(colour, "");
         }
-        assert_eq!(plain, table(&sample_response(), "lvsctl apply", Painter(false)));
+        assert_eq!(plain, render_plan(&sample_response(), "lvsctl apply", Painter(false)));
     }
 
     #[test]

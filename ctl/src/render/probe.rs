@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 
 use super::{Align, format_columns};
 
-pub(crate) fn table(paths: &[v1::ProbedPath]) -> String {
+pub(crate) fn render_table(paths: &[v1::ProbedPath]) -> String {
     let row = |path: &v1::ProbedPath| {
         let mut cells = [&path.vip, &path.director, &path.real_server]
             .into_iter()

@@ -8,7 +8,7 @@ use super::Align::{Left, Right};
 use super::format_columns;
 
 /// Renders one row per director of each routed group. Returns an empty string if no group is routed.
-pub(super) fn table<'a>(vips: impl Iterator<Item = &'a VipStatus>) -> String {
+pub(super) fn render_table<'a>(vips: impl Iterator<Item = &'a VipStatus>) -> String {
     let mut rows: Vec<[String; 7]> = Vec::new();
     for (vip, routed) in vips.filter_map(|vip| Some((vip, vip.routed.as_ref()?))) {
         let mut name = format!("{}  {}", vip.name, vip.addresses.join(", "));

@@ -7,29 +7,28 @@ use lvsmesh_proto::internal::status::RealServerState;
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, VipStatus};
 
 #[derive(Debug)]
-pub(crate) struct Verdict {
-    pub(crate) level: Level,
-    /// The most severe reason.
-    reason: Option<String>,
+pub(crate) struct ServiceHealth {
+    pub(crate) severity: Level,
+    most_severe_reason: Option<String>,
 }
 
-impl Verdict {
+impl ServiceHealth {
     pub(crate) fn for_service(service: &ServiceStatus, vips: &[VipStatus]) -> Self {
         if service.verdict.is_empty() {
-            return Self::from_legacy_counts(service, vips);
+            return Self::derive_for_older_agent(service, vips);
         }
         let level = Level::ALL.into_iter().find(|level| level.name() == service.verdict);
         Self {
-            level: level.unwrap_or(Level::Unknown),
-            reason: service.reasons.first().map(|it| it.message.clone()),
+            severity: level.unwrap_or(Level::Unknown),
+            most_severe_reason: service.reasons.first().map(|it| it.message.clone()),
         }
     }
 
-    fn from_legacy_counts(service: &ServiceStatus, vips: &[VipStatus]) -> Self {
+    fn derive_for_older_agent(service: &ServiceStatus, vips: &[VipStatus]) -> Self {
         let sorry = service.sorry.iter().find(|sorry| !sorry.reason.is_empty());
         let sorry =
             sorry.map(|it| Why::Sorry { pool: it.pool.clone(), because: it.reason.clone() });
-        let down = service.real_servers.iter().filter(|it| !is_intended(it)).count();
+        let down = service.real_servers.iter().filter(|it| !is_in_intended_state(it)).count();
         let reason = vips
             .iter()
             .any(|vip| vip.holder.is_empty())
@@ -39,27 +38,26 @@ impl Verdict {
             .or((down > 0)
                 .then_some(Why::RealServersDown { down, total: service.real_servers.len() }));
         Self {
-            level: reason.as_ref().map_or(Level::Serving, Why::level),
-            reason: reason.map(|it| it.to_string()),
+            severity: reason.as_ref().map_or(Level::Serving, Why::level),
+            most_severe_reason: reason.map(|it| it.to_string()),
         }
     }
 
-    /// Whether the service is down or may be down.
-    pub(crate) fn is_alarm(&self) -> bool {
-        self.level >= Level::Unknown
+    pub(crate) fn may_be_down(&self) -> bool {
+        self.severity >= Level::Unknown
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for ServiceHealth {
     /// Formats as `LEVEL: REASON`, such as `down: no director holds the VIP`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.level.name())?;
-        self.reason.iter().try_for_each(|reason| write!(f, ": {reason}"))
+        f.write_str(self.severity.name())?;
+        self.most_severe_reason.iter().try_for_each(|reason| write!(f, ": {reason}"))
     }
 }
 
 /// Whether the real server's state is intended by the document or an operator, rather than caused by a failure.
-pub(crate) fn is_intended(real_server: &RealServerStatus) -> bool {
+pub(crate) fn is_in_intended_state(real_server: &RealServerStatus) -> bool {
     real_server.intended.unwrap_or(
         (real_server.serving || real_server.reason.is_empty())
             && real_server.serving_state() != Some(RealServerState::Down),

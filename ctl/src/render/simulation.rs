@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::Align::Left;
 use super::format_columns;
 
-pub(crate) fn table(simulation: &Simulation) -> String {
+pub(crate) fn render_simulation(simulation: &Simulation) -> String {
     let Simulation { holder, voters, living, services, unnoticed, routed, all_routed } = simulation;
     let holder = match holder {
         Some(name) if *living <= voters / 2 => format!("{name}, without a lease"),
@@ -67,6 +67,7 @@ pub(crate) struct Json<'a> {
     voters: usize,
     living_voters: usize,
     services: Vec<ServiceJson<'a>>,
+    /// Dead real servers that go undetected because their pool has no health check.
     unnoticed: &'a [String],
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     routed: &'a BTreeMap<String, Vec<String>>,

@@ -26,7 +26,7 @@ fn raft_role(backup: &Backup, id: u64) -> &'static str {
     }
 }
 
-pub(crate) fn table(name: &str, backup: &Backup) -> String {
+pub(crate) fn render_summary(name: &str, backup: &Backup) -> String {
     let Backup { header, state } = backup;
     let document = state.document();
     let oldest = state.history().summaries().next().map_or(0, |oldest| oldest.revision);
@@ -79,6 +79,7 @@ pub(crate) struct Json<'a> {
     revision: u64,
     index: u64,
     term: u64,
+    /// Time at which the snapshot was taken.
     taken: String,
     taken_by: &'a str,
     version: &'a str,

@@ -7,22 +7,22 @@ use lvsmesh_proto::v1::{
 };
 
 use super::Align::{Left, Right};
-use super::service_health::Verdict;
+use super::service_health::ServiceHealth;
 use super::vip_holder::{self, format_pending_failback};
 use super::{format_columns, node, or_dash, pending_change, routed_vips, service_health, time};
 
 /// Renders the status. `wide` adds the drains, and details that are normally omitted.
-pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
+pub(crate) fn render_status(status: &StatusResponse, wide: bool) -> String {
     let blocks = [
         fleet_header(status),
         status.trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default(),
         vip_table(&status.vips, wide),
-        routed_vips::table(status.vips.iter()),
+        routed_vips::render_table(status.vips.iter()),
         service_table(&status.services, &status.vips, wide),
         pool_table(&status.pools, wide),
         if wide { drain_table(&status.drains) } else { String::new() },
         override_table(&status.overrides),
-        node::table(&status.nodes, wide),
+        node::render_table(&status.nodes, wide),
         warning_list(status),
     ];
     let blocks: Vec<String> = blocks.into_iter().filter(|block| !block.is_empty()).collect();
@@ -96,7 +96,7 @@ fn service_table(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> 
             format!("{name}  {}", listens.join(", ")),
             format!("{ready}/{total} ready"),
             scheduler.clone(),
-            Verdict::for_service(service, vips).to_string(),
+            ServiceHealth::for_service(service, vips).to_string(),
         ]);
         rows.extend(real_servers.iter().map(real_server_row));
         rows.extend(sorry.iter().flat_map(|sorry| sorry_pool_rows(sorry, wide)));
@@ -290,8 +290,10 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
     // Without a holder, the VIP group's line already covers all services.
     let any_held = status.vips.iter().any(|vip| !vip.holder.is_empty());
     for service in status.services.iter().filter(|_| any_held) {
-        let verdict = Verdict::for_service(service, &status.vips);
-        lines.extend(verdict.is_alarm().then(|| format!("service {} is {verdict}", service.name)));
+        let verdict = ServiceHealth::for_service(service, &status.vips);
+        lines.extend(
+            verdict.may_be_down().then(|| format!("service {} is {verdict}", service.name)),
+        );
     }
     for node in status.nodes.iter().filter(|node| !node.reachable) {
         lines.push(format!("node {} is unreachable", node.name));
@@ -303,13 +305,14 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
 }
 
 /// Returns the status with the fields that older agents omit filled in.
-pub(crate) fn json(status: &StatusResponse) -> StatusResponse {
+pub(crate) fn with_missing_fields_filled(status: &StatusResponse) -> StatusResponse {
     let mut json = status.clone();
     for service in &mut json.services {
-        service.verdict = Verdict::for_service(service, &status.vips).level.name().to_owned();
+        service.verdict =
+            ServiceHealth::for_service(service, &status.vips).severity.name().to_owned();
         let sorry = service.sorry.iter_mut().flat_map(|sorry| &mut sorry.real_servers);
         for real_server in service.real_servers.iter_mut().chain(sorry) {
-            real_server.intended = Some(service_health::is_intended(real_server));
+            real_server.intended = Some(service_health::is_in_intended_state(real_server));
         }
     }
     json

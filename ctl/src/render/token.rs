@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::{CreateTokenResponse, Token};
 use super::Align::{Left, Right};
 use super::{format_columns, or_dash, time};
 
-pub(crate) fn table(tokens: &[Token]) -> String {
+pub(crate) fn render_table(tokens: &[Token]) -> String {
     let rows: Vec<[String; 7]> = tokens
         .iter()
         .map(|token| {
@@ -56,7 +56,7 @@ mod tests {
             from: String::new(),
             author: "local/lvs-1".into(),
         };
-        insta::assert_snapshot!(table(std::slice::from_ref(&token)), @r"
+        insta::assert_snapshot!(render_table(std::slice::from_ref(&token)), @r"
         TOKEN     ROLES                 USES  EXPIRES               NAMES  FROM  CREATED BY
         aqcd2mzw  director, realserver     3  2025-12-31T23:59:59Z  lvs-*  -     local/lvs-1
         ");

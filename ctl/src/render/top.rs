@@ -14,23 +14,23 @@ use super::{status, time};
 use lvsmesh_proto::json::Timed;
 use rows::{Column, Row};
 
-/// Number of samples kept for the graph, which is more than a terminal is wide.
+/// Number of samples kept for the graph. It exceeds any likely terminal width, so the graph can fill the screen.
 const MAX_SAMPLES: usize = 500;
 /// Maximum number of problems on the screen. `lvsctl status` lists all of them.
-const MAX_CONCERNS: usize = 5;
+const MAX_SHOWN_PROBLEMS: usize = 5;
 
 /// State of the interactive screen: display settings and sample history.
 #[derive(Debug, Default)]
 pub(crate) struct View {
-    latest: Option<Box<WatchTrafficResponse>>,
+    latest_sample: Option<Box<WatchTrafficResponse>>,
     is_disconnected: bool,
     sort_column: Column,
-    is_reversed: bool,
+    is_sort_reversed: bool,
     /// Whether to show the real servers of all services in one list instead of a tree.
     is_list_mode: bool,
     scroll_offset: usize,
     /// Samples of `(Unix time in ms, new connections per second)`, oldest first.
-    rates: VecDeque<(u64, u64)>,
+    connection_rates: VecDeque<(u64, u64)>,
     /// Events in which the VIPs moved or were lost.
     failovers: Vec<Event>,
 }
@@ -40,11 +40,11 @@ impl View {
     pub(crate) fn update(&mut self, sample: Option<Box<WatchTrafficResponse>>) {
         self.is_disconnected = sample.is_none();
         let Some(sample) = sample else { return };
-        if self.rates.len() == MAX_SAMPLES {
-            self.rates.pop_front();
+        if self.connection_rates.len() == MAX_SAMPLES {
+            self.connection_rates.pop_front();
         }
-        self.rates
-            .push_back((sample.unix_ms, total_connection_rate(&sample).connections_per_second));
+        self.connection_rates
+            .push_back((sample.unix_ms, sum_connection_rates(&sample).connections_per_second));
         let failovers = sample.events.iter().filter(|event| event.kind.starts_with("vips-"));
         for event in failovers {
             // After a reconnect, the new agent repeats earlier events.
@@ -54,15 +54,15 @@ impl View {
         }
         let excess = self.failovers.len().saturating_sub(MAX_SAMPLES);
         drop(self.failovers.drain(..excess));
-        self.latest = Some(sample);
+        self.latest_sample = Some(sample);
     }
 
     pub(crate) fn shift_sort_column(&mut self, offset: isize) {
         self.sort_column = self.sort_column.shifted(offset);
     }
 
-    pub(crate) fn toggle_reverse(&mut self) {
-        self.is_reversed = !self.is_reversed;
+    pub(crate) fn toggle_sort_order(&mut self) {
+        self.is_sort_reversed = !self.is_sort_reversed;
     }
 
     pub(crate) fn toggle_list_mode(&mut self) {
@@ -81,10 +81,10 @@ impl View {
         colours: bool,
     ) -> Vec<String> {
         let paint = |line: &StyledLine| line.render(width, colours);
-        let Some(sample) = &self.latest else {
+        let Some(sample) = &self.latest_sample else {
             return vec![sanitize_and_truncate("connecting to the fleet", width)];
         };
-        let mut lines = header_lines(sample, MAX_CONCERNS);
+        let mut lines = header_lines(sample, MAX_SHOWN_PROBLEMS);
         if self.is_disconnected {
             lines.insert(
                 0,
@@ -97,7 +97,7 @@ impl View {
             }),
         );
         lines.extend(
-            graph::render_graph(&self.rates, &self.failovers, width)
+            graph::render_graph(&self.connection_rates, &self.failovers, width)
                 .into_iter()
                 .map(StyledLine::plain),
         );
@@ -105,8 +105,10 @@ impl View {
         let key_help = "q quit   < > sort by   R reverse   t list or tree   ↑ ↓ scroll";
         let max_rows = height.saturating_sub(lines.len() + 2);
         let rows = match self.is_list_mode {
-            true => rows::list_rows(sample, self.sort_column, self.is_reversed),
-            false => rows::tree_rows(sample, self.sort_column, self.is_reversed, Some(max_rows)),
+            true => rows::list_rows(sample, self.sort_column, self.is_sort_reversed),
+            false => {
+                rows::tree_rows(sample, self.sort_column, self.is_sort_reversed, Some(max_rows))
+            }
         };
         self.scroll_offset = self.scroll_offset.min(rows.len().saturating_sub(max_rows));
         lines.push(StyledLine::heading(rows::heading_line(&rows, Some(self.sort_column))));
@@ -121,7 +123,7 @@ impl View {
 }
 
 /// Renders a complete sample as plain text, for a pipe or a file.
-pub(crate) fn plain_report(sample: &WatchTrafficResponse) -> String {
+pub(crate) fn render_plain_text(sample: &WatchTrafficResponse) -> String {
     let rows = rows::tree_rows(sample, Column::default(), false, None);
     let mut lines = header_lines(sample, usize::MAX);
     lines.push(StyledLine::plain(String::new()));
@@ -174,7 +176,7 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
     lines
 }
 
-fn total_connection_rate(sample: &WatchTrafficResponse) -> Traffic {
+fn sum_connection_rates(sample: &WatchTrafficResponse) -> Traffic {
     let mut sum = Traffic::default();
     for traffic in sample.services.iter().filter_map(|service| service.traffic.as_ref()) {
         sum.connections_per_second += traffic.connections_per_second;
@@ -211,7 +213,7 @@ impl StyledLine {
 
     fn for_row(row: &Row, rows: &[Row]) -> Self {
         let text = row.format_line(rows);
-        match row.rank {
+        match row.health_rank {
             0 => Self::error(text),
             1 => Self::warning(text),
             _ => Self::plain(text),
@@ -246,7 +248,7 @@ pub(crate) struct Json<'a> {
 pub(crate) fn json(sample: &WatchTrafficResponse) -> Json<'_> {
     Json {
         unix_ms: sample.unix_ms,
-        status: sample.status.as_ref().map(status::json),
+        status: sample.status.as_ref().map(status::with_missing_fields_filled),
         services: &sample.services,
         directors: &sample.directors,
         events: sample.events.iter().map(Event::timed).collect(),

@@ -6,7 +6,7 @@ use super::Align::{Left, Right};
 use super::{format_columns, time};
 
 /// Renders one row per step, indented below its parent, then notes on missing nodes and clock offsets.
-pub(crate) fn table(trace: &TraceResponse) -> String {
+pub(crate) fn render_trace(trace: &TraceResponse) -> String {
     let TraceResponse { revision, trace_id, begun_unix_us, steps, nodes } = trace;
     let mut text =
         format!("revision {revision}  {}  trace {trace_id}\n", time(begun_unix_us / 1000));
@@ -102,7 +102,7 @@ mod tests {
                 node("rs-1", "request timed out", 0, 0),
             ],
         };
-        insta::assert_snapshot!(table(&trace), @r"
+        insta::assert_snapshot!(render_trace(&trace), @r"
         revision 12  2026-03-01T12:00:00Z  trace 4bf92f3577b34da6a3ce929d0e0e4736
         AT MS  TOOK MS  NODE   WHAT
           0.0     14.2  lvs-1  api.apply

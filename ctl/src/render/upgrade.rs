@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::Align::{Left, Right};
 use super::format_columns;
 
-pub(crate) fn table(status: &GetUpgradeResponse) -> String {
+pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
     let GetUpgradeResponse { cluster_version, latest, nodes, pending } = status;
     let row = |node: &NodeVersion| {
         let state = match node.error.as_str() {
@@ -98,6 +98,6 @@ available after finalizing to 4:
 
 next: upgrade or start lvs-2, rs-1, then run `lvsctl upgrade finalize`
 ";
-        assert_eq!(table(&status), expected);
+        assert_eq!(render_upgrade_status(&status), expected);
     }
 }

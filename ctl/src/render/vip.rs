@@ -11,37 +11,42 @@ use super::vip_holder::{format_holder, format_lease};
 use super::{format_columns, or_dash, routed_vips};
 use fencing::{
     describe_failback, describe_failover_time, describe_fences, describe_no_quorum,
-    describe_split_brain, resolve_policy,
+    describe_split_brain, resolve_no_quorum_policy,
 };
 
 /// A VIP group's desired configuration and observed status.
-pub(crate) type Group<'a> = (&'a Vip, &'a VipStatus);
+pub(crate) type GroupWithStatus<'a> = (&'a Vip, &'a VipStatus);
 
 /// Pairs the document's VIP groups with their status: all groups, or only `name`. Skips groups without a status.
 pub(crate) fn select_groups<'a>(
     document: &'a Document,
     status: &'a StatusResponse,
     name: Option<&str>,
-) -> Vec<Group<'a>> {
+) -> Vec<GroupWithStatus<'a>> {
     let wanted = document.vips.iter().filter(|vip| name.is_none_or(|name| vip.name == name));
     let find_status =
         |vip: &'a Vip| status.vips.iter().find(|find_status| find_status.name == vip.name);
     wanted.filter_map(|vip| Some((vip, find_status(vip)?))).collect()
 }
 
-fn arp_responder(attach: Attach) -> &'static str {
+fn arp_responder_label(attach: Attach) -> &'static str {
     match attach {
         Attach::Responder => "agent",
         Attach::Address | Attach::Routed => "kernel",
     }
 }
 
-pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Group<'_>]) -> String {
+pub(crate) fn render_vip_status(
+    document: &Document,
+    status: &StatusResponse,
+    groups: &[GroupWithStatus<'_>],
+) -> String {
     if groups.is_empty() {
         return "the document has no VIP group\n".to_owned();
     }
-    let routed = routed_vips::table(groups.iter().map(|(_, observed)| *observed));
-    let groups: Vec<&Group<'_>> = groups.iter().filter(|(vip, _)| !vip.is_routed()).collect();
+    let routed = routed_vips::render_table(groups.iter().map(|(_, observed)| *observed));
+    let groups: Vec<&GroupWithStatus<'_>> =
+        groups.iter().filter(|(vip, _)| !vip.is_routed()).collect();
     if groups.is_empty() {
         return routed;
     }
@@ -53,7 +58,7 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
                 format_holder(observed),
                 observed.epoch.to_string(),
                 format_lease(observed),
-                arp_responder(vip.attach).to_owned(),
+                arp_responder_label(vip.attach).to_owned(),
                 or_dash(&observed.also_on.join(", ")),
             ]
         })
@@ -67,7 +72,7 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
         ("ALSO ON", Left),
     ];
     let mut text = format_columns(headings, &rows, "");
-    let (resolved, _) = resolve_policy(document.fleet.no_quorum, status);
+    let (resolved, _) = resolve_no_quorum_policy(document.fleet.no_quorum, status);
     for (vip, observed) in groups {
         let split_brain = describe_split_brain(vip.attach, observed.gated, resolved);
         let fences = describe_fences(vip.attach, observed);
@@ -109,23 +114,29 @@ pub(crate) struct GroupJson<'a> {
     status: &'a VipStatus,
     attach: &'static str,
     fences: Vec<String>,
+    /// For each kind of holder failure, how long two machines may both answer for the VIP.
     overlap: Vec<&'static str>,
     no_quorum: &'static str,
+    /// Guarantees of the `no_quorum` policy, as sentences.
     without_quorum: Vec<String>,
 }
 
 pub(crate) fn json<'a>(
     document: &Document,
     status: &StatusResponse,
-    groups: &[Group<'a>],
+    groups: &[GroupWithStatus<'a>],
 ) -> Json<'a> {
     let policy = document.fleet.no_quorum;
-    let group = |(vip, observed): &Group<'a>| GroupJson {
+    let group = |(vip, observed): &GroupWithStatus<'a>| GroupJson {
         status: observed,
         attach: vip.attach.name(),
         fences: describe_fences(vip.attach, observed),
-        overlap: describe_split_brain(vip.attach, observed.gated, resolve_policy(policy, status).0)
-            .to_vec(),
+        overlap: describe_split_brain(
+            vip.attach,
+            observed.gated,
+            resolve_no_quorum_policy(policy, status).0,
+        )
+        .to_vec(),
         no_quorum: policy.name(),
         without_quorum: if vip.is_routed() {
             vec!["all directors announce the route with a lower preference (spare) and keep forwarding".to_owned()]

@@ -3,7 +3,7 @@
 use lvsmesh_proto::internal::status::FailbackCondition;
 use lvsmesh_proto::v1::{FailbackStatus, VipStatus};
 
-/// Returns `false` only if the group is held without a lease. An empty `authority` counts as leased.
+/// Whether the VIP group is held under a lease. Also true if the status does not report how the group is held.
 pub(super) fn is_leased(vip: &VipStatus) -> bool {
     vip.authority.is_empty() || vip.has_lease()
 }

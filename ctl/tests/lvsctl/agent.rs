@@ -32,18 +32,17 @@ pub(super) enum Behaviour {
 #[derive(Clone, Debug, Default)]
 pub(super) struct MockAgent {
     pub(super) behaviour: Behaviour,
-    pub(super) recorded: Arc<Mutex<Recorded>>,
+    pub(super) recorded: Arc<Mutex<RecordedRequests>>,
 }
 
-/// The requests that the mock agent has received.
 #[derive(Debug, Default)]
-pub(super) struct Recorded {
+pub(super) struct RecordedRequests {
     pub(super) call_count: u32,
     pub(super) traceparent: Option<String>,
     pub(super) last_apply: Option<v1::ApplyRequest>,
     /// Confirmation window of the last apply, or 0 if it needed no confirmation.
     pub(super) confirm_within_ms: u64,
-    pub(super) zeroed: Vec<Option<v1::IpvsService>>,
+    pub(super) zeroed_services: Vec<Option<v1::IpvsService>>,
 }
 
 impl MockAgent {
@@ -105,7 +104,7 @@ impl Control for MockAgent {
         self.respond(request, v1::ApplyOnTrialResponse { change, trial }).await
     }
 
-    /// `rs-2` is too old to compute a plan.
+    /// Responds with a plan in which node `rs-2` is too old to report its operations.
     async fn plan(
         &self,
         request: Request<v1::PlanRequest>,
@@ -420,7 +419,7 @@ impl Control for MockAgent {
         request: Request<v1::ZeroIpvsRequest>,
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
         let message = request.get_ref().clone();
-        self.recorded.lock().unwrap().zeroed.push(message.service);
+        self.recorded.lock().unwrap().zeroed_services.push(message.service);
         self.respond(request, v1::ZeroIpvsResponse { node: message.node }).await
     }
 
@@ -646,7 +645,7 @@ pub(super) async fn serve(agent: MockAgent, tls: Option<ServerTlsConfig>) -> Soc
     address
 }
 
-pub(super) async fn start_agent(behaviour: Behaviour) -> (String, Arc<Mutex<Recorded>>) {
+pub(super) async fn start_agent(behaviour: Behaviour) -> (String, Arc<Mutex<RecordedRequests>>) {
     let agent = MockAgent { behaviour, ..MockAgent::default() };
     let recorded = Arc::clone(&agent.recorded);
     (serve(agent, None).await.to_string(), recorded)

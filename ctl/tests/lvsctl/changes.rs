@@ -6,7 +6,7 @@ use crate::agent::{Behaviour, start_agent};
 use crate::{DOCUMENT, run_lvsctl, write_temp_file};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn confirm_within_prints_rollback_deadline_and_confirm_succeeds() {
+async fn apply_with_confirm_within_prints_rollback_deadline_and_can_be_confirmed() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     let lvsctl = async |arguments: &[&str]| {
@@ -31,7 +31,7 @@ async fn confirm_within_prints_rollback_deadline_and_confirm_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plan_lists_operations_and_lint_and_simulate_work_offline() {
+async fn plan_queries_the_agent_but_lint_and_simulate_do_not() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     let lvsctl = async |arguments: &[&str]| {
@@ -78,7 +78,7 @@ async fn plan_lists_operations_and_lint_and_simulate_work_offline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn single_service_is_set_added_and_removed() {
+async fn service_subcommands_submit_the_edited_document() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     let lvsctl = async |arguments: &[&str]| {
@@ -116,7 +116,7 @@ async fn single_service_is_set_added_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_keeps_real_server_until_connections_can_be_counted() {
+async fn apply_with_drain_times_out_at_weight_0_when_connections_cannot_be_counted() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let lvsctl = async |arguments: &[&str]| {
         run_lvsctl(&[&["--insecure", "--endpoint", &agent], arguments].concat()).await

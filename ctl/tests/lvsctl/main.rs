@@ -182,7 +182,7 @@ async fn status_without_quorum_is_printed_and_exits_with_6() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edit_realserver_set_diff_and_rollback_use_current_document() {
+async fn editing_commands_are_based_on_the_agents_current_document() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let connection = ["--insecure", "--endpoint", &agent];
     let (_directory, path) = write_temp_file(DOCUMENT);
@@ -266,7 +266,7 @@ async fn doctor_reports_outdated_and_unreachable_nodes_as_findings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unconfirmed_change_is_not_retried_on_another_agent() {
+async fn change_is_not_retried_on_another_agent_when_its_commit_is_uncertain() {
     let unconfirmed = ("lvsmesh-reason", b"unconfirmed".to_vec());
     let (partitioned, recorded) =
         start_agent(failing_with(Code::Unavailable, "not confirmed", unconfirmed)).await;
@@ -429,7 +429,7 @@ async fn traceparent_is_propagated_to_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ipvs_conns_joins_chunks_and_all_queries_every_director() {
+async fn ipvs_subcommands_query_the_named_node_or_all_directors() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let connection = ["--insecure", "--endpoint", &agent];
     let lvsctl = async |more: &[&str]| run_lvsctl(&[&connection[..], more].concat()).await;
@@ -463,7 +463,7 @@ TCP 14:59  ESTABLISHED 192.0.2.9:2        192.0.2.1:80       192.0.2.3:80
     let all = lvsctl(&["ipvs", "zero", "--node", "lvs-1"]).await;
     assert_eq!(all.code, 0, "{}", all.stderr);
     let mark = v1::IpvsService { mark: 7, ..Default::default() };
-    assert_eq!(recorded.lock().unwrap().zeroed, [Some(mark.clone()), Some(mark), None]);
+    assert_eq!(recorded.lock().unwrap().zeroed_services, [Some(mark.clone()), Some(mark), None]);
     for invalid in [["-t", "www:80"], ["-f", "0"]] {
         let refused = lvsctl(&[&["ipvs", "zero"], &invalid[..]].concat()).await;
         assert_eq!(refused.code, 2, "{}", refused.stderr);
@@ -592,7 +592,7 @@ async fn import_and_export_of_files_work_without_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn import_kernel_fetches_table_and_rejects_empty_one() {
+async fn import_kernel_fails_when_the_nodes_ipvs_table_is_empty() {
     let (agent, _) = start_agent(Behaviour::Healthy).await;
     let arguments = ["--insecure", "--endpoint", &agent, "import", "kernel", "--node", "lvs-1"];
     let imported = run_lvsctl(&[&arguments[..], &["--vip-interface", "eth0"]].concat()).await;

@@ -99,7 +99,8 @@ fn field_paths(value: &Value, prefix: &str) -> Vec<String> {
     }
 }
 
-/// Runs the previous release with `arguments`, and adds its unrecorded JSON fields below `line` in the file `list`.
+/// Runs the previous lvsctl release with `arguments`. JSON fields in its output that the file `list` lacks are inserted
+/// there below the command `line`.
 async fn record_new_fields(list: &Path, line: &str, arguments: &[&str]) {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous/lvsctl");
     let mut command = tokio::process::Command::new(program);

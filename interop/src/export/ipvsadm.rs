@@ -42,7 +42,7 @@ pub fn export(document: &Document) -> Exported {
     Exported { text, notes }
 }
 
-/// Returns the IPVS table that the planner computes for a holder that is not also a real server.
+/// Returns the desired IPVS table of a director that holds the VIPs and is not itself a real server.
 pub fn table(document: &Document) -> Table {
     let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
     let director = Candidate {

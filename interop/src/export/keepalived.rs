@@ -223,7 +223,7 @@ impl Writer {
         let priority_offset = u8::try_from(rank).unwrap_or(u8::MAX);
         let (vrrp, name) = (&vip.vrrp, quote_if_needed(self.instance_name(&vip.name)));
         let priority = self
-            .agent
+            .agent_file
             .track
             .priority
             .unwrap_or(vrrp.priority.saturating_sub(priority_offset).max(1));

@@ -15,7 +15,7 @@ use super::intermediate_model::{Draft, Entry, Group};
 use super::object_names;
 use super::report::Report;
 use super::statement_results::Outcomes;
-use document_builder::{BuilderIndex, BuiltDocument, VipOrigin};
+use document_builder::{BuilderIndex, BuiltDocument, VipStatementIds};
 use drop_invalid_objects::drop_invalid_objects;
 use split_vip_groups::{GroupPart, split_group};
 
@@ -137,7 +137,7 @@ fn build_vips_and_services(
     let mut builder_index = BuilderIndex::default();
     let mut groups_with_vrids: Vec<Group> = groups.clone();
     for group in groups {
-        for (index, GroupPart { addresses, excluded }) in
+        for (index, GroupPart { addresses, excluded_count }) in
             split_group(&group).into_iter().enumerate()
         {
             let mut vrrp = group.vrrp.clone();
@@ -157,7 +157,7 @@ fn build_vips_and_services(
                     vrrp.vrid
                 ));
             }
-            let (total, advertised) = (addresses.len(), addresses.len() - excluded);
+            let (total, advertised) = (addresses.len(), addresses.len() - excluded_count);
             if addresses[advertised..].iter().any(|(address, _)| !group.excluded.contains(address))
             {
                 report.remark(format!(
@@ -168,7 +168,7 @@ fn build_vips_and_services(
             let vip = Vip {
                 name: object_names::unique_name(&group.name, "vip", &mut vip_names),
                 addresses: addresses.iter().map(|&(address, _)| address).collect(),
-                excluded,
+                excluded: excluded_count,
                 interface: group.interface.clone(),
                 attach: Attach::default(),
                 preference: group.preference.clone(),
@@ -185,9 +185,9 @@ fn build_vips_and_services(
                 rules: if index == 0 { group.rules.clone() } else { Vec::new() },
                 vrrp,
             };
-            built.vip_origins.push(VipOrigin {
-                group: group.origin,
-                addresses: addresses.iter().map(|&(_, origin)| origin).collect(),
+            built.vip_statement_ids.push(VipStatementIds {
+                group_statement_id: group.origin,
+                address_statement_ids: addresses.iter().map(|&(_, origin)| origin).collect(),
             });
             built.add_services(&vip, &by_address, &mut builder_index);
             built.document.vips.push(vip);

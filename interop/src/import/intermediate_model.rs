@@ -21,13 +21,13 @@ pub struct Group {
     pub name: String,
     pub interface: String,
     pub vrrp: Vrrp,
-    /// Each address with the ID of its statement.
+    /// The group's addresses, each with the ID of the input statement that lists it.
     pub addresses: Vec<(IpAddr, usize)>,
     /// The subset of `addresses` that adverts omit.
     pub excluded: BTreeSet<IpAddr>,
     /// Prefix lengths by address. May include addresses of other groups.
     pub prefixes: BTreeMap<IpAddr, u8>,
-    /// Whether `interface` may lack an address of its own, because keepalived sent no adverts on it.
+    /// Whether `interface` may have no IP address of its own. Set if keepalived sent no adverts on that interface.
     pub unnumbered: bool,
     pub routes: Vec<VipRoute>,
     pub rules: Vec<VipRule>,
@@ -71,7 +71,7 @@ pub struct Entry {
     pub pool: Pool,
     /// ID of the statement that defines the service.
     pub origin: usize,
-    /// ID of the statement with the address or fwmark. Differs from `origin` for a `virtual_server_group` member.
+    /// ID of the statement that lists the address or fwmark: the `virtual_server`, or a `virtual_server_group` line.
     pub listen: usize,
     /// Statement ID of each real server, in the pool's order.
     pub real_servers: Vec<usize>,

@@ -19,7 +19,7 @@ use super::statement_results::Outcomes;
 pub(crate) struct ServiceRow {
     pub key: ServiceKey,
     pub spec: ServiceSpec,
-    pub origin: usize,
+    pub line_number: usize,
     pub destinations: Vec<(SocketAddr, Destination, usize)>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn build_draft(rows: &[ServiceRow], outcomes: &mut Outcomes) -> Draft
 }
 
 fn row_to_entry(row: &ServiceRow, outcomes: &mut Outcomes) -> Option<Entry> {
-    let ServiceRow { key, spec, origin, destinations } = row;
+    let ServiceRow { key, spec, line_number, destinations } = row;
     let (address, listen) = match *key {
         ServiceKey::Address { protocol, address, port } => {
             (Some(address), Listen::Port { protocol, port })
@@ -108,12 +108,12 @@ fn row_to_entry(row: &ServiceRow, outcomes: &mut Outcomes) -> Option<Entry> {
         ..Service::new("", "", 0, "")
     };
     let pool = Pool::new("", real_servers);
-    let (origin, listen) = (*origin, *origin);
+    let (origin, listen) = (*line_number, *line_number);
     Some(Entry { address, ipv6, service, pool, origin, listen, real_servers: origins, sorry: None })
 }
 
 fn skip_service(row: &ServiceRow, reason: &str, outcomes: &mut Outcomes) {
-    outcomes.mark_unsupported(row.origin, reason);
+    outcomes.mark_unsupported(row.line_number, reason);
     for (_, _, origin) in &row.destinations {
         outcomes.mark_unsupported(*origin, format!("its service was skipped: {reason}"));
     }

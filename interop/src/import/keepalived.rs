@@ -75,8 +75,12 @@ pub fn import(
     let positions = SourcePositions::from_trees(&trees);
     agent_configs::track_local_real_servers(&mut directors, &mut outcomes);
     let checks = agent_configs::name_check_scripts(&mut directors);
-    let draft =
-        merge_director_configs::merge(&mut directors, &positions, &mut outcomes, &mut report);
+    let draft = merge_director_configs::merge_into_draft(
+        &mut directors,
+        &positions,
+        &mut outcomes,
+        &mut report,
+    );
     let document = assemble(draft, settings, &mut outcomes, &mut report);
     report.prepend_remarks(behaviour_differences::keepalived_remarks(&directors, &document));
     for nodes in &trees {
@@ -94,7 +98,7 @@ pub fn import(
         .behaviour_changes()
         .into_iter()
         .map(|(id, note)| format!("{}: {note}", positions.describe(id)));
-    report.prepend_differences(
+    report.prepend_behaviour_differences(
         super::behaviour_differences::conflicting_preferences_remark(&document)
             .into_iter()
             .chain(differences)
@@ -108,7 +112,7 @@ pub fn import(
 /// Adds every statement to the report. Its outcome is the one recorded in `outcomes`, else its keyword's default, else
 /// `Unknown`.
 ///
-/// `inherited` is the enclosing block's outcome, which applies unless the statement's own is at least as severe.
+/// A statement gets `inherited`, the outcome of its enclosing block, if that is more severe than its own.
 /// `skipped_block` is the outermost enclosing block that was not imported.
 fn report_statements(
     nodes: &[Node],
@@ -133,7 +137,7 @@ fn report_statements(
             BlockContent::Keywords(_) | BlockContent::NoBlock | BlockContent::List => String::new(),
         };
         let default_outcome = match (keyword, content) {
-            (Some(keyword), _) => (keyword.outcome, keyword.note),
+            (Some(keyword), _) => (keyword.default_outcome, keyword.note),
             (None, BlockContent::List) => (Outcome::Taken, ""),
             (None, BlockContent::NoBlock) => (Outcome::Unknown, "unexpected block"),
             (None, BlockContent::Keywords(_)) => (Outcome::Unknown, unknown_note.as_str()),
@@ -170,7 +174,7 @@ fn report_statements(
         if !node.has_block {
             continue;
         }
-        let child_content = keyword.map_or(BlockContent::List, |keyword| keyword.content);
+        let child_content = keyword.map_or(BlockContent::List, |keyword| keyword.block_content);
         let parent_note = format!("belongs to line {}", node.place.line);
         let child_outcome = match child_content {
             // List items are not keywords, so they share the list's outcome and note.

@@ -63,10 +63,10 @@ fn format_rule(service: &v1::IpvsService, destination: Option<&v1::IpvsDestinati
     }
 }
 
-/// Converts a service. `origin` and `destination_lines` are line numbers in the report. Errors are one line long.
+/// Converts a service. `line_number` and `destination_lines` are line numbers in the report. Errors are one line long.
 pub(super) fn service_to_row(
     service: &v1::IpvsService,
-    origin: usize,
+    line_number: usize,
     destination_lines: &[usize],
 ) -> Result<ServiceRow, String> {
     let key = parse_service_key(service)?;
@@ -82,7 +82,7 @@ pub(super) fn service_to_row(
         let (socket_addr, parsed) = parse_destination(destination)?;
         destinations.push((socket_addr, parsed, line));
     }
-    Ok(ServiceRow { key, spec, origin, destinations })
+    Ok(ServiceRow { key, spec, line_number, destinations })
 }
 
 fn parse_service_key(service: &v1::IpvsService) -> Result<ServiceKey, String> {

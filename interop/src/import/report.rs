@@ -103,7 +103,8 @@ pub struct Report {
     pub lines: Vec<Line>,
     /// Remarks on the whole import, most important first.
     pub remarks: Vec<String>,
-    /// Whether a remark warns that the choice of holder, a health check result or a script call may differ.
+    /// Whether lvsmesh may behave differently from the imported setup in holder election, health checks or script
+    /// calls.
     pub differs: bool,
 }
 
@@ -139,7 +140,7 @@ impl Report {
     }
 
     /// Inserts remarks on differences in behaviour before the existing remarks, and sets `differs` if there are any.
-    pub fn prepend_differences(&mut self, differences: Vec<String>) {
+    pub fn prepend_behaviour_differences(&mut self, differences: Vec<String>) {
         self.differs |= !differences.is_empty();
         self.prepend_remarks(differences.iter().map(|text| format!("behaves differently: {text}")));
     }

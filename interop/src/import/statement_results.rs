@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::report::Outcome;
 
-/// Outcomes that override a keyword's default, by statement ID, and the first statement ID of each behaviour change.
+/// Import results: the outcome and note by statement ID, and the first statement ID of each behaviour-change note.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes(BTreeMap<usize, (Outcome, String)>, BTreeMap<String, usize>);
 
@@ -27,7 +27,8 @@ impl Outcomes {
         self.set(id, Outcome::Changed, note);
     }
 
-    /// Records a change that may affect the choice of holder, a health check result or a script call.
+    /// Records that lvsmesh differs from statement `id` in a way that may affect holder election, health checks or
+    /// scripts.
     pub fn mark_behaviour_change(&mut self, id: usize, note: impl Into<String>) {
         let note = note.into();
         self.1.entry(note.clone()).or_insert(id);

@@ -7,7 +7,7 @@ pub enum Rule {
     Command(String),
     /// A command that clears the table (`-C`).
     Clear,
-    /// An error message: the line has a host or port name that may resolve differently on each machine.
+    /// The line has a host or port name that may resolve differently on each machine. Holds the error message.
     Named(String),
 }
 

@@ -18,7 +18,7 @@ impl Report {
     }
 
     pub fn lead_differences(&mut self, differences: Vec<String>) {
-        self.prepend_differences(differences);
+        self.prepend_behaviour_differences(differences);
     }
 
     pub fn lead_losses(&mut self) {

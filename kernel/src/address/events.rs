@@ -42,12 +42,14 @@ pub enum Event {
 pub struct Events {
     socket: TokioSocket,
     names_by_index: BTreeMap<u32, String>,
-    pending: VecDeque<Event>,
+    pending_events: VecDeque<Event>,
 }
 
 impl std::fmt::Debug for Events {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Events").field("pending", &self.pending.len()).finish_non_exhaustive()
+        f.debug_struct("Events")
+            .field("pending", &self.pending_events.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -78,7 +80,7 @@ impl Events {
             .iter()
             .map(|interface| (interface.index(), interface.name().to_string_lossy().into_owned()))
             .collect();
-        Ok(Self { socket, names_by_index, pending: VecDeque::new() })
+        Ok(Self { socket, names_by_index, pending_events: VecDeque::new() })
     }
 
     /// Waits for the next change. Cancel safe.
@@ -88,7 +90,7 @@ impl Events {
     /// If the socket fails. The caller must then subscribe again.
     pub async fn next(&mut self) -> Result<Event, KernelError> {
         loop {
-            if let Some(event) = self.pending.pop_front() {
+            if let Some(event) = self.pending_events.pop_front() {
                 return Ok(event);
             }
             match self.socket.recv_from_full().await {
@@ -125,8 +127,8 @@ impl Events {
                 Err(_) => break,
             }
         }
-        self.pending.clear();
-        self.pending.push_back(Event::Resync);
+        self.pending_events.clear();
+        self.pending_events.push_back(Event::Resync);
     }
 
     /// Queues the events of a datagram, which may hold several messages.
@@ -134,7 +136,7 @@ impl Events {
         while !datagram.is_empty() {
             // An unparsable message could have reported any change.
             let Ok(message) = NetlinkMessage::<RouteNetlinkMessage>::deserialize(datagram) else {
-                self.pending.push_back(Event::Resync);
+                self.pending_events.push_back(Event::Resync);
                 return;
             };
             let length = usize::try_from(message.header.length).unwrap_or(usize::MAX);
@@ -173,6 +175,6 @@ impl Events {
             _ => return,
         };
         // An incomplete message still shows that something changed.
-        self.pending.push_back(event.unwrap_or(Event::Resync));
+        self.pending_events.push_back(event.unwrap_or(Event::Resync));
     }
 }

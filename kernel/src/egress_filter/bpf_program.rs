@@ -121,70 +121,70 @@ enum Label {
 #[derive(Default)]
 struct Assembler {
     code: Vec<Instruction>,
-    labels: BTreeMap<Label, usize>,
-    jumps: Vec<(usize, Label)>,
+    label_positions: BTreeMap<Label, usize>,
+    unresolved_jumps: Vec<(usize, Label)>,
 }
 
 impl Assembler {
-    fn push(&mut self, code: u8, dst: u8, src: u8, offset: i16, imm: i32) {
+    fn emit(&mut self, code: u8, dst: u8, src: u8, offset: i16, imm: i32) {
         self.code.push(Instruction { code, dst, src, offset, imm });
     }
 
-    fn set(&mut self, register: u8, value: i32) {
-        self.push(MOV_IMM, register, 0, 0, value);
+    fn emit_set_register(&mut self, register: u8, value: i32) {
+        self.emit(MOV_IMM, register, 0, 0, value);
     }
 
-    fn jump(&mut self, code: u8, (left, right): (u8, u8), value: i32, label: Label) {
-        self.jumps.push((self.code.len(), label));
-        self.push(code, left, right, 0, value);
+    fn emit_jump(&mut self, code: u8, (left, right): (u8, u8), value: i32, label: Label) {
+        self.unresolved_jumps.push((self.code.len(), label));
+        self.emit(code, left, right, 0, value);
     }
 
     fn bind_label(&mut self, label: Label) {
-        self.labels.insert(label, self.code.len());
+        self.label_positions.insert(label, self.code.len());
     }
 
     /// Emits a read of `length` bytes into [`READ_BUFFER`], from [`BASE`] plus the offset in r2. A packet that is too
     /// short passes, because it claims nothing.
-    fn read_at(&mut self, length: i32) {
-        self.push(MOV_REG, 1, PACKET, 0, 0);
-        self.push(ADD_REG, 2, BASE, 0, 0);
-        self.push(MOV_REG, 3, STACK, 0, 0);
-        self.push(ADD_IMM, 3, 0, 0, READ_BUFFER.into());
-        self.set(4, length);
-        self.push(MOV_REG, 5, START, 0, 0);
-        self.push(CALL, 0, 0, 0, LOAD_BYTES_RELATIVE);
-        self.jump(JNE_IMM, (0, 0), 0, Label::Pass);
+    fn emit_packet_read_at_r2(&mut self, length: i32) {
+        self.emit(MOV_REG, 1, PACKET, 0, 0);
+        self.emit(ADD_REG, 2, BASE, 0, 0);
+        self.emit(MOV_REG, 3, STACK, 0, 0);
+        self.emit(ADD_IMM, 3, 0, 0, READ_BUFFER.into());
+        self.emit_set_register(4, length);
+        self.emit(MOV_REG, 5, START, 0, 0);
+        self.emit(CALL, 0, 0, 0, LOAD_BYTES_RELATIVE);
+        self.emit_jump(JNE_IMM, (0, 0), 0, Label::Pass);
     }
 
-    fn read(&mut self, offset: i32, length: i32) {
-        self.set(2, offset);
-        self.read_at(length);
+    fn emit_packet_read(&mut self, offset: i32, length: i32) {
+        self.emit_set_register(2, offset);
+        self.emit_packet_read_at_r2(length);
     }
 
     /// Emits a copy of the read buffer to `offset` in the key's body.
-    fn store_in_key(&mut self, offset: i16) {
-        self.push(LOAD_WORD, 1, STACK, READ_BUFFER, 0);
-        self.push(STORE_WORD, STACK, 1, KEY_BODY + offset, 0);
+    fn emit_copy_to_key(&mut self, offset: i16) {
+        self.emit(LOAD_WORD, 1, STACK, READ_BUFFER, 0);
+        self.emit(STORE_WORD, STACK, 1, KEY_BODY + offset, 0);
     }
 
-    fn store_key_kind(&mut self, kind: KeyKind) {
-        self.push(STORE_IMM_DOUBLE, STACK, 0, KEY, kind.tag());
+    fn emit_store_key_kind(&mut self, kind: KeyKind) {
+        self.emit(STORE_IMM_DOUBLE, STACK, 0, KEY, kind.tag());
     }
 
     /// Emits a lookup of the key at stack offset `key_offset`. On a miss the packet passes. On a hit r0 points to the
     /// value.
-    fn lookup(&mut self, map: BorrowedFd<'_>, key_offset: i16) {
-        self.push(LOAD_FD, 1, BPF_PSEUDO_MAP_FD, 0, map.as_raw_fd());
-        self.push(0, 0, 0, 0, 0);
-        self.push(MOV_REG, 2, STACK, 0, 0);
-        self.push(ADD_IMM, 2, 0, 0, key_offset.into());
-        self.push(CALL, 0, 0, 0, MAP_LOOKUP);
-        self.jump(JEQ_IMM, (0, 0), 0, Label::Pass);
+    fn emit_map_lookup(&mut self, map: BorrowedFd<'_>, key_offset: i16) {
+        self.emit(LOAD_FD, 1, BPF_PSEUDO_MAP_FD, 0, map.as_raw_fd());
+        self.emit(0, 0, 0, 0, 0);
+        self.emit(MOV_REG, 2, STACK, 0, 0);
+        self.emit(ADD_IMM, 2, 0, 0, key_offset.into());
+        self.emit(CALL, 0, 0, 0, MAP_LOOKUP);
+        self.emit_jump(JEQ_IMM, (0, 0), 0, Label::Pass);
     }
 
     fn finish(mut self) -> Vec<Instruction> {
-        for (jump_index, label) in self.jumps {
-            let target = self.labels[&label];
+        for (jump_index, label) in self.unresolved_jumps {
+            let target = self.label_positions[&label];
             // Jumps are relative to the next instruction. The program is far shorter than the maximum jump.
             let distance =
                 i64::try_from(target).unwrap_or(0) - i64::try_from(jump_index).unwrap_or(0) - 1;
@@ -207,129 +207,129 @@ fn skb_protocol(ethertype: u16) -> i32 {
 /// except priority-0 adverts.
 pub(super) fn assemble(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Instruction> {
     let mut asm = Assembler::default();
-    asm.push(MOV_REG, PACKET, 1, 0, 0);
+    asm.emit(MOV_REG, PACKET, 1, 0, 0);
     // A forwarded packet is not a claim by this machine. Nearly all packets are forwarded, and pass without a call.
-    asm.push(LOAD_WORD, 1, PACKET, SKB_INGRESS_IFINDEX, 0);
-    asm.jump(JNE_IMM, (1, 0), 0, Label::Pass);
-    asm.push(LOAD_WORD, SAVED, PACKET, SKB_PROTOCOL, 0);
+    asm.emit(LOAD_WORD, 1, PACKET, SKB_INGRESS_IFINDEX, 0);
+    asm.emit_jump(JNE_IMM, (1, 0), 0, Label::Pass);
+    asm.emit(LOAD_WORD, SAVED, PACKET, SKB_PROTOCOL, 0);
 
     // Parse the Ethernet header here. For a frame from a packet socket, the kernel assumes that the network header
     // starts after `hard_header_len` (`packet_snd`). That is 18 on a VLAN interface without tag offload
     // (`vlan_dev_init`), but the frame has a 14-byte header and is tagged later.
-    asm.set(BASE, 0);
-    asm.push(STORE_IMM_WORD, STACK, 0, READ_BUFFER, -1);
-    asm.set(START, FROM_LINK_HEADER);
-    asm.read(12, 2);
-    asm.push(LOAD_HALF, 1, STACK, READ_BUFFER, 0);
-    asm.jump(JNE_REG, (1, SAVED), 0, Label::NoEthernet);
-    asm.set(BASE, 14);
+    asm.emit_set_register(BASE, 0);
+    asm.emit(STORE_IMM_WORD, STACK, 0, READ_BUFFER, -1);
+    asm.emit_set_register(START, FROM_LINK_HEADER);
+    asm.emit_packet_read(12, 2);
+    asm.emit(LOAD_HALF, 1, STACK, READ_BUFFER, 0);
+    asm.emit_jump(JNE_REG, (1, SAVED), 0, Label::NoEthernet);
+    asm.emit_set_register(BASE, 14);
     // With `reorder_hdr off`, the frame already has its VLAN tag.
-    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x8100), Label::VlanTagged);
-    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x88a8), Label::VlanTagged);
-    asm.jump(JUMP, (0, 0), 0, Label::Network);
+    asm.emit_jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x8100), Label::VlanTagged);
+    asm.emit_jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x88a8), Label::VlanTagged);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Network);
     asm.bind_label(Label::VlanTagged);
-    asm.read(2, 2);
-    asm.push(LOAD_HALF, SAVED, STACK, READ_BUFFER, 0);
-    asm.set(BASE, 18);
-    asm.jump(JUMP, (0, 0), 0, Label::Network);
+    asm.emit_packet_read(2, 2);
+    asm.emit(LOAD_HALF, SAVED, STACK, READ_BUFFER, 0);
+    asm.emit_set_register(BASE, 18);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Network);
     asm.bind_label(Label::NoEthernet);
-    asm.set(START, FROM_NETWORK_HEADER);
+    asm.emit_set_register(START, FROM_NETWORK_HEADER);
 
     asm.bind_label(Label::Network);
-    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x0806), Label::Arp);
-    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x0800), Label::Ipv4);
-    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x86dd), Label::Ipv6);
-    asm.jump(JUMP, (0, 0), 0, Label::Pass);
+    asm.emit_jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x0806), Label::Arp);
+    asm.emit_jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x0800), Label::Ipv4);
+    asm.emit_jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x86dd), Label::Ipv6);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Pass);
 
     // The sender's protocol address, of an ARP packet for Ethernet and IPv4.
     asm.bind_label(Label::Arp);
-    asm.store_key_kind(KeyKind::Ipv4);
-    asm.push(STORE_IMM_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
-    asm.push(STORE_IMM_WORD, STACK, 0, KEY_BODY + 4, 0);
-    asm.read(14, 4);
-    asm.jump(JUMP, (0, 0), 0, Label::FirstWord);
+    asm.emit_store_key_kind(KeyKind::Ipv4);
+    asm.emit(STORE_IMM_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
+    asm.emit(STORE_IMM_WORD, STACK, 0, KEY_BODY + 4, 0);
+    asm.emit_packet_read(14, 4);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::FirstWord);
 
     asm.bind_label(Label::Ipv6);
-    asm.read(6, 1);
-    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
-    asm.jump(JEQ_IMM, (1, 0), 58, Label::Neighbour);
-    asm.jump(JEQ_IMM, (1, 0), 112, Label::VrrpV6);
-    asm.jump(JUMP, (0, 0), 0, Label::Pass);
+    asm.emit_packet_read(6, 1);
+    asm.emit(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.emit_jump(JEQ_IMM, (1, 0), 58, Label::Neighbour);
+    asm.emit_jump(JEQ_IMM, (1, 0), 112, Label::VrrpV6);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Pass);
 
     // Linux puts no extension header before neighbour discovery messages, and the agent never sends one.
     asm.bind_label(Label::Neighbour);
-    asm.store_key_kind(KeyKind::Ipv6);
-    asm.read(40, 1);
-    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
-    asm.jump(JEQ_IMM, (1, 0), 136, Label::TargetAddress);
-    asm.jump(JEQ_IMM, (1, 0), 135, Label::SourceAddress);
-    asm.jump(JUMP, (0, 0), 0, Label::Pass);
+    asm.emit_store_key_kind(KeyKind::Ipv6);
+    asm.emit_packet_read(40, 1);
+    asm.emit(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.emit_jump(JEQ_IMM, (1, 0), 136, Label::TargetAddress);
+    asm.emit_jump(JEQ_IMM, (1, 0), 135, Label::SourceAddress);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Pass);
     asm.bind_label(Label::TargetAddress);
-    asm.set(SAVED, 48);
-    asm.jump(JUMP, (0, 0), 0, Label::Address);
+    asm.emit_set_register(SAVED, 48);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Address);
     asm.bind_label(Label::SourceAddress);
-    asm.set(SAVED, 8);
+    asm.emit_set_register(SAVED, 8);
     asm.bind_label(Label::Address);
-    asm.push(ADD_REG, BASE, SAVED, 0, 0);
+    asm.emit(ADD_REG, BASE, SAVED, 0, 0);
     for offset in [12, 8, 4] {
-        asm.read(offset.into(), 4);
-        asm.store_in_key(offset);
+        asm.emit_packet_read(offset.into(), 4);
+        asm.emit_copy_to_key(offset);
     }
-    asm.read(0, 4);
+    asm.emit_packet_read(0, 4);
     // An address in fe80::/10 is link-local, so its key includes the interface index.
-    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
-    asm.jump(JNE_IMM, (1, 0), 0xfe, Label::FirstWord);
-    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER + 1, 0);
-    asm.push(AND, 1, 0, 0, 0xc0);
-    asm.jump(JNE_IMM, (1, 0), 0x80, Label::FirstWord);
-    asm.push(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
-    asm.push(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
+    asm.emit(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.emit_jump(JNE_IMM, (1, 0), 0xfe, Label::FirstWord);
+    asm.emit(LOAD_BYTE, 1, STACK, READ_BUFFER + 1, 0);
+    asm.emit(AND, 1, 0, 0, 0xc0);
+    asm.emit_jump(JNE_IMM, (1, 0), 0x80, Label::FirstWord);
+    asm.emit(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
+    asm.emit(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
     asm.bind_label(Label::FirstWord);
-    asm.store_in_key(0);
-    asm.jump(JUMP, (0, 0), 0, Label::Lookup);
+    asm.emit_copy_to_key(0);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Lookup);
 
     asm.bind_label(Label::Ipv4);
-    asm.read(9, 1);
-    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
-    asm.jump(JNE_IMM, (1, 0), 112, Label::Pass);
-    asm.store_key_kind(KeyKind::Router);
-    asm.read(0, 1);
-    asm.push(LOAD_BYTE, 2, STACK, READ_BUFFER, 0);
-    asm.push(AND, 2, 0, 0, 0x0f);
-    asm.push(SHIFT_LEFT, 2, 0, 0, 2);
-    asm.read_at(4);
-    asm.jump(JUMP, (0, 0), 0, Label::Vrrp);
+    asm.emit_packet_read(9, 1);
+    asm.emit(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.emit_jump(JNE_IMM, (1, 0), 112, Label::Pass);
+    asm.emit_store_key_kind(KeyKind::Router);
+    asm.emit_packet_read(0, 1);
+    asm.emit(LOAD_BYTE, 2, STACK, READ_BUFFER, 0);
+    asm.emit(AND, 2, 0, 0, 0x0f);
+    asm.emit(SHIFT_LEFT, 2, 0, 0, 2);
+    asm.emit_packet_read_at_r2(4);
+    asm.emit_jump(JUMP, (0, 0), 0, Label::Vrrp);
 
     asm.bind_label(Label::VrrpV6);
-    asm.store_key_kind(KeyKind::RouterV6);
-    asm.read(40, 4);
+    asm.emit_store_key_kind(KeyKind::RouterV6);
+    asm.emit_packet_read(40, 4);
 
     // The VRRP header starts with version and type, VRID, priority and address count.
     asm.bind_label(Label::Vrrp);
-    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER + 2, 0);
-    asm.jump(JEQ_IMM, (1, 0), 0, Label::Pass);
-    asm.push(STORE_IMM_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
-    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER + 1, 0);
-    asm.push(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
-    asm.push(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
-    asm.push(STORE_WORD, STACK, 1, KEY_BODY, 0);
+    asm.emit(LOAD_BYTE, 1, STACK, READ_BUFFER + 2, 0);
+    asm.emit_jump(JEQ_IMM, (1, 0), 0, Label::Pass);
+    asm.emit(STORE_IMM_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
+    asm.emit(LOAD_BYTE, 1, STACK, READ_BUFFER + 1, 0);
+    asm.emit(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
+    asm.emit(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
+    asm.emit(STORE_WORD, STACK, 1, KEY_BODY, 0);
 
     asm.bind_label(Label::Lookup);
-    asm.lookup(guarded, KEY);
-    asm.push(LOAD_WORD, 1, 0, 0, 0);
-    asm.push(STORE_WORD, STACK, 1, READ_BUFFER, 0);
-    asm.lookup(slots, READ_BUFFER);
-    asm.push(MOV_REG, SAVED, 0, 0, 0);
-    asm.push(CALL, 0, 0, 0, KTIME_GET_BOOT_NS);
-    asm.push(LOAD_DOUBLE, 1, SAVED, 0, 0);
-    asm.jump(JLT_REG, (0, 1), 0, Label::Pass);
-    asm.set(1, 1);
-    asm.push(ADD_ATOMIC, SAVED, 1, 8, 0);
-    asm.set(0, DROP);
-    asm.push(EXIT, 0, 0, 0, 0);
+    asm.emit_map_lookup(guarded, KEY);
+    asm.emit(LOAD_WORD, 1, 0, 0, 0);
+    asm.emit(STORE_WORD, STACK, 1, READ_BUFFER, 0);
+    asm.emit_map_lookup(slots, READ_BUFFER);
+    asm.emit(MOV_REG, SAVED, 0, 0, 0);
+    asm.emit(CALL, 0, 0, 0, KTIME_GET_BOOT_NS);
+    asm.emit(LOAD_DOUBLE, 1, SAVED, 0, 0);
+    asm.emit_jump(JLT_REG, (0, 1), 0, Label::Pass);
+    asm.emit_set_register(1, 1);
+    asm.emit(ADD_ATOMIC, SAVED, 1, 8, 0);
+    asm.emit_set_register(0, DROP);
+    asm.emit(EXIT, 0, 0, 0, 0);
 
     asm.bind_label(Label::Pass);
-    asm.set(0, PASS);
-    asm.push(EXIT, 0, 0, 0, 0);
+    asm.emit_set_register(0, PASS);
+    asm.emit(EXIT, 0, 0, 0, 0);
     asm.finish()
 }

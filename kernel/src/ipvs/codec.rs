@@ -89,14 +89,14 @@ pub(super) fn encode_service(key: ServiceKey, spec: Option<&ServiceSpec>) -> Att
     let mut inner = Vec::new();
     match key {
         ServiceKey::Address { protocol, address, port } => {
-            inner.push(attribute(SVC_AF, &address_family(address.is_ipv6()).to_ne_bytes()));
-            inner.push(attribute(SVC_PROTOCOL, &u16::from(protocol.number()).to_ne_bytes()));
-            inner.push(attribute(SVC_ADDR, &nf_inet_addr(address)));
-            inner.push(attribute(SVC_PORT, &port.to_be_bytes()));
+            inner.push(encode_attribute(SVC_AF, &address_family(address.is_ipv6()).to_ne_bytes()));
+            inner.push(encode_attribute(SVC_PROTOCOL, &u16::from(protocol.number()).to_ne_bytes()));
+            inner.push(encode_attribute(SVC_ADDR, &nf_inet_addr(address)));
+            inner.push(encode_attribute(SVC_PORT, &port.to_be_bytes()));
         }
         ServiceKey::Mark { ipv6, mark } => {
-            inner.push(attribute(SVC_AF, &address_family(ipv6).to_ne_bytes()));
-            inner.push(attribute(SVC_FWMARK, &mark.to_ne_bytes()));
+            inner.push(encode_attribute(SVC_AF, &address_family(ipv6).to_ne_bytes()));
+            inner.push(encode_attribute(SVC_FWMARK, &mark.to_ne_bytes()));
         }
     }
     if let Some(spec) = spec {
@@ -105,15 +105,15 @@ pub(super) fn encode_service(key: ServiceKey, spec: Option<&ServiceSpec>) -> Att
         flags[..4].copy_from_slice(&(spec.flags & !HASHED).to_ne_bytes());
         flags[4..].copy_from_slice(&(!HASHED).to_ne_bytes());
 
-        inner.push(attribute(SVC_SCHED_NAME, &nul_terminated(&spec.scheduler)));
+        inner.push(encode_attribute(SVC_SCHED_NAME, &nul_terminated(&spec.scheduler)));
         if let Some(engine) = &spec.engine {
-            inner.push(attribute(SVC_PE_NAME, &nul_terminated(engine)));
+            inner.push(encode_attribute(SVC_PE_NAME, &nul_terminated(engine)));
         }
-        inner.push(attribute(SVC_FLAGS, &flags));
-        inner.push(attribute(SVC_TIMEOUT, &spec.timeout.to_ne_bytes()));
-        inner.push(attribute(SVC_NETMASK, &encode_netmask(key, spec.netmask)));
+        inner.push(encode_attribute(SVC_FLAGS, &flags));
+        inner.push(encode_attribute(SVC_TIMEOUT, &spec.timeout.to_ne_bytes()));
+        inner.push(encode_attribute(SVC_NETMASK, &encode_netmask(key, spec.netmask)));
     }
-    [nest(CMD_ATTR_SERVICE, inner)].into_iter().collect()
+    [encode_nested_attribute(CMD_ATTR_SERVICE, inner)].into_iter().collect()
 }
 
 /// Encodes a destination's service key and address, and its settings if `settings` is given.
@@ -123,15 +123,16 @@ pub(super) fn encode_destination(
     settings: Option<&Destination>,
 ) -> Attributes {
     let mut inner = vec![
-        attribute(DEST_ADDR, &nf_inet_addr(real.ip())),
-        attribute(DEST_PORT, &real.port().to_be_bytes()),
-        attribute(DEST_ADDR_FAMILY, &address_family(real.is_ipv6()).to_ne_bytes()),
+        encode_attribute(DEST_ADDR, &nf_inet_addr(real.ip())),
+        encode_attribute(DEST_PORT, &real.port().to_be_bytes()),
+        encode_attribute(DEST_ADDR_FAMILY, &address_family(real.is_ipv6()).to_ne_bytes()),
     ];
     if let Some(settings) = settings {
-        inner.push(attribute(DEST_FWD_METHOD, &encode_method(settings.method).to_ne_bytes()));
-        inner.push(attribute(DEST_WEIGHT, &settings.weight.to_ne_bytes()));
-        inner.push(attribute(DEST_U_THRESH, &settings.upper.to_ne_bytes()));
-        inner.push(attribute(DEST_L_THRESH, &settings.lower.to_ne_bytes()));
+        inner
+            .push(encode_attribute(DEST_FWD_METHOD, &encode_method(settings.method).to_ne_bytes()));
+        inner.push(encode_attribute(DEST_WEIGHT, &settings.weight.to_ne_bytes()));
+        inner.push(encode_attribute(DEST_U_THRESH, &settings.upper.to_ne_bytes()));
+        inner.push(encode_attribute(DEST_L_THRESH, &settings.lower.to_ne_bytes()));
         if let Method::Tunnel(encapsulation) = settings.method {
             let (kind, port, checksum) = match encapsulation {
                 Encapsulation::Ipip => (TUNNEL_IPIP, 0, TunnelChecksum::None),
@@ -143,12 +144,12 @@ pub(super) fn encode_destination(
                 TunnelChecksum::Csum => TUNNEL_CSUM,
                 TunnelChecksum::Remcsum => TUNNEL_REMCSUM,
             };
-            inner.push(attribute(DEST_TUN_TYPE, &[kind]));
-            inner.push(attribute(DEST_TUN_PORT, &port.to_be_bytes()));
-            inner.push(attribute(DEST_TUN_FLAGS, &flags.to_ne_bytes()));
+            inner.push(encode_attribute(DEST_TUN_TYPE, &[kind]));
+            inner.push(encode_attribute(DEST_TUN_PORT, &port.to_be_bytes()));
+            inner.push(encode_attribute(DEST_TUN_FLAGS, &flags.to_ne_bytes()));
         }
     }
-    [encode_service(key, None), nest(CMD_ATTR_DEST, inner)].into_iter().collect()
+    [encode_service(key, None), encode_nested_attribute(CMD_ATTR_DEST, inner)].into_iter().collect()
 }
 
 /// Decodes a service. Returns `None` for a protocol that [`ServiceKey`] cannot represent. Neither ipvsadm nor
@@ -156,7 +157,7 @@ pub(super) fn encode_destination(
 pub(super) fn decode_service(
     response: &Attributes,
 ) -> Result<Option<(ServiceKey, ServiceSpec, Statistics)>, Malformed> {
-    let service = Fields::nested(response, CMD_ATTR_SERVICE, "IPVS_CMD_ATTR_SERVICE")?;
+    let service = Fields::parse_nested(response, CMD_ATTR_SERVICE, "IPVS_CMD_ATTR_SERVICE")?;
     let ipv6 = is_ipv6(service.u16(SVC_AF, "IPVS_SVC_ATTR_AF")?)?;
 
     let key = if let Some(bytes) = service.get(SVC_FWMARK) {
@@ -206,7 +207,7 @@ pub(super) fn decode_destination(
     key: ServiceKey,
     response: &Attributes,
 ) -> Result<(SocketAddr, Destination, Counters, Statistics), Malformed> {
-    let fields = Fields::nested(response, CMD_ATTR_DEST, "IPVS_CMD_ATTR_DEST")?;
+    let fields = Fields::parse_nested(response, CMD_ATTR_DEST, "IPVS_CMD_ATTR_DEST")?;
     let ipv6 = match fields.get(DEST_ADDR_FAMILY) {
         Some(bytes) => is_ipv6(u16::from_ne_bytes(to_array(bytes, "IPVS_DEST_ATTR_ADDR_FAMILY")?))?,
         // Before Linux 3.18 a destination always had its service's address family.
@@ -345,7 +346,7 @@ const NESTED: u16 = 0x8000;
 /// `NLA_TYPE_MASK`: the type without its two flags.
 const TYPE_MASK: u16 = 0x3fff;
 
-pub(super) fn attribute(kind: u16, value: &[u8]) -> Attributes {
+pub(super) fn encode_attribute(kind: u16, value: &[u8]) -> Attributes {
     let length = ATTRIBUTE_HEADER_LEN + value.len();
     let mut bytes = Vec::with_capacity(length.next_multiple_of(4));
     let length_field = u16::try_from(length).expect("no value that is sent has 64 KiB");
@@ -356,8 +357,8 @@ pub(super) fn attribute(kind: u16, value: &[u8]) -> Attributes {
     Attributes(bytes)
 }
 
-fn nest(kind: u16, inner: Vec<Attributes>) -> Attributes {
-    attribute(kind | NESTED, inner.into_iter().collect::<Attributes>().as_bytes())
+fn encode_nested_attribute(kind: u16, inner: Vec<Attributes>) -> Attributes {
+    encode_attribute(kind | NESTED, inner.into_iter().collect::<Attributes>().as_bytes())
 }
 
 impl Attributes {
@@ -415,7 +416,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Parses the attributes nested in the attribute `kind` of `outer`.
-    fn nested(outer: &'a Attributes, kind: u16, name: &str) -> Result<Self, Malformed> {
+    fn parse_nested(outer: &'a Attributes, kind: u16, name: &str) -> Result<Self, Malformed> {
         let outer = Self::parse(outer.as_bytes(), "the response")?;
         Self::parse(outer.require(kind, name)?, name)
     }

@@ -93,7 +93,7 @@ impl Iterator for Connections {
                 self.is_finished = true;
                 None
             }
-            Ok(_) => Some(parse(&line).ok_or_else(|| KernelError::Malformed {
+            Ok(_) => Some(parse_connection_line(&line).ok_or_else(|| KernelError::Malformed {
                 operation: OPERATION,
                 object: OBJECT.to_owned(),
                 detail: format!("the line `{}`", line.trim_end()),
@@ -109,7 +109,7 @@ impl Iterator for Connections {
 /// Parses a line of `ip_vs_conn_seq_show` (net/netfilter/ipvs/ip_vs_conn.c). The space-separated fields are the
 /// protocol, three addresses with ports, the state, the seconds to expiry, and optionally a persistence engine's name
 /// and data. All numbers except the seconds are hexadecimal.
-fn parse(line: &str) -> Option<Connection> {
+fn parse_connection_line(line: &str) -> Option<Connection> {
     let mut fields = line.split_ascii_whitespace();
     let protocol = fields.next()?.to_owned();
     let mut next_endpoint = || {
@@ -133,7 +133,10 @@ fn parse(line: &str) -> Option<Connection> {
 /// Parses a line of `ip_vs_conn_sync_seq_show`, which has the origin before the seconds to expiry.
 fn parse_with_origin(line: &str) -> Option<(Connection, bool)> {
     let synced = line.contains(" SYNC ");
-    Some((parse(&line.replacen(if synced { " SYNC " } else { " LOCAL " }, " ", 1))?, synced))
+    Some((
+        parse_connection_line(&line.replacen(if synced { " SYNC " } else { " LOCAL " }, " ", 1))?,
+        synced,
+    ))
 }
 
 /// Parses an IPv4 address as eight hex digits in network order, or an uncompressed IPv6 address.
@@ -189,31 +192,34 @@ mod tests {
               C0A80303 0000 NONE              4\n", mark),
         ];
         for (line, connection) in cases {
-            assert_eq!(parse(line), Some(connection), "{line}");
+            assert_eq!(parse_connection_line(line), Some(connection), "{line}");
         }
     }
 
     #[test]
-    fn the_origin_marks_synced_connections() {
+    fn origin_column_identifies_connections_synced_from_another_director() {
         let line = |origin: &str| {
             format!("TCP C0A80301 A4D2 C0A80364 0050 C0A80303 0050 SYN_RECV    {origin:6}      59")
         };
         for (origin, synced) in [("LOCAL", false), ("SYNC", true)] {
-            assert_eq!(parse_with_origin(&line(origin)), Some((parse(&line("")).unwrap(), synced)));
+            assert_eq!(
+                parse_with_origin(&line(origin)),
+                Some((parse_connection_line(&line("")).unwrap(), synced))
+            );
         }
     }
 
     #[test]
     fn truncated_or_invalid_line_is_rejected() {
         let valid_line = "TCP C0A80301 A4D2 C0A80364 0050 C0A80303 0050 ESTABLISHED 899";
-        assert!(parse(valid_line).is_some());
+        assert!(parse_connection_line(valid_line).is_some());
         let fields: Vec<_> = valid_line.split(' ').collect();
         for count in 0..fields.len() {
-            assert_eq!(parse(&fields[..count].join(" ")), None, "{count} words");
+            assert_eq!(parse_connection_line(&fields[..count].join(" ")), None, "{count} words");
         }
         for wrong in ["x", "2001:db8", "C0A8030101"] {
             let line = valid_line.replacen("C0A80301", wrong, 1);
-            assert_eq!(parse(&line), None, "{line}");
+            assert_eq!(parse_connection_line(&line), None, "{line}");
         }
     }
 }

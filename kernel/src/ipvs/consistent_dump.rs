@@ -22,7 +22,7 @@ pub(super) async fn dump_consistently<K: Ord, V>(
         let dump = socket.dump(request).await?;
         let entries = dump.entries.iter().filter_map(|entry| decode(entry).transpose());
         let current = entries.collect::<Result<BTreeMap<K, V>, Malformed>>()?;
-        if is_complete(&current, dump.parts, previous.as_ref()) {
+        if is_dump_complete(&current, dump.datagram_count, previous.as_ref()) {
             return Ok(current);
         }
         previous = Some(current);
@@ -30,8 +30,8 @@ pub(super) async fn dump_consistently<K: Ord, V>(
     Err(Failure::InconsistentDump)
 }
 
-/// Whether the dump cannot have skipped an entry. The table does not change while the kernel builds one part.
-fn is_complete<K: Ord, V>(
+/// Whether a netlink dump skipped no entry: it fitted in one datagram, or has every key of the `previous` dump.
+fn is_dump_complete<K: Ord, V>(
     current: &BTreeMap<K, V>,
     parts: usize,
     previous: Option<&BTreeMap<K, V>>,
@@ -70,26 +70,26 @@ mod tests {
             !incomplete.contains_key(&2) && table.contains(&2),
             "it is there and was not listed"
         );
-        assert!(!is_complete(&incomplete, parts, None));
+        assert!(!is_dump_complete(&incomplete, parts, None));
 
         let (next, parts) = simulate_dump(&mut table, 2, |_| ());
-        assert!(!is_complete(&next, parts, Some(&incomplete)), "1 was removed meanwhile");
+        assert!(!is_dump_complete(&next, parts, Some(&incomplete)), "1 was removed meanwhile");
         let (last, parts) = simulate_dump(&mut table, 2, |_| ());
-        assert!(is_complete(&last, parts, Some(&next)));
+        assert!(is_dump_complete(&last, parts, Some(&next)));
         assert!(last.into_keys().eq([0, 2, 3, 4, 5]));
     }
 
     #[test]
-    fn single_part_or_growing_dump_is_complete() {
+    fn dump_is_complete_when_it_has_one_part_or_all_previous_entries() {
         let mut table: Vec<u32> = (0..4).collect();
         let (all, parts) = simulate_dump(&mut table, 4, |table| table.truncate(3));
-        assert!(is_complete(&all, parts, None));
+        assert!(is_dump_complete(&all, parts, None));
         let (all, _) = simulate_dump(&mut table, 2, |_| ());
         let (grown, parts) = simulate_dump(&mut table, 2, |table| {
             if table.len() < 5 {
                 table.push(9);
             }
         });
-        assert!(is_complete(&grown, parts, Some(&all)));
+        assert!(is_dump_complete(&grown, parts, Some(&all)));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Responses are matched by sequence number, and responses to abandoned requests are skipped. A dump that the kernel
 //! flags as interrupted is never returned as complete. IPVS never sets that flag, so callers must check
-//! [`Dump::parts`].
+//! [`Dump::datagram_count`].
 //!
 //! Requests that return no data are batched in one datagram. The kernel handles them in order inside `send`
 //! (`netlink_rcv_skb`, net/netlink/af_netlink.c), and responds only to those that fail or request an ACK. Only the last
@@ -71,7 +71,7 @@ pub(super) enum Failure {
 pub(super) struct Dump {
     pub entries: Vec<Attributes>,
     /// Number of datagrams that carried entries. The dumped table may change between two datagrams.
-    pub parts: usize,
+    pub datagram_count: usize,
 }
 
 pub(super) struct Socket {
@@ -97,7 +97,7 @@ impl Socket {
 
     /// Sends a request and returns the responses. The list is empty if the kernel sends only an ACK.
     pub(super) async fn query(&mut self, request: &Request) -> Result<Vec<Attributes>, Failure> {
-        match self.exchange(request, NLM_F_REQUEST | NLM_F_ACK).await? {
+        match self.send_and_read_response(request, NLM_F_REQUEST | NLM_F_ACK).await? {
             Response::Complete(dump) => Ok(dump.entries),
             Response::Interrupted => Err(Failure::InconsistentDump),
         }
@@ -106,7 +106,7 @@ impl Socket {
     /// Sends a dump request, and retries if the dump is interrupted or a response is lost.
     pub(super) async fn dump(&mut self, request: &Request) -> Result<Dump, Failure> {
         for _ in 0..MAX_DUMP_ATTEMPTS {
-            match self.exchange(request, NLM_F_REQUEST | NLM_F_DUMP).await {
+            match self.send_and_read_response(request, NLM_F_REQUEST | NLM_F_DUMP).await {
                 Ok(Response::Complete(complete)) => return Ok(complete),
                 Ok(Response::Interrupted) | Err(Failure::Errno(Errno::ENOBUFS)) => {}
                 Err(failure) => return Err(failure),
@@ -144,7 +144,7 @@ impl Socket {
             let is_last = index + 1 == requests.len();
             self.sequence = self.sequence.wrapping_add(1);
             let flags = if is_last { NLM_F_REQUEST | NLM_F_ACK } else { NLM_F_REQUEST };
-            encode(&mut datagram, request, flags, self.sequence);
+            append_request(&mut datagram, request, flags, self.sequence);
         }
         self.send(&datagram).await?;
         loop {
@@ -166,10 +166,14 @@ impl Socket {
         }
     }
 
-    async fn exchange(&mut self, request: &Request, flags: u16) -> Result<Response, Failure> {
+    async fn send_and_read_response(
+        &mut self,
+        request: &Request,
+        flags: u16,
+    ) -> Result<Response, Failure> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut datagram = Vec::new();
-        encode(&mut datagram, request, flags, self.sequence);
+        append_request(&mut datagram, request, flags, self.sequence);
         let round_trip = async {
             self.send(&datagram).await?;
             self.read_response().await
@@ -179,7 +183,7 @@ impl Socket {
 
     /// Reads the complete response to the current sequence number.
     async fn read_response(&mut self) -> Result<Response, Failure> {
-        let mut dump = Dump { entries: Vec::new(), parts: 0 };
+        let mut dump = Dump { entries: Vec::new(), datagram_count: 0 };
         let mut interrupted = false;
         loop {
             self.receive().await?;
@@ -201,7 +205,7 @@ impl Socket {
                         return Ok(if interrupted {
                             Response::Interrupted
                         } else {
-                            dump.parts += usize::from(dump.entries.len() > previous_len);
+                            dump.datagram_count += usize::from(dump.entries.len() > previous_len);
                             Response::Complete(dump)
                         });
                     }
@@ -211,7 +215,7 @@ impl Socket {
                     },
                 }
             }
-            dump.parts += usize::from(dump.entries.len() > previous_len);
+            dump.datagram_count += usize::from(dump.entries.len() > previous_len);
         }
     }
 
@@ -240,7 +244,7 @@ enum Response {
     Interrupted,
 }
 
-fn encode(datagram: &mut Vec<u8>, request: &Request, flags: u16, sequence: u32) {
+fn append_request(datagram: &mut Vec<u8>, request: &Request, flags: u16, sequence: u32) {
     let attributes = request.attributes.as_bytes();
     let length = u32::try_from(NLMSG_HEADER_LEN + GENL_HEADER_LEN + attributes.len())
         .expect("no request has 4 GiB");

@@ -7,7 +7,6 @@
 /// so the *out* values stay 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// Connections scheduled.
     pub connections: u64,
     pub packets_in: u64,
     pub packets_out: u64,

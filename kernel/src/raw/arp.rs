@@ -106,7 +106,7 @@ const MAX_JUMP: usize = 255;
 
 /// Appends a test to `program` that accepts a frame if the four bytes at `offset` equal one of `values`. With more than
 /// [`MAX_JUMP`] values, the test accepts every frame.
-pub(super) fn accept_any_of(
+pub(super) fn append_accept_if_any_matches(
     mut program: Vec<SockFilter>,
     offset: u32,
     values: &[u32],
@@ -153,7 +153,12 @@ impl FrameListener {
     pub fn arp_from(ifindex: u32, addresses: &[Ipv4Addr]) -> Result<Self, KernelError> {
         let values: Vec<u32> = addresses.iter().copied().map(u32::from).collect();
         // The sender protocol address (RFC 826), after the Ethernet header.
-        Self::open(ifindex, ETH_P_ARP, "ARP", &accept_any_of(Vec::new(), 14 + 14, &values))
+        Self::open(
+            ifindex,
+            ETH_P_ARP,
+            "ARP",
+            &append_accept_if_any_matches(Vec::new(), 14 + 14, &values),
+        )
     }
 
     /// Opens the socket for neighbour advertisements (RFC 4861 §4.4) whose target matches one of `addresses` in its
@@ -177,7 +182,7 @@ impl FrameListener {
             SockFilter::new(JUMP_IF_EQUAL, 1, 0, 136),
             IGNORE,
         ];
-        let filter = accept_any_of(advertisement, target + 12, &values);
+        let filter = append_accept_if_any_matches(advertisement, target + 12, &values);
         Self::open(ifindex, ETH_P_IPV6, "neighbour advertisements", &filter)
     }
 

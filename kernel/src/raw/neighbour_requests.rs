@@ -39,7 +39,7 @@ const DROP_ALL: [SockFilter; 1] = [SockFilter::new(RET, 0, 0, 0)];
 #[derive(Debug)]
 pub struct NeighbourRequestSocket {
     socket: Socket,
-    address: SockAddr,
+    link_address: SockAddr,
     filter: Vec<SockFilter>,
     /// Keeps the interface in the addresses' solicited-node multicast groups.
     _multicast_membership: Option<Socket>,
@@ -95,7 +95,8 @@ impl NeighbourRequestSocket {
             );
             KernelError::from_io("open", object, &error)
         };
-        let address = link_address(ifindex, protocol).map_err(|errno| open_error(errno.into()))?;
+        let link_address =
+            link_address(ifindex, protocol).map_err(|errno| open_error(errno.into()))?;
         // Use protocol 0 and drop everything until `bind`, so that no frames from other interfaces are queued.
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking().cloexec(), None)
             .map_err(open_error)?;
@@ -107,8 +108,8 @@ impl NeighbourRequestSocket {
         socket.attach_filter(&DROP_ALL).map_err(open_error)?;
         let filter = if socket.attach_filter(&exact).is_ok() { exact } else { coarse };
         socket.attach_filter(&DROP_ALL).map_err(open_error)?;
-        socket.bind(&address).map_err(open_error)?;
-        Ok(Self { socket, address, filter, _multicast_membership: groups })
+        socket.bind(&link_address).map_err(open_error)?;
+        Ok(Self { socket, link_address, filter, _multicast_membership: groups })
     }
 
     /// Starts receiving requests. If the addresses do not fit in a filter, requests for other addresses are received
@@ -165,7 +166,7 @@ impl NeighbourRequestSocket {
     ///
     /// As for [`FrameSender::send`](super::FrameSender::send).
     pub fn send(&self, frame: &[u8]) -> Result<(), Errno> {
-        match self.socket.send_to(frame, &self.address) {
+        match self.socket.send_to(frame, &self.link_address) {
             Ok(_) => Ok(()),
             Err(error) => Err(to_errno(&error)),
         }
@@ -199,7 +200,7 @@ impl FilterBuilder {
         self.0.push(SockFilter::new(RET, 0, 0, 0));
     }
 
-    fn require(&mut self, code: u16, offset: u32, value: u32) {
+    fn drop_unless_equal(&mut self, code: u16, offset: u32, value: u32) {
         self.load(code, offset);
         self.0.push(SockFilter::new(JMP_JEQ, 1, 0, value));
         self.drop_packet();
@@ -235,15 +236,15 @@ impl FilterBuilder {
 /// Starts a filter for ARP requests (operation 1).
 fn match_arp_requests() -> FilterBuilder {
     let mut program = FilterBuilder::new();
-    program.require(LD_H_ABS, 20, 1);
+    program.drop_unless_equal(LD_H_ABS, 20, 1);
     program
 }
 
 /// Starts a filter for neighbour solicitations (ICMPv6 type 135, directly after the IPv6 header).
 fn match_solicitations() -> FilterBuilder {
     let mut program = FilterBuilder::new();
-    program.require(LD_B_ABS, 20, 58);
-    program.require(LD_B_ABS, 54, 135);
+    program.drop_unless_equal(LD_B_ABS, 20, 58);
+    program.drop_unless_equal(LD_B_ABS, 54, 135);
     program
 }
 

@@ -10,15 +10,15 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::{ETH_P_IPV6, link_address_with_mac, set_nodefrag};
 use crate::neighbour::Neighbour;
 
-/// Such a socket sends IP headers unchanged and receives nothing (raw(7)).
+/// Protocol of a raw socket that sends IP headers unchanged and receives nothing (raw(7)).
 const IPPROTO_RAW: i32 = 255;
 
 /// Non-blocking sockets that send complete IPv4 and IPv6 packets.
 #[derive(Debug)]
 pub struct PacketSender {
-    v4: Socket,
+    ipv4_socket: Socket,
     /// `None` on a kernel without IPv6.
-    v6: Option<Socket>,
+    ipv6_socket: Option<Socket>,
     packet_socket: Socket,
 }
 
@@ -36,12 +36,12 @@ impl PacketSender {
                 Some(Protocol::from(IPPROTO_RAW)),
             )
         };
-        let v4 = open_raw(Domain::IPV4)?;
+        let ipv4_socket = open_raw(Domain::IPV4)?;
         // The packets are addressed to local virtual services, so IPVS would otherwise schedule them to a real server
         // of its own choice.
-        set_nodefrag(v4.as_fd())?;
+        set_nodefrag(ipv4_socket.as_fd())?;
         let packet_socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking().cloexec(), None)?;
-        Ok(Self { v4, v6: open_raw(Domain::IPV6).ok(), packet_socket })
+        Ok(Self { ipv4_socket, ipv6_socket: open_raw(Domain::IPV6).ok(), packet_socket })
     }
 
     /// Sends a packet along the route to `host`. IPVS intercepts IPv6 packets for local virtual services, so use
@@ -53,9 +53,9 @@ impl PacketSender {
     /// the transmit queue is full.
     pub fn send(&self, host: IpAddr, packet: &[u8]) -> io::Result<()> {
         let socket = match host {
-            IpAddr::V4(_) => &self.v4,
+            IpAddr::V4(_) => &self.ipv4_socket,
             IpAddr::V6(_) => {
-                self.v6.as_ref().ok_or(io::Error::from(nix::errno::Errno::EAFNOSUPPORT))?
+                self.ipv6_socket.as_ref().ok_or(io::Error::from(nix::errno::Errno::EAFNOSUPPORT))?
             }
         };
         socket.send_to(packet, &SocketAddr::new(host, 0).into()).map(drop)

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use socket2::{Domain, SockFilter, SockRef, Socket, Type};
 use tokio::net::UdpSocket;
 
-use super::arp::{IGNORE, JUMP_IF_EQUAL, LOAD_WORD, accept_any_of};
+use super::arp::{IGNORE, JUMP_IF_EQUAL, LOAD_WORD, append_accept_if_any_matches};
 use super::{ETH_P_IP, ETH_P_IPV6, link_address};
 use crate::datagram_error_queue::receive;
 
@@ -74,5 +74,5 @@ fn build_filter(local_address: IpAddr, sources: &[IpAddr]) -> Vec<SockFilter> {
         IGNORE,
     ];
     let sources: Vec<u32> = sources.iter().map(low_32_bits).collect();
-    accept_any_of(destination_check, source, &sources)
+    append_accept_if_any_matches(destination_check, source, &sources)
 }

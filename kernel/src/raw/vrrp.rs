@@ -32,7 +32,7 @@ pub(super) const AGENT_ECN_MARK: u32 = 0x01;
 #[derive(Debug)]
 pub struct VrrpSocket {
     socket: Socket,
-    group: SockAddr,
+    multicast_group: SockAddr,
     source: Option<Ipv4Addr>,
     /// Whether `source` belongs to another interface.
     source_on_other_interface: bool,
@@ -47,7 +47,7 @@ pub struct Received<'a> {
     pub destination: IpAddr,
     /// TTL or hop limit. Any value but 255 shows that the packet crossed a router and may be spoofed.
     pub ttl: u8,
-    /// Whether the packet has the agents' ECN mark. Agents mark IPv6 packets since 0.3.0.
+    /// Whether the packet has the ECN mark that identifies an lvsmesh agent's adverts (for IPv6, since 0.3.0).
     pub marked: bool,
     /// The VRRP message, without the IP header.
     pub payload: &'a [u8],
@@ -99,7 +99,7 @@ impl VrrpSocket {
         })?;
         Ok(Self {
             socket,
-            group: SocketAddrV4::new(GROUP, 0).into(),
+            multicast_group: SocketAddrV4::new(GROUP, 0).into(),
             source,
             source_on_other_interface,
             ifindex,
@@ -116,7 +116,7 @@ impl VrrpSocket {
         if self.source_on_other_interface {
             return self.send_to(message, GROUP);
         }
-        match self.socket.send_to(message, &self.group) {
+        match self.socket.send_to(message, &self.multicast_group) {
             Ok(_) => Ok(()),
             Err(error) => Err(to_errno(&error)),
         }

@@ -21,11 +21,11 @@ pub const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
 #[derive(Debug)]
 pub struct VrrpSocketV6 {
     socket: Socket,
-    group: SockAddr,
+    multicast_group: SockAddr,
     ifindex: u32,
     /// Ancillary data buffer for the hop limit and destination, because a raw IPv6 socket does not deliver the IP
     /// header (RFC 3542 §3, §4).
-    control: Vec<u8>,
+    ancillary_buffer: Vec<u8>,
 }
 
 impl VrrpSocketV6 {
@@ -67,9 +67,9 @@ impl VrrpSocketV6 {
         })?;
         Ok(Self {
             socket,
-            group: SocketAddrV6::new(GROUP_V6, 0, 0, ifindex).into(),
+            multicast_group: SocketAddrV6::new(GROUP_V6, 0, 0, ifindex).into(),
             ifindex,
-            control: cmsg_space!(in6_pktinfo, i32, i32),
+            ancillary_buffer: cmsg_space!(in6_pktinfo, i32, i32),
         })
     }
 
@@ -79,7 +79,7 @@ impl VrrpSocketV6 {
     ///
     /// As for [`VrrpSocket::send`](super::VrrpSocket::send).
     pub fn send(&self, message: &[u8]) -> Result<(), Errno> {
-        match self.socket.send_to(message, &self.group) {
+        match self.socket.send_to(message, &self.multicast_group) {
             Ok(_) => Ok(()),
             Err(error) => Err(to_errno(&error)),
         }
@@ -111,7 +111,7 @@ impl VrrpSocketV6 {
         let (source, length) = loop {
             let mut parts = [IoSliceMut::new(buffer)];
             let descriptor = self.socket.as_raw_fd();
-            let control = Some(self.control.as_mut_slice());
+            let control = Some(self.ancillary_buffer.as_mut_slice());
             match recvmsg::<SockaddrIn6>(descriptor, &mut parts, control, MsgFlags::empty()) {
                 Ok(message) => {
                     for control in message.cmsgs()? {

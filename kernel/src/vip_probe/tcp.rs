@@ -31,7 +31,7 @@ const BUFFER_SIZES: [usize; 2] = [32 << 10, 16 << 10];
 pub struct Stream {
     interface: Interface,
     sockets: SocketSet<'static>,
-    socket: SocketHandle,
+    socket_handle: SocketHandle,
     device: ChannelDevice,
     started_at: Instant,
     timer: Pin<Box<Sleep>>,
@@ -63,11 +63,11 @@ impl Stream {
         let connected = socket.connect(interface.context(), to, local_address);
         connected.map_err(|error| io::Error::other(error.to_string()))?;
         let mut sockets = SocketSet::new(Vec::new());
-        let socket = sockets.add(socket);
+        let socket_handle = sockets.add(socket);
         let (started_at, timer) = (Instant::now(), Box::pin(sleep(Duration::ZERO)));
-        let mut stream = Self { interface, sockets, socket, device, started_at, timer };
+        let mut stream = Self { interface, sockets, socket_handle, device, started_at, timer };
         poll_fn(|context| {
-            stream.drive(context);
+            stream.poll_network(context);
             if let Some(send_error) = stream.device.send_error.take() {
                 return Poll::Ready(Err(send_error));
             }
@@ -94,7 +94,7 @@ impl Stream {
     }
 
     fn socket(&mut self) -> &mut Socket<'static> {
-        self.sockets.get_mut(self.socket)
+        self.sockets.get_mut(self.socket_handle)
     }
 
     fn poll_interface(&mut self) {
@@ -110,7 +110,7 @@ impl Stream {
     }
 
     /// Processes received packets, sends pending ones, and registers the waker for the next packet or timer.
-    fn drive(&mut self, context: &mut Context<'_>) {
+    fn poll_network(&mut self, context: &mut Context<'_>) {
         loop {
             while let Poll::Ready(Some(packet)) = self.device.channel.replies.poll_recv(context) {
                 self.device.rx_queue.push_back(packet);
@@ -129,7 +129,7 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.drive(context);
+        self.poll_network(context);
         if self.socket().may_recv() && !self.socket().can_recv() {
             return Poll::Pending;
         }
@@ -153,14 +153,14 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.drive(context);
+        self.poll_network(context);
         if self.socket().may_send() && !self.socket().can_send() {
             return Poll::Pending;
         }
         let Ok(length) = self.socket().send_slice(bytes) else {
             return Poll::Ready(Err(Errno::EPIPE.into()));
         };
-        self.drive(context);
+        self.poll_network(context);
         Poll::Ready(Ok(length))
     }
 
@@ -170,7 +170,7 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.socket().close();
-        self.drive(context);
+        self.poll_network(context);
         Poll::Ready(Ok(()))
     }
 }
@@ -231,7 +231,7 @@ impl TxToken for OutgoingPacket<'_> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, length: usize, write: F) -> R {
         let mut packet = vec![0; length];
         let written = write(&mut packet);
-        self.0.send_error = (self.0.channel.send)(&packet).err();
+        self.0.send_error = (self.0.channel.send_packet)(&packet).err();
         written
     }
 }

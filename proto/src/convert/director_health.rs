@@ -63,7 +63,7 @@ impl From<Fitness> for internal::Fitness {
     }
 }
 
-/// Failing tracked items and health check results are not set here, because they are in the enclosing message.
+/// Leaves the failing tracked items and the health check results unset, because the enclosing message has them.
 impl From<internal::Fitness> for Fitness {
     fn from(fitness: internal::Fitness) -> Self {
         Self {

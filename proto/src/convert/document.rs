@@ -50,7 +50,7 @@ impl TryFrom<v1::Document> for Document {
 }
 
 /// Decodes a document that was already validated before it was committed.
-pub(super) fn decode_committed(wire: &v1::Document) -> Result<Document, Refused> {
+pub(super) fn decode_committed_document(wire: &v1::Document) -> Result<Document, Refused> {
     document::decode_committed(&to_value(wire)).map_err(Refused)
 }
 

@@ -19,8 +19,8 @@ mod tokens;
 
 pub use entry::{Entry, decode_entry, encode_entry, encode_entry_at};
 pub use error::DecodeError;
-pub(crate) use legacy_snapshot::encode_excerpt;
-pub(crate) use snapshot::encode_snapshot_at;
+pub(crate) use legacy_snapshot::encode_legacy_snapshot;
+pub(crate) use snapshot::encode_snapshot_for_level;
 pub use snapshot::{decode_snapshot, encode_snapshot, uses_delta_history};
 pub use state_hash::hash_state;
 

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_texts_parse_and_unknown_ones_are_none() {
+    fn status_strings_parse_to_enums_or_to_none_when_unknown() {
         let raft_role =
             |text: &str| v1::NodeStatus { raft: text.into(), ..Default::default() }.raft_role();
         assert_eq!(raft_role("witness"), Some(RaftRole::Witness));

@@ -113,7 +113,7 @@ impl Row {
         Self { label: what.into(), rounds: Vec::new() }
     }
 
-    fn add(&mut self, round: Measurement) {
+    fn add_round(&mut self, round: Measurement) {
         println!(
             "  {}: dark {:.1} ms, lost {}, twice {}",
             self.label,
@@ -158,7 +158,7 @@ fn as_millis(duration: Duration) -> f64 {
 
 fn build_lab() -> Lab {
     // Double answers are counted and printed.
-    Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, KEEPALIVED_1, KEEPALIVED_2]).tolerating(&[
+    Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, KEEPALIVED_1, KEEPALIVED_2]).allow_double_answers(&[
         LVS_1.0,
         LVS_2.0,
         KEEPALIVED_1.0,
@@ -200,7 +200,7 @@ fn measure_event(
     // Ignore the last 50 probes, whose replies may still be in flight.
     let answered =
         observations.udp_replies.iter().filter(|answer| answer.question + 50 <= last).count();
-    let sent = mark.datagrams_until(last.saturating_sub(50));
+    let sent = mark.udp_probes_up_to(last.saturating_sub(50));
     Measurement {
         downtime: downtime(&observations),
         lost_datagrams: sent.saturating_sub(u64::try_from(answered).unwrap_or(u64::MAX)),
@@ -282,7 +282,7 @@ impl<'a> KeepalivedPair<'a> {
                 Event::Stopped | Event::Moved | Event::Restarted => {
                     let _status = master.take().expect("it runs").stop();
                 }
-                Event::Partitioned => partition(lab, KEEPALIVED_1.0),
+                Event::Partitioned => partition_holder_briefly(lab, KEEPALIVED_1.0),
             },
             |watcher, event_mark| {
                 let observations = watcher.since(event_mark);
@@ -316,7 +316,7 @@ impl Drop for KeepalivedPair<'_> {
     }
 }
 
-fn partition(lab: &Lab, holder: &str) {
+fn partition_holder_briefly(lab: &Lab, holder: &str) {
     lab.cut_control_plane(holder, CLIENT.1);
     std::thread::sleep(Duration::from_secs(5));
     lab.clear_switch_filter();
@@ -326,7 +326,7 @@ fn partition(lab: &Lab, holder: &str) {
 /// Starts a fleet of two directors, plus a witness unless `pair` is set.
 fn start_fleet(profile: &str, realtime: bool, pair: bool) -> Fleet {
     let options = FleetOptions {
-        profile: profile.to_owned(),
+        timing_profile: profile.to_owned(),
         realtime,
         dedicated_directors: true,
         without_witness: pair,
@@ -371,7 +371,7 @@ fn inject_fleet_event(fleet: &mut Fleet, event: Event) -> Measurement {
             Event::Silent => fleet.lab.cut_off(&holder),
             Event::Killed => fleet.agent(&holder).process().signal(Signal::SIGKILL),
             Event::Stopped => fleet.agent(&holder).process().signal(Signal::SIGTERM),
-            Event::Partitioned => partition(&fleet.lab, &holder),
+            Event::Partitioned => partition_holder_briefly(&fleet.lab, &holder),
             Event::Restarted => {
                 for name in [holder.as_str(), standby] {
                     eventually("it can be stopped", WAIT_TIMEOUT, || {
@@ -466,9 +466,9 @@ fn main() -> ExitCode {
                 cases.iter().zip(&mut rows[first_row..])
             {
                 let mut pair = KeepalivedPair::start(&fleet.lab, interval, scheduling);
-                keepalived_row.add(pair.inject_event(*event));
+                keepalived_row.add_round(pair.inject_event(*event));
                 drop(pair);
-                lvsmesh_row.add(inject_fleet_event(&mut fleet, *event));
+                lvsmesh_row.add_round(inject_fleet_event(&mut fleet, *event));
             }
         }
     }
@@ -511,8 +511,8 @@ fn main() -> ExitCode {
     if passed || options.no_gate { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Maximum ratio of lvsmesh's downtime to keepalived's, in row order. `None` only reports the ratio, because keepalived
-/// keeps answering, has no such command, or sends six adverts per promise duration.
+/// Maximum ratio of lvsmesh's downtime to keepalived's, for each table row. `None` sets no limit, because in that row
+/// keepalived keeps answering, has no such command, or sends six adverts per promise duration.
 const MAX_DOWNTIME_RATIOS: [Option<f64>; 7] =
     [Some(0.1), Some(1.0), None, Some(0.25), None, Some(1.0), None];
 const PAIR_MAX_DOWNTIME_RATIOS: [Option<f64>; 5] = [Some(0.15), Some(0.25), None, None, None];

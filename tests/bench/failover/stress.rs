@@ -46,21 +46,21 @@ pub(crate) struct StressResult {
     /// Minimum number of ARP requests for a valid run: one per 10 ms, which allows for an overloaded machine.
     min_probes: u32,
     probes_sent: u32,
-    limit: FailoverLimit,
+    failover_limit: FailoverLimit,
 }
 
 /// Limit on lvsmesh's failovers, relative to keepalived's.
 #[derive(Clone, Copy)]
 enum FailoverLimit {
     Zero,
-    /// Zero failovers also pass if keepalived has zero.
+    /// Fewer failovers than keepalived, or none at all.
     FewerThanKeepalived,
     NoMoreThanKeepalived,
 }
 
 impl StressResult {
     pub(crate) fn passed(&self) -> bool {
-        let is_within_limit = match self.limit {
+        let is_within_limit = match self.failover_limit {
             FailoverLimit::Zero => self.lvsmesh_failovers == 0,
             FailoverLimit::FewerThanKeepalived => {
                 self.lvsmesh_failovers < self.keepalived_failovers || self.lvsmesh_failovers == 0
@@ -160,7 +160,7 @@ pub(crate) fn run_stress_test(
         [LVS_1.0, LVS_2.0].into_iter().map(count).sum()
     };
     let count_master_transitions = || -> usize {
-        let states = pair.instances.iter().flat_map(Keepalived::states);
+        let states = pair.instances.iter().flat_map(Keepalived::state_history);
         states.filter(|state| state == "MASTER").count()
     };
     let standby = if wait_for_holder(&fleet) == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
@@ -225,7 +225,7 @@ pub(crate) fn run_stress_test(
         double_answers: watcher.since(start_mark).double_answers().len(),
         min_probes,
         probes_sent,
-        limit: match (interval, scheduling) {
+        failover_limit: match (interval, scheduling) {
             ("1", _) => FailoverLimit::Zero,
             (_, Scheduling::AsItComes) => FailoverLimit::FewerThanKeepalived,
             (_, Scheduling::Nice | Scheduling::RealTime) => FailoverLimit::NoMoreThanKeepalived,

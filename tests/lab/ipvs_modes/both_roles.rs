@@ -35,9 +35,11 @@ fn assert_both_serve_with_either_holder(variant: ForwardingVariant) {
         for number in [0, holder] {
             for vip in [100, 200] {
                 let std::net::IpAddr::V4(vip) = v4(vip) else { unreachable!("it is IPv4") };
-                link::request(&site.node(number).namespace, "forget a neighbour", async |handle| {
-                    link::flush_neighbour(&handle, vip.into()).await
-                });
+                link::run_rtnetlink(
+                    &site.node(number).namespace,
+                    "forget a neighbour",
+                    async |handle| link::flush_neighbour(&handle, vip.into()).await,
+                );
             }
         }
     }
@@ -49,26 +51,26 @@ const fn over_ipv4(mode: &'static str) -> ForwardingVariant {
 }
 
 #[test]
-fn both_nodes_serve_with_ipip_tunnel() {
+fn holder_and_standby_both_get_connections_in_ipip_mode() {
     assert_both_serve_with_either_holder(over_ipv4("ipip"));
 }
 
 #[test]
-fn both_nodes_serve_with_nat_gateway() {
+fn holder_and_standby_both_get_connections_in_nat_mode() {
     assert_both_serve_with_either_holder(over_ipv4("nat"));
 }
 
 #[test]
-fn both_nodes_serve_with_direct_routing_and_arp_responder() {
+fn holder_and_standby_both_get_connections_in_dr_mode_with_arp_responder() {
     assert_both_serve_with_either_holder(over_ipv4("dr").with_responder());
 }
 
 #[test]
-fn both_nodes_serve_with_ipip_tunnel_and_arp_responder() {
+fn holder_and_standby_both_get_connections_in_ipip_mode_with_arp_responder() {
     assert_both_serve_with_either_holder(over_ipv4("ipip").with_responder());
 }
 
 #[test]
-fn both_nodes_serve_with_nat_gateway_and_arp_responder() {
+fn holder_and_standby_both_get_connections_in_nat_mode_with_arp_responder() {
     assert_both_serve_with_either_holder(over_ipv4("nat").with_responder());
 }

@@ -27,11 +27,11 @@ fn assert_one_service_handles_all_ports(version: IpVersion) {
 }
 
 #[test]
-fn v4_marked_ports_share_one_ipvs_service() {
+fn v4_ports_with_one_fwmark_share_one_ipvs_service() {
     assert_one_service_handles_all_ports(IpVersion::V4);
 }
 
 #[test]
-fn v6_marked_ports_share_one_ipvs_service() {
+fn v6_ports_with_one_fwmark_share_one_ipvs_service() {
     assert_one_service_handles_all_ports(IpVersion::V6);
 }

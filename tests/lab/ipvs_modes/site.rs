@@ -32,8 +32,7 @@ use tokio::io::AsyncBufReadExt as _;
 use super::{Connections, IpVersion};
 
 const SERVICE_PORT: u16 = 80;
-/// Port of the real servers with NAT.
-const NAT_PORT: u16 = 8080;
+const NAT_REAL_SERVER_PORT: u16 = 8080;
 const GUE_PORT: u16 = 6080;
 const MACHINE_NAMES: [&str; 4] = ["client", "director", "rs-1", "rs-2"];
 
@@ -93,7 +92,7 @@ impl ForwardingVariant {
     }
 
     fn real_port(self) -> u16 {
-        if self.forwarding() == Forwarding::Nat { NAT_PORT } else { SERVICE_PORT }
+        if self.forwarding() == Forwarding::Nat { NAT_REAL_SERVER_PORT } else { SERVICE_PORT }
     }
 }
 
@@ -106,7 +105,7 @@ pub(super) struct Site {
     marked_ports: Vec<PortRange>,
     /// Machine numbers of the real servers, in pool order.
     real_servers: [usize; 2],
-    owned: BTreeMap<usize, Owned>,
+    owned_by_machine: BTreeMap<usize, Owned>,
     /// Running ARP and NDP responders, by machine number.
     responders: Mutex<BTreeMap<usize, Responder>>,
     log_index: u64,
@@ -148,7 +147,7 @@ impl Site {
             lease: SocketAddr::new(v4(last_octets[number]), 7401),
         };
         let state = State::init("modes", candidate(1, roles[0]));
-        let owned = BTreeMap::new();
+        let owned_by_machine = BTreeMap::new();
         let responders = Mutex::default();
         let mut site = Self {
             lab,
@@ -156,7 +155,7 @@ impl Site {
             variant,
             marked_ports: vec![],
             real_servers,
-            owned,
+            owned_by_machine,
             responders,
             log_index: 0,
         };
@@ -169,15 +168,16 @@ impl Site {
                 write_sysctl(node, &format!("net/ipv4/conf/{name}"), value);
             }
             start_identity_server(node, SERVICE_PORT);
-            start_identity_server(node, NAT_PORT);
+            start_identity_server(node, NAT_REAL_SERVER_PORT);
         }
         site
     }
 
     /// Switches the service to a firewall mark, which the director sets on packets for the real servers' ports.
     pub(super) fn use_firewall_mark(&mut self) {
-        self.marked_ports =
-            [SERVICE_PORT, NAT_PORT].map(|port| PortRange { first: port, last: port }).into();
+        self.marked_ports = [SERVICE_PORT, NAT_REAL_SERVER_PORT]
+            .map(|port| PortRange { first: port, last: port })
+            .into();
     }
 
     fn apply_command(&mut self, command: Command) {
@@ -343,7 +343,7 @@ impl Site {
     /// the first can enable further changes.
     pub(super) fn reconcile(&mut self, number: usize, holder: usize) {
         let plan = plan_node(&self.state, node_id(number), number == holder);
-        let mut owned = self.owned.remove(&number).unwrap_or_default();
+        let mut owned = self.owned_by_machine.remove(&number).unwrap_or_default();
         let member = self.state.member(node_id(number)).expect("it was admitted");
         let (director, real_server) = (member.is_director(), member.is_real_server());
         let after = with_kernel(self.node(number), async |kernel| {
@@ -369,7 +369,7 @@ impl Site {
             );
             after
         });
-        self.owned.insert(number, owned);
+        self.owned_by_machine.insert(number, owned);
         assert_eq!(
             director_fault(&after, &plan.director),
             None,
@@ -391,7 +391,7 @@ impl Site {
 
     /// Reverts all changes on every machine, as `lvs-agent leave` does.
     pub(super) fn tear_down(&mut self) {
-        for (number, owned) in std::mem::take(&mut self.owned) {
+        for (number, owned) in std::mem::take(&mut self.owned_by_machine) {
             with_kernel(self.node(number), async |kernel| {
                 let scope = Scope::for_plan(true, &NodePlan::default(), &owned);
                 let observed = kernel.observe(&scope).await.expect("it can be read");
@@ -649,7 +649,7 @@ fn enable_ipv6(node: &Node, last_octet: u8) {
         write_sysctl(node, &format!("net/ipv6/conf/{interface}/disable_ipv6"), 0);
     }
     let address = v6(last_octet);
-    link::request(&node.namespace, "add an IPv6 address", async |handle| {
+    link::run_rtnetlink(&node.namespace, "add an IPv6 address", async |handle| {
         use futures_util::TryStreamExt as _;
         let eth0 = handle.link().get().match_name("eth0".to_owned()).execute().try_next().await?;
         let index = eth0.map(|link| link.header.index).ok_or(rtnetlink::Error::RequestFailed)?;

@@ -32,12 +32,16 @@ allow() { nft delete table ip t$PORT; }"#;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Case {
     pub(super) name: &'static str,
-    keys: &'static str,
-    setup: &'static str,
+    extra_yaml_keys: &'static str,
+    setup_script: &'static str,
 }
 
-pub(super) const fn case(name: &'static str, keys: &'static str, setup: &'static str) -> Case {
-    Case { name, keys, setup }
+pub(super) const fn case(
+    name: &'static str,
+    extra_yaml_keys: &'static str,
+    setup_script: &'static str,
+) -> Case {
+    Case { name, extra_yaml_keys, setup_script }
 }
 
 struct Service {
@@ -95,7 +99,7 @@ impl Service {
 
     /// Returns the YAML entries of the service's pool and of the service.
     fn yaml(&self) -> (String, String) {
-        let (Case { name, keys, .. }, server, vip, port) =
+        let (Case { name, extra_yaml_keys, .. }, server, vip, port) =
             (self.case, self.server, self.endpoint.ip(), self.endpoint.port());
         let listen = if self.has_option("mark") {
             format!("fwmark: {port}, ports: [{port}]")
@@ -108,7 +112,7 @@ impl Service {
                 "- {{ name: {name}, check: {{ kind: tcp, interval: 10s }}, real_servers: {servers} }}\n"
             ),
             format!(
-                "- {{ name: {name}, vip: web, addresses: ['{vip}'], {listen}, pool: {name}, {keys} }}\n"
+                "- {{ name: {name}, vip: web, addresses: ['{vip}'], {listen}, pool: {name}, {extra_yaml_keys} }}\n"
             ),
         )
     }
@@ -150,7 +154,7 @@ fn build_lab(services: &[Service]) -> Lab {
                  ip route replace default via 10.8.0.254",
             );
         }
-        service.run_script(&lab, service.case.setup);
+        service.run_script(&lab, service.case.setup_script);
         service.listen(
             &lab,
             if service.has_option("bound") { service.server } else { Ipv6Addr::UNSPECIFIED.into() },

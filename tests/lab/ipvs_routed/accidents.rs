@@ -13,7 +13,7 @@ use super::{
     wait_for_weight,
 };
 
-const CHECK: &str = ", check: { kind: tcp, interval: 1s }";
+const TCP_CHECK_YAML: &str = ", check: { kind: tcp, interval: 1s }";
 
 /// Waits until no director is ready, asserting meanwhile that the router has a route and new connections are served.
 fn assert_served_until_all_spare(fleet: &RoutedFleet) {
@@ -27,7 +27,7 @@ fn assert_served_until_all_spare(fleet: &RoutedFleet) {
 }
 
 #[test]
-fn route_survives_loss_of_all_agents_of_quorum_or_of_a_tracked_file() {
+fn route_stays_announced_when_tracked_files_fail_or_quorum_or_all_agents_are_lost() {
     let mut fleet = start_routed_fleet(3, "[track.file.well]\npath = \"NAME/well\"\n");
     let write_tracked_file = |fleet: &RoutedFleet, names: &[&str], value: &str| {
         names.iter().for_each(|name| {
@@ -35,7 +35,7 @@ fn route_survives_loss_of_all_agents_of_quorum_or_of_a_tracked_file() {
         });
     };
     write_tracked_file(&fleet, &ALL_DIRECTORS, "0");
-    fleet.apply(&document("", "", CHECK, equal_weights(3)));
+    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(3)));
     fleet.wait_until_ready();
     let (mut connections, servers) = open_connections(&fleet, 60);
 
@@ -82,9 +82,9 @@ fn route_survives_loss_of_all_agents_of_quorum_or_of_a_tracked_file() {
 }
 
 #[test]
-fn leader_cut_off_from_real_servers_withdraws_route_and_keeps_the_pool() {
+fn leader_cut_off_from_real_servers_stops_getting_traffic_and_marks_none_down() {
     let fleet = start_routed_fleet(2, "");
-    fleet.apply(&document("", "", CHECK, equal_weights(2)));
+    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(2)));
     fleet.wait_until_ready();
     lvsctl(&fleet, "failover --to lvs-1");
     let (mut connections, servers) = open_connections(&fleet, 60);
@@ -136,7 +136,7 @@ fn cut_lvs_2_from_server(fleet: &RoutedFleet, number: u8) {
 #[test]
 fn director_without_reachable_servers_gets_no_traffic_after_quorum_loss() {
     let mut fleet = start_routed_fleet(1, "");
-    fleet.apply(&document("", "", CHECK, equal_weights(1)));
+    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(1)));
     fleet.wait_until_ready();
     cut_lvs_2_from_server(&fleet, 1);
     fleet.network.wait_for_next_hops(&[1, 3]);
@@ -155,7 +155,7 @@ fn director_without_reachable_servers_gets_no_traffic_after_quorum_loss() {
 #[test]
 fn director_sets_weight_0_for_servers_that_only_it_cannot_reach() {
     let mut fleet = start_routed_fleet(3, "");
-    fleet.apply(&document("", "", CHECK, equal_weights(3)));
+    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(3)));
     fleet.wait_until_ready();
     cut_lvs_2_from_server(&fleet, 1);
     wait_for_weight(&fleet, &["lvs-2"], 1, 0);
@@ -188,9 +188,14 @@ fn director_sets_weight_0_for_servers_that_only_it_cannot_reach() {
 }
 
 #[test]
-fn director_drain_is_lossless_survives_reboot_and_unserved_vip_is_withdrawn() {
+fn route_is_withdrawn_when_director_is_drained_or_all_real_servers_are_down() {
     let mut fleet = start_routed_fleet(2, "");
-    fleet.apply(&document("", ", routed: { unserved: withdraw }", CHECK, equal_weights(2)));
+    fleet.apply(&document(
+        "",
+        ", routed: { unserved: withdraw }",
+        TCP_CHECK_YAML,
+        equal_weights(2),
+    ));
     fleet.wait_until_ready();
     let (mut connections, servers) = open_connections(&fleet, 90);
     let mut drain = fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait"]);
@@ -229,7 +234,7 @@ fn director_drain_is_lossless_survives_reboot_and_unserved_vip_is_withdrawn() {
 }
 
 #[test]
-fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
+fn director_drain_times_out_when_packets_still_arrive_or_cannot_be_counted() {
     let fleet = start_routed_fleet(2, "");
     fleet.apply(&document("", "", "", equal_weights(2)));
     fleet.wait_until_ready();
@@ -266,13 +271,13 @@ fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
 }
 
 #[test]
-fn route_survives_track_script_failing_everywhere_and_killed_agents() {
+fn route_stays_announced_when_all_track_scripts_fail_or_all_agents_are_killed() {
     let script = r#"commands.well = ["/usr/bin/test", "!", "-e", "NAME/../broken"]"#;
     let mut fleet = start_routed_fleet(2, &format!("[track]\nuser = \"root\"\n{script}\n"));
-    fleet.apply(&document("", "", CHECK, equal_weights(2)));
+    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(2)));
     fleet.wait_until_ready();
     let (mut connections, servers) = open_connections(&fleet, 60);
-    let marker = fleet.network.lab.root().join("broken");
+    let marker = fleet.network.lab.root_directory().join("broken");
     std::fs::write(&marker, "").unwrap();
     assert_served_until_all_spare(&fleet);
     std::fs::remove_file(&marker).unwrap();
@@ -297,7 +302,7 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
         agent.start();
         disk
     });
-    let plain = document("", "", CHECK, equal_weights(2));
+    let plain = document("", "", TCP_CHECK_YAML, equal_weights(2));
     fleet.apply(&plain);
     fleet.wait_until_ready();
     disks.iter().for_each(SmallDisk::fill);
@@ -324,7 +329,7 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
 #[test]
 fn clients_are_served_through_restarts_of_each_agent_and_of_bird() {
     let mut fleet = start_routed_fleet(2, "");
-    fleet.apply(&document("", "", CHECK, equal_weights(2)));
+    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(2)));
     fleet.wait_until_ready();
     let (mut connections, servers) = open_connections(&fleet, 30);
     let mut assert_served = |fleet: &RoutedFleet| {
@@ -375,7 +380,7 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
 }
 
 #[test]
-fn failing_clients_of_a_drained_director_are_reported() {
+fn status_reports_connections_that_fail_through_a_drained_director() {
     let fleet = start_routed_fleet(1, "");
     fleet.apply(&document("", "", "", equal_weights(1)));
     fleet.wait_until_ready();
@@ -403,7 +408,9 @@ fn long_lived_udp_flows_move_off_a_dead_server() {
         "- {{ name: udp, vip: web, addresses: [{VIP}], port: 80, protocol: udp, pool: web }}\n"
     );
     let sync = ", ipvs: { sync: { interface: eth0, id: 1 } }";
-    fleet.apply(&(document(sync, ", routed: { warm_up: 1s }", CHECK, equal_weights(2)) + &udp));
+    fleet.apply(
+        &(document(sync, ", routed: { warm_up: 1s }", TCP_CHECK_YAML, equal_weights(2)) + &udp),
+    );
     fleet.wait_until_ready();
     let bind =
         |_| UdpSocket::bind("0.0.0.0:0").inspect(|it| it.set_nonblocking(true).unwrap()).unwrap();

@@ -15,7 +15,8 @@ use super::{
 fn drain_discovery_and_plan_count_connections_on_non_leader_directors() {
     let fleet = start_routed_fleet(2, "");
     let lab = &fleet.network.lab;
-    let (file, plan) = (lab.root().join("pool.json"), lab.root().join("plan.yaml"));
+    let (file, plan) =
+        (lab.root_directory().join("pool.json"), lab.root_directory().join("plan.yaml"));
     let publish_targets = |count: u8| {
         let targets: Vec<String> =
             (1..=count).map(|number| format!("{}:80", real_server(number).1)).collect();

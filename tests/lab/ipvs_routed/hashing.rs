@@ -53,7 +53,7 @@ fn connections_survive_director_failure_and_return_without_sync() {
 }
 
 #[test]
-fn server_order_of_rebooted_director_is_ignored_while_log_lists_it_ready() {
+fn peers_keep_their_real_server_order_when_a_director_reboots_without_quorum() {
     let mut fleet = fleet_with_reordered_servers();
     // Makes lvs-1 the director that has been ready longest.
     for name in ["lvs-2", "lvs-3"] {

@@ -100,7 +100,7 @@ fn any_agent_accepts_a_write_and_the_author_comes_from_the_certificate() {
 
 /// Needs a kernel without IPVS. `tests/run` skips this test on other kernels.
 #[test]
-fn where_the_kernel_cannot_forward_status_names_the_missing_module() {
+fn where_the_kernel_cannot_forward_status_reports_the_missing_ipvs_module() {
     assert!(
         !lvsmesh_tests::Lab::has_ipvs(),
         "this kernel has IPVS: leave this test out with --skip where_the_kernel_cannot_forward"

@@ -49,7 +49,7 @@ fn vip_deleted_from_real_server_loopback_is_restored_within_two_seconds() {
 }
 
 #[test]
-fn an_address_that_an_operator_added_is_left_alone() {
+fn address_added_manually_by_an_operator_is_not_removed() {
     let fleet = Fleet::start();
     let operator_address = std::net::Ipv4Addr::new(192, 168, 3, 77);
     for name in [LVS_1.0, RS_1.0] {

@@ -35,12 +35,12 @@ fn restarting_the_leader_changes_nothing_but_the_vip() {
 }
 
 #[test]
-fn restarting_the_standby_changes_nothing() {
+fn restarting_the_standby_changes_no_kernel_state() {
     assert_eq!(kernel_changes_during_restart(LVS_2.0), []);
 }
 
 #[test]
-fn restarting_the_witness_changes_nothing() {
+fn restarting_the_witness_changes_no_kernel_state() {
     assert_eq!(kernel_changes_during_restart(RS_1.0), []);
 }
 

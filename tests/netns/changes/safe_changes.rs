@@ -8,10 +8,10 @@ use lvsmesh_tests::document::{Document, LVS_1};
 use lvsmesh_tests::eventually;
 
 #[test]
-fn plan_prints_outage_first_and_repeated_apply_reports_confirmation() {
+fn plan_starts_with_outage_warning_and_reapplying_confirms_a_pending_change() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
-    let file = cluster.lab.root().join("next.yaml");
+    let file = cluster.lab.root_directory().join("next.yaml");
     std::fs::write(&file, cluster.document().to_yaml().replace("eth2", "eth9"))
         .expect("the lab's directory is writable");
     let plan = ctl.run(&["plan", "-f", &file.display().to_string()]).out;
@@ -28,7 +28,7 @@ fn plan_prints_outage_first_and_repeated_apply_reports_confirmation() {
 }
 
 #[test]
-fn pool_is_built_without_a_file_and_down_server_stays_down_after_rename() {
+fn unhealthy_server_stays_down_when_its_cli_created_pool_is_renamed() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
     let run = |line: &str| ctl.run(&line.split('|').collect::<Vec<_>>()).expect_success();
@@ -86,7 +86,7 @@ fn ca_rotation_keeps_the_callers_login_and_lists_the_invalidated_logins() {
 }
 
 #[test]
-fn a_rule_that_cuts_the_holder_off_is_reverted_and_rolled_back() {
+fn unconfirmed_ip_rule_is_rolled_back_when_it_cuts_the_holder_off() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
     let routes = "routes=[{to: 0.0.0.0/0, via: 10.0.0.2, table: 10}]";

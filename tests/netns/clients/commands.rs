@@ -143,9 +143,9 @@ const COMMAND_LINES: &str = "
     node remove rs-1 -y
 ";
 
-/// Commands whose success other tests cover. They need IPVS (lab `ipvs_views::`, `ipvs_explain::`, `ipvs_import::`), a
-/// fleet with its own CA (`certificates::`, `web_ui::`), another VRRP master (`migration::`), time (`holder::`), or a
-/// service (`lvsmesh-ctl`).
+/// Commands that succeed only in other tests, because they need IPVS (lab `ipvs_views::`, `ipvs_explain::`,
+/// `ipvs_import::`), a fleet with its own CA (`certificates::`, `web_ui::`), another VRRP master (`migration::`), time
+/// (`holder::`), or a service (`lvsmesh-ctl`).
 const TESTED_ELSEWHERE: [&str; 30] = [
     "ca rotate",
     "ca status",

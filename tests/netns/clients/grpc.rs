@@ -8,7 +8,7 @@ use lvsmesh_tests::peers::{Grpcurl, ResponseStream, call_with_python};
 use lvsmesh_tests::{Fleet, eventually};
 use serde_json::{Value, json};
 
-fn call_control(client: &Grpcurl, method: &str, message: &Value) -> Result<Value, String> {
+fn call_control_rpc(client: &Grpcurl, method: &str, message: &Value) -> Result<Value, String> {
     client.call(&format!("lvsmesh.v1.Control/{method}"), message)
 }
 
@@ -18,7 +18,7 @@ fn apply_document(client: &Grpcurl, document: &Value, expected: u64) -> Value {
     let message =
         json!({ "document": document, "expectedRevision": expected, "message": "by hand" });
     let response =
-        call_control(client, "Apply", &message).unwrap_or_else(|error| panic!("{error}"));
+        call_control_rpc(client, "Apply", &message).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(response["revision"], (expected + 1).to_string(), "{response}");
     response
 }
@@ -45,7 +45,7 @@ fn wait_for_response(
     description: &str,
     predicate: impl Fn(&Value) -> bool,
 ) -> Value {
-    let found = || responses.received().into_iter().rev().find(&predicate);
+    let found = || responses.received_responses().into_iter().rev().find(&predicate);
     eventually(&format!("Watch says: {description}"), Duration::from_secs(30), found)
 }
 
@@ -63,10 +63,11 @@ fn server_state_and_weight(status: &Value, address: &str) -> (String, u64) {
 fn grpcurl_can_apply_watch_drain_and_roll_back() {
     let fleet = Fleet::start();
     let directory = fleet.lab.directory("grpcurl");
-    let operator = fleet.ca.issue_operator(&directory, "deployer");
+    let operator_certificate = fleet.ca.issue_operator(&directory, "deployer");
     let namespace = fleet.client().namespace.clone();
     // Connect to an agent that is not the leader.
-    let client = Grpcurl { namespace, operator, agent: format!("{}:7400", RS_1.1) };
+    let client =
+        Grpcurl { namespace, operator_certificate, agent_endpoint: format!("{}:7400", RS_1.1) };
 
     let services = client.run(&[], &["list"]).unwrap_or_else(|error| panic!("{error}"));
     let services: BTreeSet<&str> = services.lines().collect();
@@ -89,7 +90,7 @@ fn grpcurl_can_apply_watch_drain_and_roll_back() {
 
     let mut invalid = sample_document();
     invalid["vips"][0]["vrrp"]["vrid"] = json!(256);
-    let refusal = call_control(&client, "Apply", &json!({ "document": invalid })).unwrap_err();
+    let refusal = call_control_rpc(&client, "Apply", &json!({ "document": invalid })).unwrap_err();
     for part in
         ["InvalidArgument", "INVALID_DOCUMENT", "vips[0].vrrp.vrid", "google.rpc.BadRequest"]
     {
@@ -104,7 +105,8 @@ fn grpcurl_can_apply_watch_drain_and_roll_back() {
     });
     assert_eq!(ready["revision"], "1");
 
-    let drained = call_control(&client, "Drain", &json!({ "what": RS_1.0, "message": "new disk" }));
+    let drained =
+        call_control_rpc(&client, "Drain", &json!({ "what": RS_1.0, "message": "new disk" }));
     let address = format!("{}:80", RS_1.1);
     assert_eq!(drained.map(|response| response["realServers"].clone()), Ok(json!([address])));
     let _drains = wait_for_response(&watch, "one drains", |status| {
@@ -112,11 +114,11 @@ fn grpcurl_can_apply_watch_drain_and_roll_back() {
     });
     let undrain = json!({ "what": RS_1.0, "undo": true });
     let _served =
-        call_control(&client, "Drain", &undrain).unwrap_or_else(|error| panic!("{error}"));
+        call_control_rpc(&client, "Drain", &undrain).unwrap_or_else(|error| panic!("{error}"));
 
     // `Apply` accepts the document that `Get` returns.
     let get = |revision: u64| {
-        let response = call_control(&client, "Get", &json!({ "revision": revision }));
+        let response = call_control_rpc(&client, "Get", &json!({ "revision": revision }));
         response.unwrap_or_else(|error| panic!("{error}"))["document"].clone()
     };
     let mut heavier = get(0);
@@ -132,7 +134,7 @@ fn grpcurl_can_apply_watch_drain_and_roll_back() {
     // Change the weight, because reapplying the current document would not be a conflict.
     heavier["pools"][0]["realServers"][0]["weight"] = json!(6);
     let stale_request = json!({ "document": heavier, "expectedRevision": 1 });
-    let refusal = call_control(&client, "Apply", &stale_request).unwrap_err();
+    let refusal = call_control_rpc(&client, "Apply", &stale_request).unwrap_err();
     assert!(refusal.contains("REVISION_CHANGED"), "{refusal}");
 
     let _rolled_back = apply_document(&client, &get(1), 2);
@@ -148,7 +150,7 @@ fn grpcurl_can_apply_watch_drain_and_roll_back() {
         status["revision"] == "4" && status["services"] == json!([])
     });
 
-    let output = watch.received();
+    let output = watch.received_responses();
     let revisions = output.iter().filter_map(|status| status["revisions"].as_array()).flatten();
     let seen: Vec<_> =
         revisions.map(|it| (it["revision"].as_str(), it["author"].as_str())).collect();

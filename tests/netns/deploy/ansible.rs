@@ -8,7 +8,9 @@ use lvsmesh_tests::machine::package_path;
 use lvsmesh_tests::site::Site;
 use serde_json::json;
 
-use super::{A, B, MACHINES, ROOT, Traffic, converged_command, guide_code_block, timing_config};
+use super::{
+    A, B, MACHINES, REPOSITORY_ROOT, Traffic, converged_command, guide_code_block, timing_config,
+};
 
 const FIRST_HOST: &str = "lvs-1.example.org";
 const NO_MEMBER_ERROR: &str = "no reachable director is a member";
@@ -27,7 +29,7 @@ fn write_guide_files(site: &Site, package: &Path, extra_inventory: &str) {
 
 /// Runs the playbook by its path while the machine `down` is unreachable. Returns whether it succeeded, and its output.
 fn run_playbook(site: &Site, down: &str, arguments: &[&str]) -> (bool, String) {
-    let path = format!("{ROOT}/deploy/ansible/site.yml");
+    let path = format!("{REPOSITORY_ROOT}/deploy/ansible/site.yml");
     run_on_control_node(site, down, &format!("ansible-playbook -i inventory.yml {path}"), arguments)
 }
 
@@ -64,7 +66,7 @@ fn run_on_control_node(
             ("LC_ALL", "C.UTF-8"),
             ("PYTHONDONTWRITEBYTECODE", "1"),
         ])
-        .env("ANSIBLE_CONNECTION_PLUGINS", format!("{ROOT}/tests/netns/deploy"))
+        .env("ANSIBLE_CONNECTION_PLUGINS", format!("{REPOSITORY_ROOT}/tests/netns/deploy"))
         .env("MACHINES", machines.path())
         .output()
         .expect("Ansible is installed");
@@ -90,14 +92,14 @@ fn run_and_count_unchanged(site: &Site, arguments: &[&str]) -> usize {
 fn the_role_passes_ansible_lint() {
     let mut lint = Command::new("ansible-lint");
     lint.args(["--offline", "--strict", "--project-dir", ".", "site.yml"]).env("LC_ALL", "C.UTF-8");
-    let output = lint.current_dir(format!("{ROOT}/deploy/ansible")).output().unwrap();
+    let output = lint.current_dir(format!("{REPOSITORY_ROOT}/deploy/ansible")).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
 fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers() {
     let site = Site::boot_nodes(&MACHINES[..2]);
-    write_guide_files(&site, format!("{ROOT}/target/previous/lvsmesh.deb").as_ref(), "");
+    write_guide_files(&site, format!("{REPOSITORY_ROOT}/target/previous/lvsmesh.deb").as_ref(), "");
     assert_eq!(run_and_count_unchanged(&site, &["--check"]), 0);
     site.machine(A).run_ok("! command -v lvs-agent");
     assert!(
@@ -159,7 +161,7 @@ fn install_collection(site: &Site) -> String {
     let commands = guide_code_block("automation", "sh", 0);
     let (install, playbook) = commands.trim().split_once('\n').expect("two commands");
     let script = format!(
-        "mkdir -p repository/deploy; cp -r {ROOT}/deploy/ansible repository/deploy
+        "mkdir -p repository/deploy; cp -r {REPOSITORY_ROOT}/deploy/ansible repository/deploy
          (cd repository; git init -q; git add .; git -c user.name=a -c user.email=a@example.org commit -qm a
           git tag v{}); {}; true",
         env!("CARGO_PKG_VERSION"),
@@ -170,7 +172,7 @@ fn install_collection(site: &Site) -> String {
 }
 
 #[test]
-fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet() {
+fn installed_collection_deploys_a_pair_by_hostname_and_fails_if_fleet_is_broken() {
     let site = Site::boot_nodes(&MACHINES[..2]);
     for name in [A, B] {
         // Debian's installer writes this entry.
@@ -222,7 +224,7 @@ fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet
 }
 
 #[test]
-fn a_primary_with_mandatory_tracking_is_restarted_only_with_consent() {
+fn role_restarts_a_tracked_primary_only_when_allow_primary_restart_is_set() {
     let site = Site::boot_nodes(&MACHINES[..2]);
     write_guide_files(&site, &package_path(), "");
     site.machine(A).run_ok("touch /etc/primary");
@@ -276,7 +278,8 @@ fn final_check_accepts_intended_states_and_rejects_failing_services() {
     });
     let variables = json!({ "lvsmesh_fleet_status": status, "lvsmesh_node_name": "a" });
     let directory = tempfile::tempdir().unwrap();
-    let template = format!("{ROOT}/deploy/ansible/roles/lvsmesh/templates/problems.yml.j2");
+    let template =
+        format!("{REPOSITORY_ROOT}/deploy/ansible/roles/lvsmesh/templates/problems.yml.j2");
     let task =
         json!({ "template": { "src": template, "dest": directory.path().join("problems") } });
     let play = json!([{ "hosts": "localhost", "gather_facts": false, "tasks": [task] }]);

@@ -5,10 +5,12 @@ use std::process::Command;
 use lvsmesh_tests::machine::package_path;
 use lvsmesh_tests::site::Site;
 
-use super::{A, B, MACHINES, ROOT, Traffic, first_token, guide_code_block, timing_config};
+use super::{
+    A, B, MACHINES, REPOSITORY_ROOT, Traffic, first_token, guide_code_block, timing_config,
+};
 
-/// Starts the guide's pair, with HAProxy on the hosts but without a VIP. `engine` is `podman` or `docker`, and `setup`
-/// calls a function of the file `nested`.
+/// Starts the container guide's two directors, with HAProxy on the hosts but no VIP. `engine` is `podman` or `docker`.
+/// `setup` is a call of a shell function from the file `nested`.
 fn start_pair(engine: &str, setup: &str) -> Site {
     let site = Site::boot_nodes(&MACHINES[..2]);
     let start = guide_code_block("containers", "sh", usize::from(engine == "docker"));
@@ -21,8 +23,8 @@ fn start_pair(engine: &str, setup: &str) -> Site {
         .expect("the image was built");
         // Copy the files, because a machine cannot see this tree if it is under /tmp.
         let mut copy = Command::new("cp");
-        copy.arg("-a").arg(format!("{ROOT}/tests/netns/deploy/nested"));
-        copy.args((engine == "docker").then(|| format!("{ROOT}/target/peers/docker")));
+        copy.arg("-a").arg(format!("{REPOSITORY_ROOT}/tests/netns/deploy/nested"));
+        copy.args((engine == "docker").then(|| format!("{REPOSITORY_ROOT}/target/peers/docker")));
         assert!(copy.arg(machine.host_path("/root")).status().expect("cp starts").success());
         let config = guide_code_block("containers", "toml", 0) + &timing_config();
         machine.run_ok(&format!(
@@ -51,8 +53,8 @@ fn assert_tracks_haproxy_and_survives_reboot(engine: &str, setup: &str, runtime:
     a.run_ok(&format!("{engine} inspect -f '{{{{.{field}}}}}' lvsmesh | grep -x {runtime}"));
     a.run_ok(&guide_code_block("containers", "sh", 3).replace("podman", engine));
     // The capture fails the test if two machines answer one request.
-    let _capture = site.lab.capture();
-    let traffic = Traffic::to_port(&site, 80);
+    let _capture = site.lab.start_capture();
+    let traffic = Traffic::start_client_only(&site, 80);
     let move_back = |site: &Site| {
         site.machine(B).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
         traffic.wait_until_served_by(A);
@@ -75,26 +77,26 @@ fn assert_tracks_haproxy_and_survives_reboot(engine: &str, setup: &str, runtime:
 }
 
 #[test]
-fn the_guide_works_with_podman_and_crun() {
+fn container_guide_works_with_podman_and_crun() {
     assert_tracks_haproxy_and_survives_reboot("podman", "use_podman crun", "crun");
 }
 
 #[test]
-fn the_guide_works_with_podman_and_runc() {
+fn container_guide_works_with_podman_and_runc() {
     assert_tracks_haproxy_and_survives_reboot("podman", "use_podman runc", "runc");
 }
 
 #[test]
-fn the_guide_works_with_docker() {
+fn container_guide_works_with_docker() {
     assert_tracks_haproxy_and_survives_reboot("docker", "use_docker docker", "runc");
 }
 
 #[test]
 fn apparmor_lets_the_units_container_write_sysctls() {
-    let mut boot = Command::new(format!("{ROOT}/tests/vm/boot"));
+    let mut boot = Command::new(format!("{REPOSITORY_ROOT}/tests/vm/boot"));
     let output = boot
         .args(["--virtual-time", "tests/netns/deploy/apparmor"])
-        .current_dir(ROOT)
+        .current_dir(REPOSITORY_ROOT)
         .output()
         .unwrap();
     assert!(
@@ -145,7 +147,7 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
     }
     a.run_ok("lvsctl apply -f /var/lib/lvsmesh/i/*.yaml; lvsctl fleet set no_quorum=auto");
     // The capture fails the test if two machines answer one request.
-    let _capture = site.lab.capture();
+    let _capture = site.lab.start_capture();
     let traffic = Traffic::start(&site);
     let restore = || {
         b.retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");

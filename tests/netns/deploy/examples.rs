@@ -8,7 +8,7 @@ use lvsmesh_tests::timing;
 use super::{A, MACHINES, guide_code_block};
 
 #[test]
-fn each_guide_shows_real_output() {
+fn example_output_in_each_guide_matches_actual_command_output() {
     let site = Site::boot_nodes(&MACHINES[..2]);
     site.run_commands(
         &(guide_code_block("floating-ip", "sh", 0) + &guide_code_block("floating-ip", "sh", 1)),

@@ -18,7 +18,7 @@ fn wait_for_log(site: &Site, name: &str, text: &str) {
 }
 
 #[test]
-fn five_waiting_nodes_join_once_the_token_appears_and_a_reimaged_one_returns() {
+fn new_and_reimaged_nodes_join_when_a_valid_token_file_appears() {
     let mut site = Site::boot_nodes(&MACHINES);
     let names = MACHINES.map(|(name, _)| name);
     for name in names {

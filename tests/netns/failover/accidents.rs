@@ -10,19 +10,19 @@ fn assert_survives(name: &str) {
     let accident = ACCIDENTS.iter().find(|accident| accident.name == name).expect("it is listed");
     let policy = if accident.keeps_quorum { "strict" } else { "vrrp-fallback" };
     let mut cluster = Cluster::new(Software::Lvsmesh(policy), timing::profile());
-    let _capture = cluster.lab.capture();
+    let _capture = cluster.lab.start_capture();
     let clients = accident.set_up(&mut cluster);
     (accident.inject_fault)(&mut cluster);
-    clients.wait_until_served_by(accident.expected_server);
+    clients.wait_until_served_by(accident.expected_holder);
     // Longer than a lease, and longer than a move to a higher-ranked director takes.
     timing::assert_no_fault_for("the VIP stays", Duration::from_secs(4), || {
-        clients.served_by().filter(|by| by != accident.expected_server)
+        clients.last_responder().filter(|by| by != accident.expected_holder)
     });
-    clients.wait_until_served_by(accident.expected_server);
+    clients.wait_until_served_by(accident.expected_holder);
     assert_eq!(accident.status_mismatch(&cluster, &clients), None);
     if cluster.agents.len() > 2 {
         // A member's adverts come from an address that no configuration lists.
-        let logged = cluster.agents[accident.expected_server].read_log();
+        let logged = cluster.agents[accident.expected_holder].read_log();
         assert!(!logged.contains("VRRP advert from outside the fleet"), "{logged}");
     }
 }

@@ -49,12 +49,12 @@ fn assert_conflict_affects_one_address(attach: &'static str, topology: Topology)
 }
 
 #[test]
-fn a_conflict_affects_one_address_under_a_lease() {
+fn address_conflict_blocks_only_that_vip_when_holder_has_a_lease() {
     assert_conflict_affects_one_address("address", Topology::WithWitness);
 }
 
 #[test]
-fn a_conflict_affects_one_address_without_a_lease() {
+fn address_conflict_blocks_only_that_vip_when_holder_has_no_lease() {
     assert_conflict_affects_one_address("responder", Topology::Pair);
 }
 
@@ -101,7 +101,7 @@ fn a_virtual_mac_survives_reflected_frames_and_strict_rp_filter() {
 }
 
 #[test]
-fn a_director_serves_with_a_full_run_directory_and_a_taken_metrics_port() {
+fn director_serves_when_run_directory_is_full_and_metrics_port_is_in_use() {
     let (mut cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     cluster.stop(STANDBY);
     let directory = cluster.lab.run_directory(STANDBY);

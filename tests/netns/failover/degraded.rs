@@ -52,7 +52,7 @@ fn wait_for_event(cluster: &Cluster, name: &str, text: &str) -> String {
 }
 
 #[test]
-fn survivor_of_a_pair_probes_mails_and_drains_locally_and_commits_later() {
+fn health_results_and_drains_apply_locally_without_quorum_and_commit_when_it_returns() {
     let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     let listener = start_backend(&cluster);
     apply_pool(&cluster);
@@ -99,12 +99,12 @@ fn survivor_of_a_pair_probes_mails_and_drains_locally_and_commits_later() {
 #[test]
 fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
     let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
-    let _capture = cluster.lab.capture();
+    let _capture = cluster.lab.start_capture();
     let listener = start_backend(&cluster);
     apply_pool(&cluster);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.stop(RS_1.0);
-    cluster.slow_disk(LVS_1.0, Duration::from_secs(600));
+    cluster.delay_disk_syncs(LVS_1.0, Duration::from_secs(600));
     drop(listener);
     cluster.wait_for_status(
         LVS_2.0,
@@ -118,7 +118,7 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
     );
     // Long enough for the standby to find the backend down too, a result that is not in the log.
     timing::assert_no_fault_for("the VIP stays", Duration::from_secs(12), || {
-        clients.served_by().filter(|by| by != LVS_1.0)
+        clients.last_responder().filter(|by| by != LVS_1.0)
     });
     let status = cluster.ctl(LVS_2.0).run(&["status"]).out;
     assert!(!status.contains("does not reach"), "{status}");
@@ -134,7 +134,7 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
 }
 
 #[test]
-fn full_disks_on_all_nodes_keep_the_vip_up_and_logs_recover_with_free_space() {
+fn vip_stays_up_while_all_disks_are_full_and_raft_recovers_when_space_is_freed() {
     let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     // Too small for the reserve.
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
@@ -159,7 +159,7 @@ fn full_disks_on_all_nodes_keep_the_vip_up_and_logs_recover_with_free_space() {
     timing::assert_no_fault_for("the holder keeps the VIP", Duration::from_secs(4), || {
         (handovers() != before).then(|| "it handed over".to_owned())
     });
-    eventually("the VIP is served", Duration::from_secs(5), || clients.served_by());
+    eventually("the VIP is served", Duration::from_secs(5), || clients.last_responder());
 
     cluster.disks.values().for_each(|disk| disk.resize(64 << 10));
     cluster.wait_for_status(LVS_2.0, "all have recovered", |status| {
@@ -171,7 +171,7 @@ fn full_disks_on_all_nodes_keep_the_vip_up_and_logs_recover_with_free_space() {
 }
 
 #[test]
-fn isolated_standby_is_reported_and_ineligible_and_dead_network_is_an_outage() {
+fn status_warns_when_standby_is_cut_off_and_fails_when_all_directors_are() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     cluster.lab.cut_off(LVS_2.0);
     cluster.wait_for_status(
@@ -216,7 +216,7 @@ fn isolated_standby_is_reported_and_ineligible_and_dead_network_is_an_outage() {
 }
 
 #[test]
-fn a_stopped_director_of_a_strict_pair_gets_its_vote_back() {
+fn stopped_director_of_a_strict_pair_regains_its_raft_vote_when_restarted() {
     let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     cluster.stop(LVS_1.0);
     let status = cluster.wait_for_status(
@@ -297,7 +297,7 @@ fn one_of_two_voters_restored_from_an_older_image_rejoins_under_a_new_id() {
 #[test]
 fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
     let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
-    let _capture = cluster.lab.capture();
+    let _capture = cluster.lab.start_capture();
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.power_off(LVS_2.0);
     cluster.wait_for_status(
@@ -328,7 +328,7 @@ fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
 }
 
 #[test]
-fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
+fn join_with_replace_changes_a_nodes_roles_only_when_it_succeeds() {
     let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let agent = &cluster.agents[LVS_2.0];
     let config = std::fs::read_to_string(agent.config_path()).unwrap();
@@ -393,7 +393,7 @@ fn faulty_holder_keeps_the_vips_while_all_disks_are_frozen() {
     let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
-        cluster.slow_disk(name, Duration::from_secs(600));
+        cluster.delay_disk_syncs(name, Duration::from_secs(600));
     }
     cluster.lab.run_on_switch("ip link set eth2-lvs-1 down");
     eventually("the move is refused", Duration::from_secs(30), || {
@@ -425,7 +425,7 @@ fn a_director_starts_and_serves_on_a_read_only_disk() {
 }
 
 #[test]
-fn doctor_names_an_address_that_the_node_has_lost() {
+fn doctor_reports_an_address_that_the_node_no_longer_has() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     cluster.lab.run_on(LVS_2.0, "ip address flush dev eth1; ip address add 10.0.0.202/24 dev eth1");
     let doctor = cluster.ctl(LVS_2.0).run(&["doctor"]);
@@ -494,7 +494,7 @@ fn health_check_that_cannot_run_is_a_warning_until_it_is_replaced() {
 }
 
 #[test]
-fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
+fn uncommitted_drains_and_overrides_are_dropped_when_newer_ones_were_committed() {
     let mut cluster = Cluster::start_fleet("auto", Topology::WithWitness);
     let run = |cluster: &Cluster, name: &str, line: &str| {
         cluster.ctl(name).run(&line.split(' ').collect::<Vec<_>>())
@@ -555,7 +555,7 @@ fn drain_queued_in_the_journal_is_reported_as_uncommitted() {
     let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     let listener = start_backend(&cluster);
     apply_pool(&cluster);
-    cluster.slow_disk(LVS_1.0, Duration::from_secs(600));
+    cluster.delay_disk_syncs(LVS_1.0, Duration::from_secs(600));
     drop(listener);
     // The result reaches the journal after 500 ms, and the log counts as stalled after 4 s.
     eventually("the health check fails", Duration::from_secs(30), || {

@@ -11,7 +11,7 @@ use lvsmesh_tests::{Fleet, eventually, timing};
 /// Starts a fleet with the failback `policy`. The VIP is on every director's `lo`, and the first director holds it.
 fn start_fleet(policy: &str) -> (Fleet, Vec<Echo>) {
     // Only the policy may change the holder, not a late heartbeat on a busy machine.
-    let options = Options { profile: "relaxed".to_owned(), ..Options::default() };
+    let options = Options { timing_profile: "relaxed".to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(reference_lab(), &options);
     fleet.apply(&Document {
         attach: "responder",

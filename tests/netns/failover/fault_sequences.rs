@@ -17,7 +17,7 @@ use lvsmesh_tests::random::Random;
 use lvsmesh_tests::{disk, timing};
 use nix::sys::signal::Signal;
 
-const VIPS: [(Ipv4Addr, &str); 2] = [(VIP, "eth0"), (SECOND_VIP, "eth2")];
+const VIPS_AND_INTERFACES: [(Ipv4Addr, &str); 2] = [(VIP, "eth0"), (SECOND_VIP, "eth2")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -47,7 +47,7 @@ impl Fault {
         Self::AddressLost,
     ];
 
-    /// An agent has at most one such fault.
+    /// Whether the fault affects the agent process or its disk. A machine has at most one such fault at a time.
     fn affects_the_agent(self) -> bool {
         self <= Self::FrozenDisk
     }
@@ -67,8 +67,8 @@ impl Site {
         let mut cluster =
             Cluster::allowing_double_answers(Software::Lvsmesh("vrrp-fallback"), timing::profile());
         cluster.boot(topology);
-        let clients =
-            VIPS.map(|(vip, _)| (vip, NewClients::start(cluster.lab.node(CLIENT.0), vip)));
+        let clients = VIPS_AND_INTERFACES
+            .map(|(vip, _)| (vip, NewClients::start(cluster.lab.node(CLIENT.0), vip)));
         Self {
             frozen_disks: BTreeMap::new(),
             clients: clients.into(),
@@ -77,17 +77,18 @@ impl Site {
         }
     }
 
-    fn has(&self, machine: &'static str, fault: Fault) -> bool {
+    fn has_fault(&self, machine: &'static str, fault: Fault) -> bool {
         self.faults.contains(&(machine, fault))
     }
 
     fn has_carrier(&self, machine: &'static str, link: &'static str) -> bool {
-        !self.has(machine, Fault::PoweredOff) && !self.has(machine, Fault::Unplugged(link))
+        !self.has_fault(machine, Fault::PoweredOff)
+            && !self.has_fault(machine, Fault::Unplugged(link))
     }
 
-    fn has_link(&self, machine: &'static str, link: &'static str) -> bool {
+    fn has_working_link(&self, machine: &'static str, link: &'static str) -> bool {
         let silent_fault = if link == "eth0" { Fault::Cut } else { Fault::AddressLost };
-        self.has_carrier(machine, link) && !self.has(machine, silent_fault)
+        self.has_carrier(machine, link) && !self.has_fault(machine, silent_fault)
     }
 
     /// Configures the machine's switch ports to match its current faults.
@@ -99,13 +100,14 @@ impl Site {
         }
         let port = PortState {
             has_carrier: self.has_carrier(machine, "eth0"),
-            forwards: !self.has(machine, Fault::Cut),
+            forwards_frames: !self.has_fault(machine, Fault::Cut),
         };
-        lab.set_port(machine, port);
+        lab.set_port_state(machine, port);
     }
 
     fn inject(&mut self, machine: &'static str, fault: Fault) {
-        let is_active = |other: &Fault| other.affects_the_agent() && self.has(machine, *other);
+        let is_active =
+            |other: &Fault| other.affects_the_agent() && self.has_fault(machine, *other);
         let conflicts = fault.affects_the_agent() && Fault::ALL.iter().any(is_active);
         if conflicts || !self.faults.insert((machine, fault)) {
             return;
@@ -160,7 +162,7 @@ impl Site {
     }
 
     /// Performs one random fault, repair or change. A repair is more likely the more faults are active.
-    fn step(&mut self, random: &mut Random, machines: &[&'static str]) {
+    fn run_random_action(&mut self, random: &mut Random, machines: &[&'static str]) {
         let broken: Vec<_> = self.faults.iter().copied().collect();
         if random.below(5) < broken.len() as u64 {
             return self.repair(random.pick(&broken));
@@ -173,42 +175,44 @@ impl Site {
 
     fn running_directors(&self) -> Vec<&'static str> {
         let is_running = |name: &&'static str| {
-            self.cluster.agents[*name].is_running() && !self.has(name, Fault::Paused)
+            self.cluster.agents[*name].is_running() && !self.has_fault(name, Fault::Paused)
         };
         DIRECTORS.into_iter().filter(is_running).collect()
     }
 
-    /// All groups move together, so a VIP may be down if the directors lack different networks.
+    /// Whether the VIP on `link` must be served. Groups move together, so it may be down if no director has all links.
     fn must_serve(&self, link: &'static str) -> bool {
         let running = self.running_directors();
-        let has_all_links =
-            |name: &&'static str| VIPS.iter().all(|(_, link)| self.has_link(name, link));
+        let has_all_links = |name: &&'static str| {
+            VIPS_AND_INTERFACES.iter().all(|(_, link)| self.has_working_link(name, link))
+        };
         running.iter().any(has_all_links)
-            || (!running.is_empty() && running.iter().all(|name| self.has_link(name, link)))
+            || (!running.is_empty() && running.iter().all(|name| self.has_working_link(name, link)))
     }
 
     /// Observes the fleet for three seconds and returns the first violated invariant.
     fn find_violation(&self) -> Option<String> {
-        let capture = self.cluster.lab.capture();
+        let capture = self.cluster.lab.start_capture();
         for _ in 0..6 {
             sleep(Duration::from_millis(500));
             let is_down = |(vip, link): &&(Ipv4Addr, &'static str)| {
-                self.must_serve(link) && self.clients[vip].served_by().is_none()
+                self.must_serve(link) && self.clients[vip].last_responder().is_none()
             };
-            if let Some((vip, _)) = VIPS.iter().find(is_down) {
+            if let Some((vip, _)) = VIPS_AND_INTERFACES.iter().find(is_down) {
                 return Some(format!("{vip} is not served"));
             }
         }
         if !capture.double_answers(VIP).is_empty() {
             return Some(format!("two directors answer for {VIP}"));
         }
-        let (vip, _) = self.clients.iter().find(|(_, clients)| clients.served_by().is_none())?;
+        let (vip, _) =
+            self.clients.iter().find(|(_, clients)| clients.last_responder().is_none())?;
         let healthy_director =
-            self.running_directors().into_iter().find(|name| self.is_healthy(name))?;
+            self.running_directors().into_iter().find(|name| self.status_command_succeeds(name))?;
         Some(format!("status on {healthy_director} exits with 0 while {vip} is not served"))
     }
 
-    fn is_healthy(&self, machine: &str) -> bool {
+    fn status_command_succeeds(&self, machine: &str) -> bool {
         self.cluster.ctl(machine).run(&["status"]).code == 0
     }
 
@@ -238,7 +242,7 @@ fn run_fault_sequence(topology: Topology, seed: u64) {
     let mut site = Site::start(topology);
     for _ in 0..rounds * 3 {
         for _ in 0..=random.below(3) {
-            site.step(&mut random, &machines);
+            site.run_random_action(&mut random, &machines);
             sleep(random.duration_below(Duration::from_secs(2)));
         }
         site.wait_for_invariants(|| None);
@@ -247,7 +251,7 @@ fn run_fault_sequence(topology: Topology, seed: u64) {
         site.repair(fault);
     }
     site.wait_for_invariants(|| {
-        let unhealthy = DIRECTORS.into_iter().find(|name| !site.is_healthy(name))?;
+        let unhealthy = DIRECTORS.into_iter().find(|name| !site.status_command_succeeds(name))?;
         Some(format!("status on {unhealthy} fails after all repairs"))
     });
 }

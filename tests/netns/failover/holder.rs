@@ -26,7 +26,7 @@ impl ProbedFleet {
         fleet.wait_until_held_by(LVS_1.0);
         let echoes =
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
-        let capture = fleet.lab.capture();
+        let capture = fleet.lab.start_capture();
         let prober = Prober::start(fleet.client(), VIP);
         let arp = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
         let probed = Self { prober, capture, _arp: arp, _echoes: echoes, fleet };
@@ -200,7 +200,7 @@ fn slow_interface_queries_do_not_move_the_vip() {
     let holder = &cluster.agents[LVS_1.0];
     let _slow = holder.delay_system_calls("lease", "socket", Duration::from_secs(5));
     timing::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
-        clients.served_by().filter(|by| by != LVS_1.0)
+        clients.last_responder().filter(|by| by != LVS_1.0)
     });
     clients.wait_until_served_by(LVS_1.0);
 }

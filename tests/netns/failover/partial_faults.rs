@@ -29,7 +29,7 @@ pub(super) fn start_serving_fleet(
 pub(super) fn assert_vip_stays_on(clients: &NewClients, name: &str) {
     clients.wait_until_served_by(name);
     timing::assert_no_fault_for("the VIP stays", Duration::from_secs(5), || {
-        clients.served_by().filter(|by| by != name)
+        clients.last_responder().filter(|by| by != name)
     });
     clients.wait_until_served_by(name);
 }
@@ -47,9 +47,9 @@ pub(crate) fn wait_for_metric(cluster: &Cluster, name: &str, sample: &str) {
 }
 
 #[test]
-fn adverts_alone_fail_over_both_ways_and_doctor_reports_the_firewall() {
+fn vip_fails_over_and_back_by_vrrp_alone_when_agent_ports_are_firewalled() {
     let (cluster, clients) = start_serving_fleet("auto", Topology::Pair);
-    let _capture = cluster.lab.capture();
+    let _capture = cluster.lab.start_capture();
     for name in DIRECTORS {
         cluster.drop_incoming(name, "meta l4proto { tcp, udp } th dport { 7400, 7401 }");
     }
@@ -74,10 +74,10 @@ fn adverts_alone_fail_over_both_ways_and_doctor_reports_the_firewall() {
 }
 
 #[test]
-fn a_standby_with_a_frozen_disk_preempts_and_gets_the_lease_when_it_recovers() {
+fn standby_with_frozen_disk_preempts_faulty_holder_and_gets_lease_once_disk_recovers() {
     let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
-    let _capture = cluster.lab.capture();
-    cluster.slow_disk(STANDBY, Duration::from_secs(600));
+    let _capture = cluster.lab.start_capture();
+    cluster.delay_disk_syncs(STANDBY, Duration::from_secs(600));
     cluster.set_tracked_app_health(HOLDER, false);
     assert_vip_stays_on(&clients, STANDBY);
     cluster.clear_disk_delays();
@@ -103,7 +103,7 @@ fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
 #[test]
 fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
     let (cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
-    let _capture = cluster.lab.capture();
+    let _capture = cluster.lab.start_capture();
     cluster.drop_incoming(HOLDER, "ip saddr 10.0.0.102");
     cluster.drop_incoming(STANDBY, "ip saddr 10.0.0.101");
     cluster.set_tracked_app_health(HOLDER, false);
@@ -145,7 +145,7 @@ fn without_a_gateway_a_standby_that_cannot_send_does_not_take_over() {
 }
 
 #[test]
-fn lost_default_route_moves_the_vip_unless_a_policy_table_has_one() {
+fn vip_moves_when_holder_has_no_default_route_in_any_routing_table() {
     let (cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     let policy = "ip route add default via 192.168.3.1 table 9; ip route add 192.168.3.0/24 dev eth0 table 9";
     cluster.lab.run_on(
@@ -185,14 +185,14 @@ fn a_failing_tracked_item_is_reported_everywhere_and_blocks_maintenance() {
 fn an_idle_standby_notices_its_frozen_disk() {
     let (mut cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     assert_vip_stays_on(&clients, HOLDER);
-    cluster.slow_disk(STANDBY, Duration::from_secs(600));
+    cluster.delay_disk_syncs(STANDBY, Duration::from_secs(600));
     cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 3, "no director would reach a majority");
 }
 
 #[test]
 fn a_drained_director_holds_only_while_no_other_can_serve() {
     let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
-    let _capture = cluster.lab.capture();
+    let _capture = cluster.lab.start_capture();
     cluster.wait_for_output(HOLDER, "drain --director lvs-1 --wait", 0, "VIP group web, second");
     DIRECTORS.iter().rev().for_each(|name| cluster.stop(name));
     cluster.start(HOLDER);
@@ -210,7 +210,7 @@ fn a_drained_director_holds_only_while_no_other_can_serve() {
 }
 
 #[test]
-fn the_standby_of_a_pair_does_not_wait_for_missed_adverts() {
+fn standby_of_a_pair_replaces_a_dead_holder_without_waiting_for_the_advert_timeout() {
     let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     let slow = Document { advert_interval: "200s", ..cluster.document() }.to_yaml();
     let applied = cluster.ctl(HOLDER).apply(&slow, &[]).expect_success();

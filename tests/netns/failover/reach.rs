@@ -33,7 +33,7 @@ fn set_blackhole(fleet: &Fleet, name: &str, enabled: bool) {
 #[test]
 fn director_cut_off_from_real_servers_is_reported_and_hands_over_the_vips() {
     // A long lease prevents a leader change on a busy machine.
-    let options = Options { profile: "wan".into(), ..Options::default() };
+    let options = Options { timing_profile: "wan".into(), ..Options::default() };
     let fleet = Fleet::start_on(reference_lab(), &options);
     run_ip(&fleet, CLIENT.0, &format!("address add {REAL_SERVER}/24 dev eth0"));
     let _pages = WebServer::start(fleet.client(), 81);

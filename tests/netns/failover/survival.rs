@@ -24,11 +24,11 @@ fn assert_can_stop_is_accurate(cluster: &mut Cluster, node: &str, survivor: Opti
     match survivor {
         Some(survivor) => clients.wait_until_served_by(survivor),
         None => eventually("clients fail", Duration::from_secs(20), || {
-            clients.served_by().is_none().then_some(())
+            clients.last_responder().is_none().then_some(())
         }),
     }
     timing::assert_no_fault_for("that lasts", Duration::from_secs(4), || {
-        clients.served_by().filter(|by| Some(by.as_str()) != survivor)
+        clients.last_responder().filter(|by| Some(by.as_str()) != survivor)
     });
     if let Some(survivor) = survivor {
         clients.wait_until_served_by(survivor);

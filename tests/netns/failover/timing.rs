@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 fn start_fleet(timing: &str) -> Fleet {
     // Real-time scheduling keeps a busy machine from expiring the lease.
     let options = Options {
-        profile: timing.to_owned(),
+        timing_profile: timing.to_owned(),
         realtime: true,
         dedicated_directors: true,
         ..Options::default()
@@ -33,7 +33,7 @@ fn holder_and_promise(fleet: &Fleet) -> Option<(String, u64)> {
 }
 
 #[test]
-fn promise_of_60_ms_sustains_a_lease_and_expires_when_holder_is_cut_off() {
+fn vip_is_served_and_fails_over_when_promise_duration_is_60_ms() {
     let fleet = start_fleet("60");
     let (first, promise) = eventually("somebody holds", TIMEOUT, || holder_and_promise(&fleet));
     assert_eq!(promise, 60);

@@ -85,8 +85,8 @@ impl Site {
         });
     }
 
-    /// Asserts that no node claims the VIP, now or later. A client that has cached the old MAC address is still served
-    /// there, which loses less traffic.
+    /// Asserts that all nodes stop claiming the VIP and that none takes over. To lose less traffic, the former holder
+    /// still serves clients that have cached its MAC address.
     fn assert_vip_stays_down(&self) {
         eventually("the VIPs go down", Duration::from_secs(20), || {
             self.watcher.is_silent_for(Duration::from_secs(1)).then_some(())

@@ -142,7 +142,7 @@ fn egress_filter_still_covers_a_group_renamed_while_held() {
         (fleet.nodes_with_address(VIP) == [LVS_1.0]).then_some(())
     });
     let _prober = ArpProber::start(fleet.client(), VIP, Duration::from_millis(20));
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     let guard = guard_pid(&fleet, LVS_1.0).expect("a director has a guard");
     kill(guard, Signal::SIGSTOP).expect("it runs");
     fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);

@@ -143,7 +143,7 @@ fn guard_sends_nothing_after_a_clean_stop() {
 #[test]
 fn guard_relinquishes_promptly_when_the_killed_holder_has_many_groups() {
     // Long leases tolerate other load on this machine. Closing all sockets still takes longer than these promises.
-    let options = Options { profile: "relaxed".to_owned(), ..Options::default() };
+    let options = Options { timing_profile: "relaxed".to_owned(), ..Options::default() };
     let mut fleet = Fleet::start_on(fleet::reference_lab(), &options);
     let group = |number: u8| {
         format!(

@@ -38,7 +38,7 @@ impl ProbedFleet {
     fn start_probing(fleet: Fleet, vip: IpAddr) -> Self {
         let echoes =
             fleet.node_names().iter().map(|name| Echo::dual_stack(fleet.lab.node(name))).collect();
-        let capture = fleet.lab.capture();
+        let capture = fleet.lab.start_capture();
         let prober = Prober::start(fleet.client(), vip);
         let arp = ArpProber::start(fleet.client(), vip, Duration::from_millis(5));
         let probed = Self { prober, capture, _arp: arp, _echoes: echoes, fleet, vip };
@@ -137,7 +137,7 @@ fn paused_agent_stops_answering_and_is_killed_by_its_guard() {
     probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);
 }
 
-/// This fence needs no running process: a paused agent does not answer even without a guard, nor after it resumes.
+/// The responder fences itself: a paused agent does not answer for the VIP even without a guard, nor after it resumes.
 #[test]
 fn paused_agent_without_a_guard_does_not_answer_after_it_resumes() {
     let probed = ProbedFleet::start();
@@ -163,7 +163,7 @@ fn paused_agent_without_a_guard_does_not_answer_after_it_resumes() {
 /// failed.
 #[test]
 fn pausing_the_whole_fleet_does_not_change_the_holder() {
-    let options = Options { profile: "default".to_owned(), ..Options::default() };
+    let options = Options { timing_profile: "default".to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(reference_lab(), &options);
     fleet.apply(&responder_document());
     let probed = ProbedFleet::start_probing(fleet, VIP.into());

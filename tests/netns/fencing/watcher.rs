@@ -64,7 +64,7 @@ enum Fault {
     Mute,
 }
 
-fn rounds() -> u32 {
+fn rounds_per_fault() -> u32 {
     std::env::var("LVSMESH_ROUNDS").map_or(5, |count| count.parse().expect("a number"))
 }
 
@@ -227,13 +227,13 @@ impl Site {
         next_holder
     }
 
-    /// Injects each fault [`rounds`] times: first for long enough to move the VIP, then for a random duration of up to
-    /// four promises.
+    /// Injects each fault [`rounds_per_fault`] times: first for long enough to move the VIP, then for a random time of
+    /// up to four promise durations.
     fn run_faults(&mut self, faults: &[Fault]) {
         let mut holder = self.wait_for_recovery(self.watcher.mark());
         for &fault in faults {
             let mut moved = 0;
-            for round in 0..rounds() {
+            for round in 0..rounds_per_fault() {
                 let duration = if round == 0 {
                     self.promise_duration * 6
                 } else {
@@ -245,19 +245,19 @@ impl Site {
             }
             timing::log_line(&format!(
                 "{fault:?}: the VIP moved in {moved} of {} rounds",
-                rounds()
+                rounds_per_fault()
             ));
             assert!(moved > 0, "{fault:?} never moved the VIP");
         }
     }
 }
 
-/// Whether `late` is only the one reply that a stopped process may have been about to send.
+/// Whether `late` holds just one reply from the paused `holder`, to a request that was sent before the fault.
 fn is_in_flight_reply(fault: Fault, holder: &str, late: &[Claim], fault_mark: Mark) -> bool {
     let stopped = matches!(fault, Fault::Stopped | Fault::Frozen);
     let [claim] = late else { return false };
     let predates_fault =
-        matches!(claim.way, ClaimKind::Answer(request) if fault_mark.is_after_request(request));
+        matches!(claim.way, ClaimKind::Answer(request) if fault_mark.is_after_arp_request(request));
     if stopped && predates_fault && claim.by == holder {
         timing::log_line(&format!("{fault:?}: one answer was under way: {claim:?}"));
     }
@@ -285,17 +285,17 @@ fn a_holder_with_one_way_packet_loss_causes_no_split_brain() {
 }
 
 #[test]
-fn an_address_on_a_stopped_or_frozen_holder_causes_no_split_brain() {
+fn an_address_attached_vip_has_no_split_brain_when_holder_is_stopped_or_frozen() {
     Site::start("address").run_faults(&[Fault::Stopped, Fault::Frozen]);
 }
 
 #[test]
-fn an_address_on_a_killed_holder_causes_no_split_brain() {
+fn an_address_attached_vip_has_no_split_brain_when_holder_is_killed() {
     Site::start("address").run_faults(&[Fault::Killed, Fault::KilledWithGuard]);
 }
 
 #[test]
-fn an_address_on_a_holder_with_link_faults_causes_no_split_brain() {
+fn an_address_attached_vip_has_no_split_brain_when_holders_link_fails() {
     Site::start("address").run_faults(&[
         Fault::Unplugged,
         Fault::TakenDown,
@@ -320,17 +320,17 @@ fn a_holder_without_an_egress_filter_causes_no_split_brain() {
 
 /// With `attach: address` and no egress filter, the guarantee needs a live guard and does not cover a hung agent.
 #[test]
-fn an_address_on_a_killed_holder_without_egress_filter_causes_no_split_brain() {
+fn an_address_attached_vip_without_egress_filter_has_no_split_brain_on_kill_or_cut() {
     Site::start_without_filter("address").run_faults(&[Fault::Killed, Fault::Cut, Fault::Deaf]);
 }
 
 /// Applies `fault` to the master of a keepalived pair, and asserts that both machines answer the same probes in every
 /// round.
 fn assert_keepalived_split_brain(fault_name: &str, mut fault: impl FnMut(&mut Option<Keepalived>)) {
-    let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).tolerating(&[LVS_1.0, LVS_2.0]);
+    let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).allow_double_answers(&[LVS_1.0, LVS_2.0]);
     let watcher = Watcher::start(&lab, lab.node(CLIENT.0), VIP);
     let mut random = Random::new(Random::seed_from_clock());
-    for round in 1..=rounds() {
+    for round in 1..=rounds_per_fault() {
         let start = |(name, priority): (&str, u8)| {
             let instance = Instance { priority, ..Instance::backup(3, "0.1", &[VIP.into()]) };
             Keepalived::start(&lab, lab.node(name), &[instance])
@@ -343,7 +343,7 @@ fn assert_keepalived_split_brain(fault_name: &str, mut fault: impl FnMut(&mut Op
         eventually("the master alone answers", Duration::from_secs(20), || {
             let observed = watcher.since(start_mark);
             // Ignore replies to earlier probes, which the watcher may still be processing.
-            let is_new = |claim: &&Claim| matches!(claim.way, ClaimKind::Answer(request) if !start_mark.is_after_request(request));
+            let is_new = |claim: &&Claim| matches!(claim.way, ClaimKind::Answer(request) if !start_mark.is_after_arp_request(request));
             let answers: Vec<_> = observed.claims.iter().filter(is_new).collect();
             let alone = answers.iter().rev().take(100).all(|claim| claim.by == LVS_1.0);
             (answers.len() >= 100 && alone).then_some(())

@@ -12,9 +12,9 @@ use lvsmesh_tests::document::{CLIENT, Document};
 use lvsmesh_tests::process::Process;
 use lvsmesh_tests::{eventually, timing};
 
-use super::{A, B, reload_with};
+use super::{A, B, append_config_and_reload};
 
-const FLOATING: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
+const FLOATING_IP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
 
 const ASSIGN_SCRIPT: &str = "[notify.script.assign]
 vip = 'web'
@@ -30,18 +30,18 @@ struct MockProvider {
     /// If set, the next call gets no response, and its source address is stored in `delayed_caller`.
     delay_next_call: AtomicBool,
     delayed_caller: OnceLock<IpAddr>,
-    assignments: AtomicU32,
+    assignment_count: AtomicU32,
 }
 
 /// Routes the floating IP to `director`. Must run in the client's namespace.
 fn route_to(director: IpAddr) {
-    let line = format!("route replace {FLOATING} via {director}");
+    let line = format!("route replace {FLOATING_IP} via {director}");
     assert!(Command::new("ip").args(line.split(' ')).status().is_ok_and(|status| status.success()));
 }
 
 fn floating_ip_document(vip_keys: &str) -> String {
     Document {
-        addresses: FLOATING.to_string(),
+        addresses: FLOATING_IP.to_string(),
         extra_vip_keys: format!("\n    {vip_keys}"),
         ..Document::vip_only()
     }
@@ -63,18 +63,21 @@ fn start_provider(cluster: &Cluster) -> (Arc<MockProvider>, [Process; 2]) {
                 drop(call.write_all(b"503\n"));
             } else {
                 route_to(from.ip());
-                api.assignments.fetch_add(1, SeqCst);
+                api.assignment_count.fetch_add(1, SeqCst);
                 drop(call.write_all(b"200\n"));
             }
         }
     });
-    (provider, reload_with(cluster, &ASSIGN_SCRIPT.replace("API", &CLIENT.1.to_string())))
+    (
+        provider,
+        append_config_and_reload(cluster, &ASSIGN_SCRIPT.replace("API", &CLIENT.1.to_string())),
+    )
 }
 
 #[test]
-fn next_script_run_repairs_a_late_api_call_in_a_proxy_arp_network() {
+fn floating_ip_is_reassigned_when_old_holders_late_api_call_misroutes_it() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
-    cluster.lab.run_on(GATEWAY.0, &format!("ip address add {FLOATING}/32 dev lo"));
+    cluster.lab.run_on(GATEWAY.0, &format!("ip address add {FLOATING_IP}/32 dev lo"));
     let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).expect_success();
     let (provider, [runner, _other]) = start_provider(&cluster);
     let blocked = cluster.ctl(A).apply(&floating_ip_document(""), &["--yes", "--wait", "ready"]);
@@ -82,14 +85,14 @@ fn next_script_run_repairs_a_late_api_call_in_a_proxy_arp_network() {
         blocked.code != 0 && blocked.err.contains("answers ARP or NDP for 203.0.113.9"),
         "{blocked:?}"
     );
-    assert_eq!(provider.assignments.load(SeqCst), 0, "no MASTER without the VIP");
+    assert_eq!(provider.assignment_count.load(SeqCst), 0, "no MASTER without the VIP");
     let _ready = cluster
         .ctl(A)
         .apply(&floating_ip_document("probe: false"), &["--wait", "ready"])
         .expect_success();
-    assert_ne!(provider.assignments.load(SeqCst), 0);
+    assert_ne!(provider.assignment_count.load(SeqCst), 0);
     cluster.wait_for_output(A, "fleet set no_quorum=auto", 1, "relies on the probe");
-    let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING_IP);
     clients.wait_until_served_by(A);
 
     provider.delay_next_call.store(true, SeqCst);
@@ -104,21 +107,21 @@ fn next_script_run_repairs_a_late_api_call_in_a_proxy_arp_network() {
             .filter(Vec::is_empty)
     });
     cluster.lab.node(CLIENT.0).namespace.run_inside(|| route_to(stray));
-    let calls = provider.assignments.load(SeqCst);
+    let calls = provider.assignment_count.load(SeqCst);
     eventually("the next run", Duration::from_secs(6), || {
-        (provider.assignments.load(SeqCst) > calls).then_some(())
+        (provider.assignment_count.load(SeqCst) > calls).then_some(())
     });
     eventually("clients are served", Duration::from_secs(20), || {
-        clients.are_served().then_some(())
+        clients.recent_clients_served().then_some(())
     });
 }
 
 #[test]
-fn an_outage_of_the_provider_is_reported_and_causes_one_handover() {
+fn cloud_api_outage_is_reported_and_causes_only_one_handover() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let _applied = cluster.ctl(A).apply(&floating_ip_document(""), &["--yes"]).expect_success();
     let (provider, _runners) = start_provider(&cluster);
-    let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING_IP);
     clients.wait_until_served_by(A);
     provider.is_failing.store(true, SeqCst);
     cluster.wait_for_output(

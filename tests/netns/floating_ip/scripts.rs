@@ -7,7 +7,7 @@ use lvsmesh_tests::document::{CLIENT, Document, VIP};
 use lvsmesh_tests::{eventually, timing};
 use nix::sys::signal::Signal;
 
-use super::{A, B, reload_with, start_runner};
+use super::{A, B, append_config_and_reload, start_script_runner};
 use crate::failover::partial_faults::wait_for_metric;
 
 /// Returns the configuration of a notify script that appends the state to a file named after `group`, and then runs
@@ -28,7 +28,7 @@ fn wait_for_calls(cluster: &Cluster, name: &str, group: &str, expected: &str) {
 #[test]
 fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
     let cluster = Cluster::start_fleet("auto", Topology::Pair);
-    let _runners = reload_with(
+    let _runners = append_config_and_reload(
         &cluster,
         &(recording_script("web", "sleep 300") + &recording_script("second", "test $0 = BACKUP")),
     );
@@ -54,20 +54,21 @@ fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
 }
 
 #[test]
-fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_loss() {
+fn mandatory_track_script_moves_the_vip_only_when_script_runner_stays_down() {
     let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let item = "[track.script.a]\ncommand = ['sleep', '0.5']\ninterval = '100ms'\nfall = 1\nmandatory = true\n";
-    let [mut runner, _other] = reload_with(&cluster, &(recording_script("web", "") + item));
+    let [mut runner, _other] =
+        append_config_and_reload(&cluster, &(recording_script("web", "") + item));
     wait_for_calls(&cluster, A, "web", "MASTER");
     cluster.agents[A].append_config("timeout = '6s'\n");
     cluster.wait_for_output(B, "status", 0, "apply it with `systemctl reload lvs-agent`");
     cluster.agents[A].run_subcommand_ok(&["reload"]);
     runner.stop_with(Signal::SIGKILL);
     std::thread::sleep(Duration::from_secs(1));
-    runner = start_runner(&cluster, A);
+    runner = start_script_runner(&cluster, A);
     timing::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
-        clients.served_by().filter(|by| by != A)
+        clients.last_responder().filter(|by| by != A)
     });
     wait_for_calls(&cluster, A, "web", "MASTER");
     runner.stop_with(Signal::SIGKILL);
@@ -81,10 +82,12 @@ fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_lo
     cluster.stop(B);
     cluster.wait_for_output(A, "status", 3, "the mandatory tracked item `a` has not passed yet");
     eventually("nobody serves", Duration::from_secs(10), || {
-        clients.served_by().is_none().then_some(())
+        clients.last_responder().is_none().then_some(())
     });
-    timing::assert_no_fault_for("nobody serves", Duration::from_secs(3), || clients.served_by());
-    let _runner = start_runner(&cluster, A);
+    timing::assert_no_fault_for("nobody serves", Duration::from_secs(3), || {
+        clients.last_responder()
+    });
+    let _runner = start_script_runner(&cluster, A);
     clients.wait_until_served_by(A);
 }
 
@@ -97,7 +100,7 @@ fn reload_applies_checks_and_notify_command_and_reports_rejected_settings() {
         Document { pools_and_services: format!("pools: [{pool}]"), ..cluster.document() };
     let _applied = cluster.ctl(A).apply(&document.to_yaml(), &[]).expect_success();
     let added = "[checks.script.db]\ncommand = ['false']\n[notify]\ncommand = ['/bin/sh', '-c', 'echo $2 >>DIR/$1']\n";
-    let _runners = reload_with(&cluster, added);
+    let _runners = append_config_and_reload(&cluster, added);
     wait_for_calls(&cluster, A, "web", "MASTER");
     cluster.wait_for_output(A, "events", 0, "`db`: exit status: 1");
 
@@ -120,11 +123,11 @@ fn reload_applies_checks_and_notify_command_and_reports_rejected_settings() {
 }
 
 #[test]
-fn group_without_addresses_has_one_master_and_reruns_master_after_a_split() {
+fn group_without_addresses_reruns_master_script_on_the_winner_when_a_split_heals() {
     let mut cluster =
         Cluster::allowing_double_answers(Software::Lvsmesh("auto"), timing::profile());
     cluster.boot(Topology::Pair);
-    let _runners = reload_with(&cluster, &recording_script("role", ""));
+    let _runners = append_config_and_reload(&cluster, &recording_script("role", ""));
     let add = "vip add role addresses=[] interface=eth0 vrrp.vrid=60 --wait ready";
     cluster.wait_for_output(A, add, 0, "a split runs MASTER twice");
     wait_for_calls(&cluster, A, "role", "BACKUP MASTER");

@@ -34,8 +34,8 @@ vrrp_instance six {
     }
 }",
     priorities: &[110, 100],
-    prepare: "",
-    real_servers: 0,
+    setup_script: "",
+    initial_real_server_count: 0,
     events: &[],
     expected_difference: None,
 };
@@ -99,7 +99,7 @@ fn the_vip_does_not_fail_back_until_keepalived_has_stopped() {
 }
 
 #[test]
-fn an_address_owner_is_taken_over_by_stopping_it() {
+fn keepalived_with_priority_255_is_taken_over_only_when_it_is_stopped() {
     let bench = start_side_by_side(&Scenario {
         priorities: &[255, 254],
         expected_difference: Some("cannot be preempted"),

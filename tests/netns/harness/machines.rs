@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_tests::capture::Frame;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::monitor::{Event, Monitor};
-use lvsmesh_tests::pages::{HttpClient, WebServer, fetch};
+use lvsmesh_tests::pages::{HttpClient, WebServer, fetch_server_name};
 use lvsmesh_tests::peers::{Keepalived, NameServer};
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Lab, eventually, link};
@@ -37,8 +37,8 @@ fn cutting_a_link_stops_replies_and_restoring_it_resumes_them() {
 
 #[test]
 fn capture_detects_two_machines_answering_for_one_address() {
-    let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).tolerating(&[LVS_1.0, LVS_2.0]);
-    let capture = lab.capture();
+    let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).allow_double_answers(&[LVS_1.0, LVS_2.0]);
+    let capture = lab.start_capture();
     link::add_address(&lab.node(LVS_1.0).namespace, "eth0", VIP);
     let _prober = ArpProber::start(lab.node(CLIENT.0), VIP, Duration::from_millis(10));
     eventually("the first machine answers", Duration::from_secs(5), || {
@@ -85,7 +85,7 @@ fn http_response_names_the_machine_that_served_it() {
     let address = SocketAddr::from((LVS_1.1, 80));
     let server = WebServer::start(lab.node(LVS_1.0), 80);
     let timeout = Duration::from_secs(2);
-    let response = lab.node(CLIENT.0).namespace.run_inside(|| fetch(address, timeout));
+    let response = lab.node(CLIENT.0).namespace.run_inside(|| fetch_server_name(address, timeout));
     assert_eq!(response.expect("the page is served"), LVS_1.0);
 
     let client = HttpClient::start(lab.node(CLIENT.0), address, Duration::from_millis(5), timeout);
@@ -101,7 +101,7 @@ fn http_response_names_the_machine_that_served_it() {
 #[test]
 fn a_lone_keepalived_becomes_master_and_its_adverts_are_seen() {
     let lab = Lab::new(&[LVS_1]);
-    let capture = lab.capture();
+    let capture = lab.start_capture();
     let keepalived = Keepalived::start_backup(&lab, lab.node(LVS_1.0), 3, "0.1", &[VIP.into()]);
     keepalived.wait_for_state("MASTER", Duration::from_secs(20));
     eventually("an advert is seen", Duration::from_secs(5), || {

@@ -29,12 +29,12 @@ fn pop_faults() -> String {
     current.to_owned()
 }
 
-/// The subject of the tests below. It does not assert on double answers, because the capture must detect them itself.
+/// Fixture that the other tests in this file run with injected faults. The capture itself must detect double answers.
 #[test]
 fn one_machine_answers_for_its_address() {
     let faults = pop_faults();
     let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]);
-    let capture = lab.capture();
+    let capture = lab.start_capture();
     let _prober = ArpProber::start(lab.node(CLIENT.0), VIP, Duration::from_millis(10));
     let add_vip_and_wait = |name: &str| {
         link::add_address(&lab.node(name).namespace, "eth0", VIP);
@@ -105,7 +105,7 @@ impl RunOutcome {
 }
 
 #[test]
-fn a_split_brain_on_the_first_attempt_only_fails_the_run() {
+fn split_brain_fails_the_test_run_even_if_a_retry_would_pass() {
     for faults in ["double", "double timeout", "double hang"] {
         let run = RunOutcome::run_subject(RETRY_LIST, [faults, ""]);
         run.assert_summary(0, 0, 1);
@@ -117,7 +117,7 @@ fn a_split_brain_on_the_first_attempt_only_fails_the_run() {
 }
 
 #[test]
-fn a_listed_test_is_retried_once_and_the_retry_is_counted() {
+fn test_on_the_retry_list_is_retried_once_and_counted_as_retried() {
     RunOutcome::run_subject(RETRY_LIST, ["", ""]).assert_summary(0, 1, 0);
     let run = RunOutcome::run_subject(RETRY_LIST, ["timeout", ""]);
     run.assert_summary(1, 1, 0);
@@ -127,13 +127,13 @@ fn a_listed_test_is_retried_once_and_the_retry_is_counted() {
 }
 
 #[test]
-fn an_unlisted_test_is_retried_only_if_the_kernel_hung() {
+fn test_not_on_the_retry_list_is_retried_only_if_the_kernel_hung() {
     RunOutcome::run_subject("", ["timeout", ""]).assert_summary(0, 0, 1);
     RunOutcome::run_subject("", ["hang", ""]).assert_summary(1, 1, 0);
 }
 
 #[test]
-fn an_entry_without_a_test_or_a_reason_fails_the_run() {
+fn run_fails_when_retry_list_entry_matches_no_test_or_has_no_reason() {
     for (list, error) in [
         (
             "# A reason.\nnetns harness::verdict::gone\n",

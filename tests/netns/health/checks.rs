@@ -129,14 +129,14 @@ fn each_health_check_kind_reports_the_expected_result() {
 
     let mut failures = vec!["no status".to_owned()];
     let matched = timing::poll_until(Duration::from_secs(30), || {
-        failures = mismatches(&fleet.ctl.status()?);
+        failures = unexpected_check_results(&fleet.ctl.status()?);
         failures.is_empty().then_some(())
     });
     assert!(matched.is_some(), "{failures:#?}");
 }
 
 /// Describes each entry of [`CHECKS`] for which the status has an unexpected result.
-fn mismatches(status: &Status) -> Vec<String> {
+fn unexpected_check_results(status: &Status) -> Vec<String> {
     let mismatch = |(number, (port, check, expected)): (usize, &(u16, &str, &str))| {
         let service = status.services.iter().find(|it| it.name == format!("s{number}"));
         let reason = service.and_then(|it| it.real_servers.first()).map(|it| it.reason.as_str());
@@ -176,7 +176,7 @@ fn serve_http(listener: &TcpListener, local_only: bool) {
 }
 
 #[test]
-fn check_by_selects_whose_probes_decide_a_real_servers_health() {
+fn check_by_setting_selects_which_nodes_probes_decide_real_server_health() {
     let fleet = Fleet::start();
     for (port, local_only) in [(81, true), (82, false)] {
         let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));

@@ -15,10 +15,9 @@ use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
 
 pub(super) const DIRECTOR: (&str, Ipv4Addr) = ("lvs-1", Ipv4Addr::new(192, 168, 3, 1));
-/// The machine that has the addresses of all real servers.
-pub(super) const SERVERS: (&str, Ipv4Addr) = ("servers", Ipv4Addr::new(192, 168, 3, 2));
+pub(super) const REAL_SERVER_HOST: (&str, Ipv4Addr) = ("servers", Ipv4Addr::new(192, 168, 3, 2));
 const MAX_OPEN_FILES: u32 = 1024;
-const UNRESPONSIVE_SERVERS: u32 = 8000;
+const UNRESPONSIVE_SERVER_COUNT: u32 = 8000;
 /// The real server that fails, out of twenty healthy ones.
 const VICTIM: Ipv4Addr = Ipv4Addr::new(10, 3, 0, 7);
 /// The documented detection time for the healthy pool's check. A probe queued behind all unresponsive servers would
@@ -32,7 +31,7 @@ pub(super) fn single_director_fleet(lab: &Lab) -> (Agent, Lvsctl) {
     let settings = Settings {
         roles: vec!["director"],
         tls: Some(authority.issue_node(&lab.directory(DIRECTOR.0), DIRECTOR.0)),
-        profile: timing::profile().to_owned(),
+        timing_profile: timing::profile().to_owned(),
         realtime: false,
         egress_filter: false,
         otlp_endpoint: None,
@@ -53,7 +52,7 @@ pub(super) fn single_director_fleet(lab: &Lab) -> (Agent, Lvsctl) {
 
 #[test]
 fn unresponsive_servers_do_not_delay_failure_detection_with_few_descriptors() {
-    let lab = Lab::new(&[DIRECTOR, SERVERS]);
+    let lab = Lab::new(&[DIRECTOR, REAL_SERVER_HOST]);
     let route = |machine: &str, arguments: &str| {
         let mut ip = Command::new("ip");
         ip.arg("route").args(arguments.split(' '));
@@ -61,9 +60,9 @@ fn unresponsive_servers_do_not_delay_failure_detection_with_few_descriptors() {
             lab.node(machine).namespace.spawn_process(&mut ip).and_then(|mut it| it.wait());
         assert!(exit_status.is_ok_and(|status| status.success()), "ip route {arguments}");
     };
-    route(DIRECTOR.0, &format!("add 10.0.0.0/8 via {}", SERVERS.1));
-    route(SERVERS.0, "add local 10.0.0.0/8 dev lo");
-    let servers = &lab.node(SERVERS.0).namespace;
+    route(DIRECTOR.0, &format!("add 10.0.0.0/8 via {}", REAL_SERVER_HOST.1));
+    route(REAL_SERVER_HOST.0, "add local 10.0.0.0/8 dev lo");
+    let servers = &lab.node(REAL_SERVER_HOST.0).namespace;
     let healthy = servers.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80))).unwrap();
     let (probe, probes) = mpsc::channel();
     // This thread runs until the process exits.
@@ -98,10 +97,10 @@ fn unresponsive_servers_do_not_delay_failure_detection_with_few_descriptors() {
         probes.try_iter().find(|at| at.ip() == VICTIM)
     });
     timing::eventually("most silent ones are found", Duration::from_secs(120), || {
-        (down_log_lines("pool=silent").len() > UNRESPONSIVE_SERVERS as usize / 2).then_some(())
+        (down_log_lines("pool=silent").len() > UNRESPONSIVE_SERVER_COUNT as usize / 2).then_some(())
     });
     assert_eq!(down_log_lines("pool=well"), Vec::<String>::new());
-    route(SERVERS.0, &format!("add blackhole {VICTIM} table local"));
+    route(REAL_SERVER_HOST.0, &format!("add blackhole {VICTIM} table local"));
     timing::eventually("the dead one is found", MAX_DETECTION_TIME * 2, || {
         (!down_log_lines("pool=well").is_empty()).then_some(())
     });
@@ -118,7 +117,7 @@ fn document() -> String {
             text
         })
     };
-    let silent = list(Ipv4Addr::new(10, 2, 0, 1), UNRESPONSIVE_SERVERS, 81);
+    let silent = list(Ipv4Addr::new(10, 2, 0, 1), UNRESPONSIVE_SERVER_COUNT, 81);
     let healthy = list(Ipv4Addr::new(10, 3, 0, 1), 20, 80);
     let check = |timeout: &str, retries: u32| {
         format!(

@@ -11,20 +11,19 @@ use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::{Lab, timing};
 use nix::sys::signal::{Signal, kill};
 
-use super::silence::{DIRECTOR, SERVERS, single_director_fleet};
+use super::silence::{DIRECTOR, REAL_SERVER_HOST, single_director_fleet};
 
 /// Ports of the real servers that the pools `kept` and `own` share.
 const SERVER_PORTS: std::ops::Range<u16> = 9001..9007;
 /// Port of the sorry server, which never fails.
 const SORRY_PORT: u16 = 9100;
-/// Port of a mail server that delays each reply.
 const SLOW_SMTP_PORT: u16 = 9025;
 /// `min_healthy` of the pool `kept`, and `quorum` of the pool `own`.
 const MIN_SERVERS: usize = 2;
 
 fn document() -> String {
     let (address, check) =
-        (SERVERS.1, "{ kind: http, interval: 200ms, timeout: 1500ms, retries: 0 }");
+        (REAL_SERVER_HOST.1, "{ kind: http, interval: 200ms, timeout: 1500ms, retries: 0 }");
     let slow = check.replace("http", "smtp");
     let servers = SERVER_PORTS.map(|port| format!("{{ address: {address}, port: {port} }}"));
     let servers = servers.collect::<Vec<_>>().join(", ");
@@ -71,11 +70,11 @@ fn serve_slow_smtp(listener: &TcpListener) {
 }
 
 #[test]
-fn min_healthy_and_quorum_hold_during_flapping_and_pause_marks_no_server_down() {
-    let lab = Lab::new(&[DIRECTOR, SERVERS]);
+fn pools_keep_their_minimum_size_when_servers_flap_or_the_agent_is_paused() {
+    let lab = Lab::new(&[DIRECTOR, REAL_SERVER_HOST]);
     let (mut agent, ctl) = single_director_fleet(&lab);
     agent.start();
-    let machine = lab.node(SERVERS.0);
+    let machine = lab.node(REAL_SERVER_HOST.0);
     let _sorry = WebServer::start(machine, SORRY_PORT);
     let slow =
         machine.namespace.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, SLOW_SMTP_PORT)));

@@ -35,8 +35,8 @@ vrrp_instance VI_1 {
     notify /usr/local/bin/record nobody
 }"#,
     priorities: &[101, 100],
-    prepare: "printf 'listen web\n bind :80\n' >/run/haproxy.cfg; killall -0 haproxy || haproxy -D -f /run/haproxy.cfg >/dev/null 2>&1",
-    real_servers: 0,
+    setup_script: "printf 'listen web\n bind :80\n' >/run/haproxy.cfg; killall -0 haproxy || haproxy -D -f /run/haproxy.cfg >/dev/null 2>&1",
+    initial_real_server_count: 0,
     events: &[
         (On(A, "killall -w haproxy"), B, 0),
         (On(A, "haproxy -D -f /run/haproxy.cfg >/dev/null 2>&1"), A, 0),
@@ -67,7 +67,7 @@ vrrp_instance VI_1 {
     notify_fault "/usr/local/bin/record role fault"
     notify_stop "/usr/local/bin/record role stop"
 }"#,
-    prepare: "",
+    setup_script: "",
     events: &[
         (On(B, "systemctl stop DAEMON"), A, 0),
         (Returns(B), A, 0),
@@ -117,8 +117,8 @@ vrrp_instance INSIDE {
     }
 }"#,
     priorities: &[150, 100],
-    prepare: "ip -4 address flush dev eth2",
-    real_servers: 0,
+    setup_script: "ip -4 address flush dev eth2",
+    initial_real_server_count: 0,
     events: &[
         (On(A, "ping -c1 -w10 -I 203.0.113.1 203.0.113.3"), A, 0),
         (Switch("ip link set eth1-lvs-1 down"), B, 0),
@@ -164,8 +164,8 @@ vrrp_instance VI_1 {
     }
 }"#,
     priorities: &[101, 100, 90],
-    prepare: "touch /run/apiserver; echo 0 >/run/maintenance",
-    real_servers: 0,
+    setup_script: "touch /run/apiserver; echo 0 >/run/maintenance",
+    initial_real_server_count: 0,
     events: &[
         (On(A, "rm /run/apiserver"), B, 0),
         // The script's weight is too small to drop either director below the third.
@@ -191,8 +191,8 @@ vrrp_instance VI_1 {
     }
 }",
     priorities: &[101, 100],
-    prepare: "",
-    real_servers: 0,
+    setup_script: "",
+    initial_real_server_count: 0,
     events: &[
         (Dies(A), B, 0),
         (Returns(A), A, 0),
@@ -204,22 +204,22 @@ vrrp_instance VI_1 {
 
 #[test]
 fn haproxy_pair_behaves_like_keepalived() {
-    Testbed::boot(2).compare(&HAPROXY);
+    Testbed::boot(2).compare_with_keepalived(&HAPROXY);
 }
 
 #[test]
 fn standby_restarts_and_healed_split_behave_like_keepalived() {
-    Testbed::boot(2).compare(&STANDBY_FAULTS);
+    Testbed::boot(2).compare_with_keepalived(&STANDBY_FAULTS);
 }
 
 #[test]
 fn nat_gateway_with_routes_behaves_like_keepalived() {
-    Testbed::boot(2).compare(&GATEWAY);
+    Testbed::boot(2).compare_with_keepalived(&GATEWAY);
 }
 
 #[test]
 fn three_kubernetes_api_nodes_behave_like_keepalived() {
-    Testbed::boot(3).compare(&KUBERNETES);
+    Testbed::boot(3).compare_with_keepalived(&KUBERNETES);
 }
 
 /// The client ignores ARP: its entry for the VIP is permanent.
@@ -230,7 +230,7 @@ fn virtual_mac_behaves_like_keepalived_and_survives_the_takeover() {
         CLIENT.0,
         &format!("ip neighbour replace {VIP} lladdr 00:00:5e:00:01:33 dev eth0 nud permanent"),
     );
-    bench.compare(&VIRTUAL_MAC);
+    bench.compare_with_keepalived(&VIRTUAL_MAC);
 
     bench.start_keepalived(&VIRTUAL_MAC);
     bench.start_lvsmesh(&VIRTUAL_MAC);
@@ -273,7 +273,7 @@ vrrp_instance VI_1 {
     }
     notify_master /usr/local/bin/promote
 }"#,
-    prepare: "chmod 755 /usr/local/bin/promote",
+    setup_script: "chmod 755 /usr/local/bin/promote",
     events: &[],
     ..HAPROXY
 };

@@ -31,7 +31,7 @@ fn nonconforming_real_servers_are_healthy_except_for_unsupported_ciphers() {
     let config = format!("{config}{}}}", refused.concat())
         .replace("PRIORITY", "100")
         .replace("192.168.3.3 ", &format!("{} ", CLIENT.1));
-    let file = fleet.lab.root().join("awkward.conf");
+    let file = fleet.lab.root_directory().join("awkward.conf");
     std::fs::write(&file, config).unwrap();
     let import = fleet.ctl.run(&[
         "import",
@@ -78,7 +78,7 @@ fn document_with_routes() -> Document {
 }
 
 #[test]
-fn routes_and_rules_follow_the_holder_are_repaired_and_removed_after_a_kill() {
+fn vip_routes_and_rules_are_kept_on_the_holder_and_move_when_it_is_killed() {
     let mut fleet = Fleet::start();
     fleet.apply(&document_with_routes());
     fleet.wait_until_held_by(LVS_1.0);
@@ -178,7 +178,7 @@ notify.script.rs = { service = "[192.168.3.100]:tcp:80", real_server = "[192.168
 "#;
 
 #[test]
-fn exports_of_a_running_fleet_pass_keepaliveds_own_test() {
+fn exported_configuration_passes_keepalived_config_test() {
     let fleet = Fleet::start();
     let rest = "
 pools:
@@ -190,8 +190,10 @@ pools:
       - { kind: file, file: /run/maintenance }
       - { kind: http, port: 9011, only: ['192.168.3.4:80'], headers: [{ name: Host, value: a.example }] }
 services: [{ name: web, vip: web, port: 80, pool: web }]";
-    let (agent, file) =
-        (fleet.lab.root().join("agent.toml"), fleet.lab.root().join("keepalived.conf"));
+    let (agent, file) = (
+        fleet.lab.root_directory().join("agent.toml"),
+        fleet.lab.root_directory().join("keepalived.conf"),
+    );
     std::fs::write(&agent, AGENT_CONFIG).unwrap();
     let unicast = Document { extra_vrrp_keys: ", peers: unicast".into(), ..document_with_routes() };
     let vmac = Document {
@@ -231,7 +233,7 @@ fn a_virtual_mac_works_over_ipv6() {
         Fleet::start_on(Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT]), &Options::default());
     let _echoes = [LVS_1, LVS_2].map(|(name, _)| Echo::dual_stack(fleet.lab.node(name)));
     let (vip, extra_vrrp_keys) = (ipv6_address(VIP), ", virtual_mac: true".to_owned());
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     fleet.apply(&Document {
         addresses: format!("'{vip}'"),
         vrrp_version: 3,

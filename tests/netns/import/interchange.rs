@@ -19,7 +19,9 @@ struct Report {
 #[derive(Deserialize)]
 struct Line {
     line: usize,
+    /// The text of the configuration line.
     words: String,
+    /// How the importer handled the line.
     fate: String,
 }
 
@@ -103,7 +105,7 @@ fn every_line_of_every_keepalived_sample_appears_in_the_import_report() {
     assert!(imported_services >= 15, "{imported_services} services of all samples");
 }
 
-/// Returns a minimal configuration with `keyword` in its own block of type `name`, nested as keepalived requires.
+/// Returns a minimal keepalived configuration that has `keyword` inside a correctly nested block of type `name`.
 fn config_with_keyword(name: &str, keyword: &str, index: usize) -> String {
     let server = |inside: String| {
         format!("virtual_server 10.0.0.1 80 {{\nreal_server 10.0.0.2 80 {{\n{inside}}}\n}}\n")

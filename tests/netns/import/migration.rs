@@ -40,7 +40,7 @@ impl Site {
     fn start_with(pair: [(&str, u8); 2]) -> Self {
         let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2]);
         // A frozen keepalived answers beside its backup.
-        let lab = lab.tolerating(&[OLD_1.0, OLD_2.0]);
+        let lab = lab.allow_double_answers(&[OLD_1.0, OLD_2.0]);
         let fleet = Fleet::start_on(lab, &Options::default());
         let keepalived_pair: Vec<Keepalived> = pair
             .into_iter()
@@ -54,7 +54,7 @@ impl Site {
             })
             .collect();
         let echoes = fleet.lab.nodes().iter().map(Echo::start).collect();
-        let capture = fleet.lab.capture();
+        let capture = fleet.lab.start_capture();
         let prober = Prober::start(fleet.client(), VIP);
         let arp_prober = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
         let site = Self {

@@ -45,7 +45,7 @@ fn wait_for_event(fleet: &Fleet, text: &str) {
 }
 
 #[test]
-fn an_etcd_that_requires_client_certificates_fills_a_pool() {
+fn pool_is_discovered_from_etcd_that_requires_client_certificates() {
     let fleet = Fleet::start();
     let (node, files, address) = (fleet.client(), fleet.lab.directory("secrets"), CLIENT.1);
     let new_certificate =
@@ -131,7 +131,7 @@ fn active_alerts_are_resent_after_alertmanager_restarts() {
 }
 
 #[test]
-fn reload_trusts_a_new_system_ca_and_ca_used_as_server_cert_is_reported() {
+fn discovery_reports_tls_errors_and_trusts_a_new_system_ca_after_reload() {
     let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     let (node, files, address) =
         (cluster.lab.node(CLIENT.0).clone(), cluster.lab.directory(CLIENT.0), CLIENT.1);

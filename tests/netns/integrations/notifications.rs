@@ -41,7 +41,10 @@ fn wait_for_event(fleet: &Fleet, text: &str) {
 
 /// Starts a fleet with long leases, because a failover on a busy machine would add to the mails.
 fn fleet_with_long_lease() -> Fleet {
-    Fleet::start_on(reference_lab(), &Options { profile: "wan".into(), ..Options::default() })
+    Fleet::start_on(
+        reference_lab(),
+        &Options { timing_profile: "wan".into(), ..Options::default() },
+    )
 }
 
 #[test]

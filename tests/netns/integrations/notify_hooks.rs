@@ -121,7 +121,7 @@ fn hook_and_fifo_receive_pool_and_real_server_changes_when_enabled() {
 }
 
 #[test]
-fn notify_calls_match_addresses_and_routes_through_restarts_and_a_split() {
+fn notify_hook_sees_vip_and_routes_only_as_master_across_restarts_and_a_partition() {
     let mut cluster =
         Cluster::allowing_double_answers(Software::Lvsmesh("auto"), timing::profile());
     cluster.boot(Topology::Pair);
@@ -158,8 +158,11 @@ fn notify_calls_match_addresses_and_routes_through_restarts_and_a_split() {
     wait_for_calls(2);
 
     // Both directors reach the gateway, but not each other.
-    let ports =
-        format!("{{ {}, {} }}", cluster.lab.node(LVS_1.0).port, cluster.lab.node(LVS_2.0).port);
+    let ports = format!(
+        "{{ {}, {} }}",
+        cluster.lab.node(LVS_1.0).switch_port_index,
+        cluster.lab.node(LVS_2.0).switch_port_index
+    );
     let chain = format!(
         "chain forward {{ type filter hook forward priority 0; iif {ports} oif {ports} drop; }}"
     );

@@ -144,7 +144,7 @@ fn consul_check_is_critical_while_no_director_can_serve_the_vip() {
         document_with_services(&[WEB], Some(&registry.target())).to_yaml().replace("eth0", "eth9");
     let _applied = fleet.ctl.apply(&document, &[]).expect_success();
     eventually("its check is critical", Duration::from_secs(60), || {
-        let checks = registry.checks("web");
+        let checks = registry.health_checks_json("web");
         (checks.contains("critical") && registry.lookup("web").is_empty()).then_some(())
     });
     timing::assert_no_fault_for("and stays so", TTL / 2, || {

@@ -133,9 +133,9 @@ fn node_with_full_disk_reports_it_and_still_repairs_its_kernel() {
     drop(small_disk);
 }
 
-/// The run directory survives, with the index of the old fleet's last log entry.
+/// Without a reboot, the run directory still holds the index of the old fleet's last log entry.
 #[test]
-fn a_fleet_that_is_created_again_without_a_reboot_serves() {
+fn fleet_serves_the_vip_when_recreated_without_a_reboot() {
     let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     // The old log must be longer than the new one.
     for _ in 0..20 {

@@ -22,7 +22,7 @@ fn wait_for_common_revision(fleet: &Fleet, min_revision: u64) -> u64 {
 }
 
 #[test]
-fn any_node_may_be_killed_and_restarted() {
+fn fleet_recovers_when_any_node_is_killed_and_restarted() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     let mut revision = wait_for_common_revision(&fleet, 1);
@@ -82,7 +82,7 @@ fn join_waits_for_a_busy_agent() {
             // Not a director, because a director's guard would kill the paused agent.
             roles: vec!["realserver"],
             tls: Some(authority.issue_node(&lab.directory(name), name)),
-            profile: "default".to_owned(),
+            timing_profile: "default".to_owned(),
             realtime: false,
             egress_filter: true,
             otlp_endpoint: None,

@@ -35,6 +35,7 @@ struct Node {
 #[derive(Debug, Deserialize)]
 struct Finding {
     name: String,
+    /// Description of the problem.
     what: String,
     remedy: String,
 }
@@ -177,7 +178,7 @@ fn local_doctor_works_without_an_agent_or_a_fleet() {
     let settings = Settings {
         roles: vec!["realserver"],
         tls: None,
-        profile: "default".to_owned(),
+        timing_profile: "default".to_owned(),
         realtime: false,
         egress_filter: true,
         otlp_endpoint: None,

@@ -154,7 +154,7 @@ fn assert_all_signals_arrive(endpoint: String) {
     let name = fleet.node_names().remove(0);
     fleet.agent_mut(&name).stop_with(Signal::SIGTERM);
     eventually("metrics", Duration::from_secs(30), || {
-        receiver.metrics().contains("lvsmesh.raft.term").then_some(())
+        receiver.metric_names().contains("lvsmesh.raft.term").then_some(())
     });
 }
 
@@ -164,7 +164,7 @@ fn failover_is_one_trace_from_last_heartbeat_to_last_announcement() {
     let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
     let options = Options {
         otlp_endpoint: Some(receiver.grpc_endpoint.clone()),
-        profile: "wan".into(),
+        timing_profile: "wan".into(),
         ..Options::default()
     };
     let fleet = Fleet::start_on(lab, &options);

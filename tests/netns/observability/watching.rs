@@ -68,7 +68,7 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
         );
     }
     // Traffic queries need IPVS, so `tests/lab/ipvs_walkthrough.rs` tests them.
-    let mut queries = Prometheus::queries();
+    let mut queries = Prometheus::alert_and_dashboard_queries();
     queries.retain(|query| {
         !["_connections_", "_traffic_", "_active"].iter().any(|part| query.contains(part))
     });

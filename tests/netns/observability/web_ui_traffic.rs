@@ -12,8 +12,8 @@ use lvsmesh_tests::process::{Process, binary_path};
 use lvsmesh_tests::{Lab, eventually};
 use nix::sys::signal::Signal;
 
-/// Whether the card that matches the CSS selector `card` shows new connections.
-fn is_busy(browser: &Browser, card: &str) -> bool {
+/// `card` is the CSS selector of a card in the web UI.
+fn card_shows_new_connections(browser: &Browser, card: &str) -> bool {
     let text = browser
         .run_script(&format!("return document.querySelector(\"{card} .load\")?.textContent"));
     let rate = text.as_str().and_then(|text| text.split_whitespace().next()?.parse::<f64>().ok());
@@ -48,9 +48,11 @@ fn web_ui_shows_traffic_distribution_through_a_drain_and_a_failover() {
     let link = lvsctl("open --node rs-1 -o jsonpath={.link}");
     let (_, path) = link.trim().split_once(":7403").expect("the link has the page's port");
     browser.open(&format!("https://127.0.0.1:7403{path}"));
-    let is_server_busy =
-        |(_, address): (&str, Ipv4Addr)| is_busy(&browser, &format!("[data-at='{address}:80']"));
-    let is_director_busy = |name: &str| is_busy(&browser, &format!("[data-director='{name}']"));
+    let is_server_busy = |(_, address): (&str, Ipv4Addr)| {
+        card_shows_new_connections(&browser, &format!("[data-at='{address}:80']"))
+    };
+    let is_director_busy =
+        |name: &str| card_shows_new_connections(&browser, &format!("[data-director='{name}']"));
     let assert_traffic = |step: &str, busy: [bool; 4]| {
         eventually(&format!("{step}: the traffic is {busy:?}"), Duration::from_secs(60), || {
             ([

@@ -11,7 +11,7 @@ use lvsmesh_tests::probe::{Echo, Prober};
 use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::site::Site;
 
-const INSTALL: &str = "apt install ./lvsmesh_*.deb";
+const INSTALL_COMMAND: &str = "apt install ./lvsmesh_*.deb";
 
 fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are in the tree")
@@ -42,19 +42,19 @@ fn wait_for_success(machine: &Machine, description: &str, command: &str) {
     });
 }
 
-const VIP_ALONE: &str = "\
+const VIP_ONLY_DOCUMENT: &str = "\
 fleet: { name: web }
 vips:
   - { name: web, addresses: [192.168.3.100], interface: eth0, preference: [lvs-1, lvs-2], vrrp: { vrid: 51 } }";
 
-const SERVICE: &str = "
+const POOL_AND_SERVICE_YAML: &str = "
 pools:
   - { name: web, real_servers: [{ address: 192.168.3.3, port: 80 }] }
 services:
   - { name: web, vip: web, port: 80, pool: web }";
 
 #[test]
-fn package_keeps_a_manual_install_running_and_upgrade_hands_over_the_vip() {
+fn package_install_keeps_a_manual_agent_running_and_reinstall_hands_over_the_vip() {
     let site = Site::boot(Path::new("/"));
     let first = site.machine(LVS_1.0);
     for name in ["lvs-agent", "lvsctl"] {
@@ -71,7 +71,7 @@ fn package_keeps_a_manual_install_running_and_upgrade_hands_over_the_vip() {
         "systemctl daemon-reload; mkdir /etc/lvsmesh; printf '# mine\n[beat]\nprofile = \"wan\"\n' >/etc/lvsmesh/agent.toml",
     );
     for name in [LVS_2.0, RS_1.0] {
-        site.machine(name).run_ok(INSTALL);
+        site.machine(name).run_ok(INSTALL_COMMAND);
         // Use long leases, so that a busy machine causes no failover.
         site.machine(name).run_ok(
             "sed -i 's/^#profile = .*/[beat]\\nprofile = \"wan\"/' /etc/lvsmesh/agent.toml",
@@ -82,7 +82,7 @@ fn package_keeps_a_manual_install_running_and_upgrade_hands_over_the_vip() {
         assert_eq!(start.trim(), "inactive", "a machine that is in no fleet has nothing to run");
     }
     create_fleet(&site);
-    apply(first, VIP_ALONE);
+    apply(first, VIP_ONLY_DOCUMENT);
     let _echoes = [LVS_1, LVS_2].map(|(name, _)| Echo::start(site.lab.node(name)));
     let prober = Prober::start(site.lab.node(CLIENT.0), VIP);
     let max_age = Duration::from_secs(1);
@@ -96,7 +96,7 @@ fn package_keeps_a_manual_install_running_and_upgrade_hands_over_the_vip() {
     let state = "systemctl show --property MainPID lvs-agent; cat /etc/lvsmesh/agent.toml /etc/systemd/system/lvs-agent.service";
     let before = first.run_ok(state);
     assert!(before.contains("# mine"), "{before}");
-    first.run_ok(INSTALL);
+    first.run_ok(INSTALL_COMMAND);
     assert_eq!(first.run_ok(state), before, "nothing of it is touched");
     assert_eq!(prober.current_responder(max_age).as_deref(), Some(LVS_1.0));
 
@@ -117,7 +117,7 @@ fn package_keeps_a_manual_install_running_and_upgrade_hands_over_the_vip() {
 fn restarting_the_script_runner_reports_no_failed_notify_script() {
     let site = Site::boot_nodes(&[LVS_1]);
     let machine = site.machine(LVS_1.0);
-    machine.run_ok(INSTALL);
+    machine.run_ok(INSTALL_COMMAND);
     machine.run_ok(
         r#"cat >>/etc/lvsmesh/agent.toml <<'END'
 [notify.script.role]
@@ -128,7 +128,7 @@ command = ["sh", "-c", "cd /root; touch started; until [ -e go ]; do sleep 0.1; 
 END
 lvs-agent init --fleet web; systemctl enable --now lvs-agent"#,
     );
-    apply(machine, &VIP_ALONE.replace(", lvs-2", ""));
+    apply(machine, &VIP_ONLY_DOCUMENT.replace(", lvs-2", ""));
     machine.retry_until_ok("rm started");
     machine.run_ok("systemctl restart lvs-scripts; touch go");
     machine
@@ -149,10 +149,10 @@ fn removing_the_package_restores_the_kernel_state() {
     let [first, real_server] = [LVS_1.0, RS_1.0].map(|name| site.machine(name));
     let before = [first, real_server].map(|machine| machine.run_ok(DUMP_KERNEL_STATE));
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
-        site.machine(name).run_ok(INSTALL);
+        site.machine(name).run_ok(INSTALL_COMMAND);
     }
     create_fleet(&site);
-    apply(first, &format!("{VIP_ALONE}{SERVICE}"));
+    apply(first, &format!("{VIP_ONLY_DOCUMENT}{POOL_AND_SERVICE_YAML}"));
     let has_vip = "ip -o address show dev lo | grep -q 192.168.3.100";
     wait_for_success(real_server, "the real server has the VIP", has_vip);
     assert_ne!(real_server.run_ok(DUMP_KERNEL_STATE), before[1]);
@@ -166,7 +166,7 @@ fn removing_the_package_restores_the_kernel_state() {
     );
 
     // After a reinstall the machine is still the same node.
-    real_server.run_ok(&format!("{INSTALL} && systemctl start lvs-agent"));
+    real_server.run_ok(&format!("{INSTALL_COMMAND} && systemctl start lvs-agent"));
     wait_for_success(real_server, "the real server has the VIP again", has_vip);
     wait_for_success(
         first,
@@ -174,7 +174,7 @@ fn removing_the_package_restores_the_kernel_state() {
         "! lvsctl status | grep -q 'it was taken out of service with `lvs-agent withdraw`'",
     );
 
-    apply(first, VIP_ALONE);
+    apply(first, VIP_ONLY_DOCUMENT);
     wait_for_success(first, "the director has the VIP", "lvsctl failover --to lvs-1");
     for (machine, before) in [first, real_server].into_iter().zip(before) {
         machine.run_ok("apt purge -y lvsmesh");
@@ -189,10 +189,10 @@ fn removing_the_package_restores_the_kernel_state() {
 fn real_server_is_drained_on_reboot_but_not_on_restart_or_upgrade() {
     let mut site = Site::boot(Path::new("/"));
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
-        site.machine(name).run_ok(INSTALL);
+        site.machine(name).run_ok(INSTALL_COMMAND);
     }
     create_fleet(&site);
-    apply(site.machine(LVS_1.0), &format!("{VIP_ALONE}{SERVICE}"));
+    apply(site.machine(LVS_1.0), &format!("{VIP_ONLY_DOCUMENT}{POOL_AND_SERVICE_YAML}"));
     let real_server = site.machine(RS_1.0);
     wait_for_success(real_server, "it is ready", "lvsctl status | grep -q '1/1 ready'");
     // The application's unit stops after the drain, and records the audit log at that moment.
@@ -264,11 +264,11 @@ fn fresh_debian() -> PathBuf {
 fn a_fresh_debian_runs_the_programs_and_lintian_has_no_complaint() {
     let site = Site::boot(&fresh_debian());
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
-        site.machine(name).run_ok(INSTALL);
+        site.machine(name).run_ok(INSTALL_COMMAND);
     }
     create_fleet(&site);
     let first = site.machine(LVS_1.0);
-    apply(first, VIP_ALONE);
+    apply(first, VIP_ONLY_DOCUMENT);
     wait_for_success(first, "the fleet has no complaint", "lvsctl status");
 
     let lintian = Command::new("lintian").arg(package_path()).output();
@@ -322,7 +322,7 @@ fn the_rpm_installs_upgrades_and_is_removed() {
         "rpm -i --nodeps lvsmesh.rpm; lvs-agent init --fleet web; systemctl enable --now lvs-agent",
     );
     machine.run_ok("rpm -q --licensefiles lvsmesh | grep -q THIRD-PARTY-LICENSES");
-    apply(machine, VIP_ALONE);
+    apply(machine, VIP_ONLY_DOCUMENT);
     wait_for_success(machine, "it holds", "ip address | grep -q 192.168.3.100");
     let state = "systemctl show --value --property MainPID lvs-agent";
     let running = machine.run_ok(state);

@@ -14,8 +14,8 @@ use lvsmesh_tests::document::{CLIENT, LVS_1};
 use lvsmesh_tests::{Lab, eventually, timing};
 use serde_json::Value;
 
-/// Whether `current` starts with the events of `recorded`, with all their fields. Each release words `text`, and the
-/// `reason` of a few kinds, differently, so these fields only have to be present.
+/// Whether `current` starts with the events of `recorded`, field by field. `text`, and `reason` for a few event kinds,
+/// only have to be present, because their wording differs between releases.
 pub(crate) fn events_are_kept(recorded: &[Value], current: &[Value]) -> bool {
     let is_kept = |(recorded, current): (&Value, &Value)| {
         let has_generated_reason = ["on-trial", "confirmed", "taken-back", "pool-short"]
@@ -68,7 +68,7 @@ fn assert_loads_without_loss(release: &str, cluster_version: u32) {
     let settings = Settings {
         roles: vec!["director"],
         tls: None,
-        profile: timing::profile().to_owned(),
+        timing_profile: timing::profile().to_owned(),
         realtime: false,
         egress_filter: false,
         otlp_endpoint: None,

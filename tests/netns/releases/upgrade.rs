@@ -49,7 +49,7 @@ fn document(fleet: &str, pool: &str) -> Document {
     }
 }
 
-/// Returns a document with a level-4 webhook key between two level-3 webhooks. Nothing listens on the webhooks' port.
+/// Returns a document with three webhooks, of which the second uses `url_file` (feature level 4). None is reachable.
 fn document_with_url_file(pool: &str) -> Document {
     let hook = |path: &str| format!("{{ url: 'http://127.0.0.1:9/{path}' }}");
     let file = "{ url_file: /etc/lvsmesh/secrets/chat }";
@@ -59,7 +59,7 @@ fn document_with_url_file(pool: &str) -> Document {
     )
 }
 
-const URL_FILE: &str = "fleet.notifications.webhooks[1].url_file";
+const URL_FILE_KEY_PATH: &str = "fleet.notifications.webhooks[1].url_file";
 
 fn run_json(ctl: &Lvsctl, command: &[&str]) -> Value {
     let text = ctl.run(&[command, &["-o", "json"]].concat()).expect_success();
@@ -86,7 +86,7 @@ struct Upgrade {
 impl Upgrade {
     fn start(release: &Path) -> Self {
         let options = Options {
-            profile: "wan".to_owned(),
+            timing_profile: "wan".to_owned(),
             release_directory: Some(release.to_owned()),
             ..Options::default()
         };
@@ -94,7 +94,7 @@ impl Upgrade {
         fleet.apply(&document("", ""));
         let echoes =
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
-        let capture = fleet.lab.capture();
+        let capture = fleet.lab.start_capture();
         let prober = Prober::start(fleet.client(), VIP);
         let arp = ArpProber::start(fleet.lab.node(ARP_CLIENT.0), VIP, Duration::from_millis(10));
         let upgrade = Self { prober, _capture: capture, _arp: arp, _echoes: echoes, fleet };
@@ -121,8 +121,7 @@ impl Upgrade {
         run_json(&self.ctl(name), &["upgrade", "status"])["cluster_version"].clone()
     }
 
-    /// Runs `step`, and returns the number of requests that were lost meanwhile.
-    fn lost_during(&mut self, step: impl FnOnce(&mut Self)) -> u64 {
+    fn count_requests_lost_during(&mut self, step: impl FnOnce(&mut Self)) -> u64 {
         let first = self.prober.sent_count();
         step(self);
         let last = self.prober.sent_count();
@@ -137,10 +136,10 @@ impl Upgrade {
 
     /// Restarts a node with the binaries in `release`, or this version's if `None`, as the package does. Asserts that
     /// no request is lost, or at most those of a planned failover if the node holds the VIP.
-    fn install(&mut self, name: &str, release: Option<&Path>) {
+    fn restart_with_release(&mut self, name: &str, release: Option<&Path>) {
         let (was_holder, revision) =
             (self.wait_for_holder() == name, self.fleet.wait_until_converged());
-        let lost = self.lost_during(|upgrade| {
+        let lost = self.count_requests_lost_during(|upgrade| {
             let agent = upgrade.fleet.agent_mut(name);
             let status = agent.stop_with(Signal::SIGTERM);
             assert!(status.success(), "a clean stop is a success: {status}");
@@ -161,9 +160,9 @@ impl Upgrade {
         );
     }
 
-    fn install_everywhere(&mut self, release: Option<&Path>) {
+    fn restart_all_with_release(&mut self, release: Option<&Path>) {
         for name in NODES {
-            self.install(name, release);
+            self.restart_with_release(name, release);
         }
     }
 

@@ -58,7 +58,7 @@ fn holder_reloads_certificates_and_log_level_without_losing_the_vip() {
 }
 
 #[test]
-fn node_certificate_cannot_write_and_cannot_read_after_removal() {
+fn node_certificate_grants_only_read_access_and_only_while_node_is_a_member() {
     let fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);

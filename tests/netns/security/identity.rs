@@ -48,7 +48,7 @@ fn operator_certificate_cannot_join_as_a_node() {
     let settings = Settings {
         roles: vec!["director"],
         tls: fleet.ctl.identity.clone(),
-        profile: "default".to_owned(),
+        timing_profile: "default".to_owned(),
         realtime: false,
         egress_filter: true,
         otlp_endpoint: None,
@@ -66,7 +66,7 @@ fn join_without_token_or_certificates_requires_the_insecure_flag() {
     let settings = Settings {
         roles: vec!["director"],
         tls: None,
-        profile: "default".to_owned(),
+        timing_profile: "default".to_owned(),
         realtime: false,
         egress_filter: true,
         otlp_endpoint: None,

@@ -54,7 +54,7 @@ fn secrets_of_any_revision_appear_in_no_log_event_trace_or_bundle() {
     }
     let _drained =
         ctl.run(&["drain", &CLIENT.1.to_string(), "-m", "first line\neffeeffe"]).expect_success();
-    let file = fleet.lab.root().join("bundle.tar.gz").display().to_string();
+    let file = fleet.lab.root_directory().join("bundle.tar.gz").display().to_string();
     let _made = ctl.run(&["debug", "bundle", "-f", &file]).expect_success();
     let bundle = Command::new("tar").args(["-xzOf", &file]).output().expect("tar runs").stdout;
     let bundle = String::from_utf8_lossy(&bundle).into_owned();
@@ -78,7 +78,7 @@ fn secrets_of_any_revision_appear_in_no_log_event_trace_or_bundle() {
 fn control_characters_are_escaped_and_a_removed_node_gets_no_fleet_state() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
-    let file = cluster.lab.root().join("targets.json");
+    let file = cluster.lab.root_directory().join("targets.json");
     std::fs::write(&file, r#"[{"targets": ["10.9.0.1:80"], "\u001b[31m\nforged": 1}]"#)
         .expect("the lab's directory is writable");
     let pools_and_services = format!(

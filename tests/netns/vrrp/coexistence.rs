@@ -69,7 +69,7 @@ impl VrrpSettings {
         let fleet = Fleet::start_on(lab, &Options::default());
         let first = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[self.instance()]);
         first.wait_for_state("MASTER", Duration::from_secs(20));
-        let capture = fleet.lab.capture();
+        let capture = fleet.lab.start_capture();
         let arp_prober = ArpProber::start(fleet.client(), self.vip(), Duration::from_millis(10));
 
         fleet.apply(&self.document());
@@ -82,7 +82,7 @@ impl VrrpSettings {
         // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the
         // adverts.
         timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
-            let states = first.states();
+            let states = first.state_history();
             (states.last().map(String::as_str) != Some("BACKUP")).then(|| first.output())
         });
         eventually("the new holder is asked and answers", Duration::from_secs(10), || {
@@ -94,7 +94,7 @@ impl VrrpSettings {
         let second = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[self.instance()]);
         second.wait_for_state("BACKUP", Duration::from_secs(20));
         timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
-            (second.states() != ["BACKUP"]).then(|| second.output())
+            (second.state_history() != ["BACKUP"]).then(|| second.output())
         });
         drop(arp_prober);
         assert_eq!(fleet.nodes_with_address(self.vip()).len(), 1);
@@ -145,7 +145,7 @@ fn keepalived_over_unicast_ipv6_is_preempted_and_stays_backup() {
 #[test]
 fn holder_yields_to_a_backup_that_took_over_while_the_fleet_was_paused() {
     // The lease must expire before keepalived takes over.
-    let options = Options { profile: "default".to_owned(), ..Options::default() };
+    let options = Options { timing_profile: "default".to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]), &options);
     let settings =
         VrrpSettings { version: 3, ipv6: false, unicast: false, interval: ("100ms", "0.1") };
@@ -153,7 +153,7 @@ fn holder_yields_to_a_backup_that_took_over_while_the_fleet_was_paused() {
     fleet.apply(&Document { attach: "responder", extra_vrrp_keys, ..settings.document() });
     let backup = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[settings.instance()]);
     backup.wait_for_state("BACKUP", Duration::from_secs(20));
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     let _arp_prober = ArpProber::start(fleet.client(), settings.vip(), Duration::from_millis(5));
     let wait_until_answered_by = |name: &str| {
         eventually(&format!("{name} answers"), Duration::from_secs(20), || {
@@ -179,7 +179,8 @@ fn holder_yields_to_a_backup_that_took_over_while_the_fleet_was_paused() {
         |status| status.warnings.iter().any(|line| line.contains(&PEER.1.to_string())),
     );
     timing::assert_no_fault_for("keepalived keeps it", Duration::from_secs(2), || {
-        (backup.states().last().map(String::as_str) != Some("MASTER")).then(|| backup.output())
+        (backup.state_history().last().map(String::as_str) != Some("MASTER"))
+            .then(|| backup.output())
     });
     let logged = fleet.agent(LVS_1.0).read_log();
     assert!(logged.contains("the lease expired and was renewed"), "{logged}");

@@ -75,7 +75,7 @@ fn groups_of_every_kind_are_advertised_and_fail_over_together() {
         LVS_1.0,
     );
     fleet.apply(&Document { extra_vip_groups, ..Document::vip_only() });
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     let wait_for_holder = |fleet: &Fleet, name: &str| {
         let has_address = |node: &str, interface: &str, address: IpAddr| {
             link::has_address(&fleet.lab.node(node).namespace, interface, address)
@@ -104,17 +104,17 @@ fn groups_of_every_kind_are_advertised_and_fail_over_together() {
     let api = Instance {
         name: "api",
         vrid: 52,
-        excluded: excluded_addresses(),
+        excluded_vips: excluded_addresses(),
         ..Instance::backup(3, "1", &[API_VIP.into()])
     };
     let web = Instance::backup(2, "1", &[VIP.into()]);
     let keepalived = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[web, api]);
     eventually("keepalived has read both", Duration::from_secs(20), || {
-        let has_started = |name: &str| !keepalived.states_of(name).is_empty();
+        let has_started = |name: &str| !keepalived.state_history_of(name).is_empty();
         (has_started("web") && has_started("api")).then_some(())
     });
     timing::assert_no_fault_for("keepalived backs both up", Duration::from_secs(5), || {
-        let states = [keepalived.states_of("web"), keepalived.states_of("api")];
+        let states = [keepalived.state_history_of("web"), keepalived.state_history_of("api")];
         states.iter().any(|states| *states != ["BACKUP"]).then(|| keepalived.output())
     });
 
@@ -142,7 +142,7 @@ fn groups_of_every_kind_are_advertised_and_fail_over_together() {
         (captured(LVS_2.0) == all).then_some(())
     });
     for instance in ["web", "api"] {
-        let states = keepalived.states_of(instance);
+        let states = keepalived.state_history_of(instance);
         assert_eq!(states, ["BACKUP"], "{instance}: {}", keepalived.output());
     }
 }

@@ -23,9 +23,11 @@ fn fleet_with_keepalived_master(instance: Instance) -> (Fleet, Keepalived) {
 
 #[test]
 fn master_with_another_password_is_reported_and_keeps_the_vip() {
-    let pass = Some("2222");
-    let (fleet, keepalived) =
-        fleet_with_keepalived_master(Instance { pass, ..Instance::backup(2, "1", &[VIP.into()]) });
+    let auth_pass = Some("2222");
+    let (fleet, keepalived) = fleet_with_keepalived_master(Instance {
+        auth_pass,
+        ..Instance::backup(2, "1", &[VIP.into()])
+    });
     fleet.apply(&Document { extra_vrrp_keys: ", coexist: contest".into(), ..Document::vip_only() });
     fleet.wait_for_status("the status says why", Duration::from_secs(30), |status| {
         let complaints = status.all_warnings();
@@ -35,7 +37,7 @@ fn master_with_another_password_is_reported_and_keeps_the_vip() {
     });
     // The fleet contests the VIP only with adverts and keepalived ignores them, so there are never two holders.
     assert_eq!(fleet.nodes_with_vip(), Vec::<String>::new());
-    assert_eq!(keepalived.states().last().map(String::as_str), Some("MASTER"));
+    assert_eq!(keepalived.state_history().last().map(String::as_str), Some("MASTER"));
     eventually("the metric says it, too", Duration::from_secs(10), || {
         let metrics = fleet.metrics(LVS_1.0);
         metrics

@@ -48,11 +48,11 @@ fn wait_until_answered_by(name: &str, prober: &Prober, capture: &Capture, since:
 }
 
 #[test]
-fn one_node_answers_for_an_ipv6_vip_and_another_when_it_is_killed() {
+fn one_node_answers_for_an_ipv6_vip_before_and_after_the_holder_is_killed() {
     let mut fleet = dual_stack_fleet();
     let echoes: Vec<_> =
         fleet.node_names().iter().map(|name| Echo::dual_stack(fleet.lab.node(name))).collect();
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     let prober = Prober::start(fleet.client(), VIP_V6);
     let ndp_prober = ArpProber::start(fleet.client(), VIP_V6, Duration::from_millis(10));
     wait_until_answered_by(LVS_1.0, &prober, &capture, Instant::now());
@@ -87,7 +87,7 @@ fn unsolicited_advertisement_updates_the_clients_neighbour_cache() {
     assert_eq!(link::neighbour_mac(&client, VIP_V6), Some(mac(&fleet, LVS_1.0)));
 
     // The client sends nothing more to the VIP, so only an unsolicited advertisement can update its cache.
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     fleet.kill(LVS_1.0);
     eventually("the client's cache has the new holder", Duration::from_secs(20), || {
         (link::neighbour_mac(&client, VIP_V6) == Some(mac(&fleet, LVS_2.0))).then_some(())
@@ -112,7 +112,7 @@ fn unsolicited_advertisement_updates_the_clients_neighbour_cache() {
 #[test]
 fn dual_stack_group_advertises_over_ipv4_and_ipv6_only_group_over_ipv6() {
     let fleet = dual_stack_fleet();
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     let advert = |version| Frame::Advert { version, vrid: 51, priority: 200 };
     let seen = |version| {
         eventually(&format!("adverts of version {version}"), Duration::from_secs(15), || {
@@ -165,7 +165,7 @@ fn assert_keepalived_backs_up_fleet(addresses: &[Ipv6Addr]) {
     keepalived.wait_for_state("BACKUP", Duration::from_secs(20));
     // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the adverts.
     timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(4), || {
-        let states = keepalived.states();
+        let states = keepalived.state_history();
         (states != ["BACKUP"]).then(|| format!("{states:?}\n{}", keepalived.output()))
     });
     wait_until_all_held(&fleet, LVS_1.0);
@@ -186,15 +186,20 @@ fn assert_keepalived_backs_up_fleet(addresses: &[Ipv6Addr]) {
     eventually("one node holds the VIP", Duration::from_secs(20), || {
         (fleet.nodes_with_address(VIP_V6).len() == 1).then_some(())
     });
-    assert_eq!(keepalived.states(), ["BACKUP", "MASTER", "BACKUP"], "{}", keepalived.output());
+    assert_eq!(
+        keepalived.state_history(),
+        ["BACKUP", "MASTER", "BACKUP"],
+        "{}",
+        keepalived.output()
+    );
 }
 
 #[test]
-fn keepalived_backs_a_fleet_up_over_ipv6() {
+fn keepalived_backup_takes_over_an_ipv6_vip_only_when_the_fleet_stops() {
     assert_keepalived_backs_up_fleet(&[VIP_V6]);
 }
 
 #[test]
-fn keepalived_backs_a_fleet_up_over_ipv6_with_a_link_local_address_first() {
+fn keepalived_backup_takes_over_link_local_and_global_vips_only_when_fleet_stops() {
     assert_keepalived_backs_up_fleet(&[LINK_LOCAL, VIP_V6]);
 }

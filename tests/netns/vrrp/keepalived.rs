@@ -36,7 +36,7 @@ fn assert_keepalived_backs_up_fleet(
     keepalived.wait_for_state("BACKUP", Duration::from_secs(20));
     // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the adverts.
     timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
-        let states = keepalived.states();
+        let states = keepalived.state_history();
         (states != ["BACKUP"]).then(|| format!("{states:?}\n{}", keepalived.output()))
     });
     assert!(fleet.nodes_with_vip() == [LVS_1.0]);
@@ -60,7 +60,12 @@ fn assert_keepalived_backs_up_fleet(
     eventually("keepalived has let go", Duration::from_secs(10), || {
         (!link::has_address(&peer_node, "eth0", VIP)).then_some(())
     });
-    assert_eq!(keepalived.states(), ["BACKUP", "MASTER", "BACKUP"], "{}", keepalived.output());
+    assert_eq!(
+        keepalived.state_history(),
+        ["BACKUP", "MASTER", "BACKUP"],
+        "{}",
+        keepalived.output()
+    );
 }
 
 #[test]

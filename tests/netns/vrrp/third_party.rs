@@ -27,7 +27,7 @@ fn assert_interoperates_with_frr(
     let mut fleet = Fleet::start_on(lab, &Options::default());
     let first = Frr::start(fleet.lab.node(PEER.0), version, centiseconds, vip);
     first.wait_for_state("Master", Duration::from_secs(20));
-    let capture = fleet.lab.capture();
+    let capture = fleet.lab.start_capture();
     let arp_prober = ArpProber::start(fleet.client(), vip, Duration::from_millis(10));
     let document = Document {
         addresses: format!("'{vip}'"),
@@ -44,7 +44,7 @@ fn assert_interoperates_with_frr(
     });
     first.wait_for_state("Backup", Duration::from_secs(10));
     timing::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
-        (first.states().last().map(String::as_str) != Some("Backup")).then(|| first.output())
+        (first.state_history().last().map(String::as_str) != Some("Backup")).then(|| first.output())
     });
     eventually("the new holder is asked and answers", Duration::from_secs(10), || {
         let (node, count) = capture.responder_runs(vip).pop()?;
@@ -55,7 +55,7 @@ fn assert_interoperates_with_frr(
     let second = Frr::start(fleet.lab.node(PEER.0), version, centiseconds, vip);
     second.wait_for_state("Backup", Duration::from_secs(20));
     timing::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
-        (second.states() != ["Backup"]).then(|| second.output())
+        (second.state_history() != ["Backup"]).then(|| second.output())
     });
     assert_eq!(fleet.nodes_with_address(vip).len(), 1);
     drop(arp_prober);

@@ -13,7 +13,7 @@ use super::{Event, MS, Time, World};
 use crate::fleet::CHECKED_REAL_SERVER;
 use crate::site::{DiskFault, NETWORK_COUNT, Site};
 
-/// As in the agent: the controllers' step interval, the wait for a commit, and the time until a write counts as hung.
+/// The agent's own timings: controller step interval, wait for a Raft commit, and time until a write counts as hung.
 const CONTROLLER_INTERVAL: Time = 250 * MS;
 const COMMIT_TIMEOUT: Time = 500 * MS;
 const HUNG_WRITE_TIMEOUT: Time = 4000 * MS;
@@ -21,7 +21,7 @@ const HUNG_WRITE_TIMEOUT: Time = 4000 * MS;
 /// Injected bug: an availability rule of ADR 0013 that the agents ignore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DisabledRule {
-    /// Health checks wait for the log.
+    /// Health check results take effect only after Raft commits them.
     Serving,
     /// A holder with a fault steps down even if no other director is better.
     Comparison,
@@ -39,6 +39,7 @@ pub(crate) enum DisabledRule {
 pub(super) struct LivenessState {
     pub(super) site: Site,
     pub(super) real_server_down: bool,
+    /// Members that should not currently be voters.
     pub(super) away: UnavailableMembers,
     disabled_rule: Option<DisabledRule>,
     pub(super) agents: Vec<Option<AgentTasks>>,
@@ -138,7 +139,7 @@ impl World {
             if self.now >= self.tasks_mut(node).next_step_at {
                 self.tasks_mut(node).next_step_at = self.now + CONTROLLER_INTERVAL;
                 self.check_health(node);
-                self.step_controller(node);
+                self.step_failover_controller(node);
             }
         }
     }

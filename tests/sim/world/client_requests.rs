@@ -16,7 +16,7 @@ const RETRIES_END_AT: Time = END_AT - 500 * MS;
 const ROLLBACK_POLL_INTERVAL: Time = 500 * MS;
 
 impl World {
-    pub(super) fn step_client(&mut self) {
+    pub(super) fn send_next_client_request(&mut self) {
         let leaders = self.leaders();
         if !leaders.is_empty() {
             let node = leaders[self.clients.pick_leader(leaders.len())];

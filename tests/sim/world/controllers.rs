@@ -33,6 +33,7 @@ type Report = (NodeId, u64, NodeView);
 pub(super) struct FailoverState {
     controller: Controller,
     reports: Reports<Report>,
+    /// The failover controller's latest directives for the lease thread.
     posture: Posture,
     /// The node's response to a status request.
     status: NodeView,
@@ -168,12 +169,12 @@ impl World {
             Local {
                 leader,
                 deaf,
-                rival: groups.iter().filter_map(|group| group.rival(local)).max(),
+                rival: groups.iter().filter_map(|group| group.foreign_vrrp_master(local)).max(),
             },
         )
     }
 
-    pub(super) fn step_controller(&mut self, node: usize) {
+    pub(super) fn step_failover_controller(&mut self, node: usize) {
         if self.now >= self.tasks_mut(node).failover.disk_tested_at + nanos(DISK_TEST_INTERVAL)
             && !self.is_rule_disabled(DisabledRule::Electability)
         {

@@ -25,8 +25,8 @@ const MAX_CLAIMS_PER_STEP: u64 = 4;
 
 pub(super) const POLL_INTERVAL: Time = 10 * MS;
 
-/// Runs one seed. Returns the recovery time of each step.
-pub(crate) fn run(config: RunConfig) -> Result<Vec<Time>, Violation> {
+/// Runs random lasting accidents for one seed. Returns the recovery time after each step.
+pub(crate) fn run_liveness_simulation(config: RunConfig) -> Result<Vec<Time>, Violation> {
     let mut world = World::new(config);
     let result = world.run_random_accidents();
     result
@@ -139,8 +139,8 @@ impl World {
             let shortfall = self
                 .liveness_state()
                 .site
-                .find_shortfall(before, &current)
-                .or_else(|| self.find_stale_table(&current));
+                .find_availability_violation(before, &current)
+                .or_else(|| self.find_stale_ipvs_table(&current));
             if current != service || shortfall.is_some() {
                 (service, stable_since) = (current, self.now);
             }
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    fn find_stale_table(&self, service: &Service) -> Option<String> {
+    fn find_stale_ipvs_table(&self, service: &Service) -> Option<String> {
         let liveness_state = self.liveness_state();
         let is_stale = |node: &&usize| {
             liveness_state.forwards_to_real_server(**node) == liveness_state.real_server_down

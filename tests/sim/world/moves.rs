@@ -105,7 +105,7 @@ impl World {
     }
 }
 
-/// Returns the node whose running agent may emit.
+/// Returns the node whose running agent may answer for the VIPs at `now`.
 fn current_holder(machines: &[Machine], now: Time) -> Option<usize> {
     machines.iter().position(|machine| {
         let local = machine.clock.local_time(now);

@@ -28,7 +28,7 @@ pub(crate) struct Case {
     faults: [Accident; 2],
 }
 
-/// Returns, for each kind of fault, all its possible placements.
+/// Returns one list per kind of fault, with that fault on each node or network where it can occur.
 fn placements_by_kind(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident>> {
     let voter_faults: [fn(usize) -> Accident; 7] = [
         |node| Accident::Off { node },
@@ -58,8 +58,8 @@ fn placements_by_kind(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident
     kinds
 }
 
-/// Returns a case for every pair of fault kinds under both policies: for all placements with `all_placements`,
-/// otherwise for one random placement.
+/// Returns a case for every pair of fault kinds under both `no_quorum` policies. With `all_placements` the faults hit
+/// every combination of nodes, otherwise one random combination.
 pub(crate) fn cases(directors: usize, voters: usize, seed: u64, all_placements: bool) -> Vec<Case> {
     let (mut cases, mut rng) = (Vec::new(), Rng::new(seed));
     for policy in [Policy::Vrrp, Policy::Strict] {
@@ -132,12 +132,14 @@ impl World {
                 },
             )?;
         }
-        let approved: Vec<usize> =
-            self.running_nodes().filter(|node| self.is_served() && self.can_stop(*node)).collect();
+        let approved: Vec<usize> = self
+            .running_nodes()
+            .filter(|node| self.are_all_vips_served() && self.can_stop(*node))
+            .collect();
         if let Some(&node) = approved.get(stop_index) {
             let downtime = self.stop_and_measure_downtime(node)?
                 + self.run_and_measure_downtime(STABLE_PERIOD, |_| false)?;
-            if downtime > MAX_STOP_DOWNTIME || !self.is_served() {
+            if downtime > MAX_STOP_DOWNTIME || !self.are_all_vips_served() {
                 return Err(Violation(format!(
                     "can-stop approved node {node}, and clients failed for {} ms",
                     downtime / MS
@@ -160,7 +162,7 @@ impl World {
         (0..self.liveness_state().site.voters).filter(|node| self.machines[*node].agent.is_some())
     }
 
-    fn is_served(&self) -> bool {
+    fn are_all_vips_served(&self) -> bool {
         let has_one_healthy_holder = |nodes: &Vec<usize>| {
             nodes.len() == 1
                 && !self.liveness_state().site.has_accident(Accident::Program { node: nodes[0] })
@@ -225,7 +227,7 @@ impl World {
         let (deadline, mut downtime) = (self.now + timeout, 0);
         while self.now < deadline && !done(self) {
             (0..5).try_for_each(|_| self.advance_one_interval())?;
-            downtime += if self.is_served() { 0 } else { 5 * POLL_INTERVAL };
+            downtime += if self.are_all_vips_served() { 0 } else { 5 * POLL_INTERVAL };
         }
         Ok(downtime)
     }
@@ -244,7 +246,7 @@ impl World {
             (self.machines[node].id, self.liveness_state().site.clone(), 0);
         self.machines[node].agent.as_mut().expect("it runs").raft.stop_campaigning();
         self.tasks_mut(node).failover.stopping = true;
-        self.step_controller(node);
+        self.step_failover_controller(node);
         if let Some(to) =
             self.status_view(node).best_other(id).filter(|_| self.raft_status(node).leading)
         {

@@ -33,6 +33,7 @@ pub(super) struct PairState {
     victim_is_behind: bool,
     images: Vec<Disk>,
     restored: bool,
+    /// Members that should not currently be voters.
     away: UnavailableMembers,
     /// Injected bug: a sole voter campaigns without the other director's consent.
     trusts_disk: bool,
@@ -45,14 +46,14 @@ pub(crate) enum RunOutcome {
 }
 
 pub(crate) fn run(config: RunConfig) -> Result<RunOutcome, Violation> {
-    run_from(config, PairState::default())
+    run_with_pair_state(config, PairState::default())
 }
 
-pub(crate) fn run_trusting_disk(config: RunConfig) -> Result<RunOutcome, Violation> {
-    run_from(config, PairState { trusts_disk: true, ..PairState::default() })
+pub(crate) fn run_without_peer_consent(config: RunConfig) -> Result<RunOutcome, Violation> {
+    run_with_pair_state(config, PairState { trusts_disk: true, ..PairState::default() })
 }
 
-fn run_from(config: RunConfig, initial: PairState) -> Result<RunOutcome, Violation> {
+fn run_with_pair_state(config: RunConfig, initial: PairState) -> Result<RunOutcome, Violation> {
     let mut world = World::new(config);
     world.pair_state = Some(PairState { victim: world.rng.index(2), ..initial });
     let result = world.run_pair();
@@ -188,7 +189,7 @@ impl World {
         let committed = own.initial_state().unwrap().hard_state.commit;
         let last = other.last_index().unwrap();
         let (store, last) = if committed > last { (own, committed) } else { (other, last) };
-        self.checker.forget_after(last, store.term(last).unwrap());
+        self.checker.discard_history_after(last, store.term(last).unwrap());
     }
 
     /// Hands over the VIPs and gives up the node's vote. The stop may be interrupted at any point.
@@ -221,8 +222,8 @@ impl World {
         while self.now < end {
             self.run_until(end.min(self.now + POLL_INTERVAL))?;
             for node in 0..2 {
-                self.request_consent(node);
-                self.change_membership(node);
+                self.request_consent_to_lead_alone(node);
+                self.propose_membership_change(node);
                 if with_changes
                     && self.raft_status_if_running(node).is_some_and(|status| status.leading)
                     && self.rng.chance_permille(100)
@@ -235,7 +236,7 @@ impl World {
         Ok(())
     }
 
-    fn change_membership(&mut self, node: usize) {
+    fn propose_membership_change(&mut self, node: usize) {
         let (machine, Some(pair)) = (&self.machines[node], &self.pair_state) else { return };
         let Some(agent) = machine.agent.as_ref().filter(|agent| agent.raft.view().settled) else {
             return;
@@ -257,7 +258,7 @@ impl World {
         }
     }
 
-    fn request_consent(&mut self, node: usize) {
+    fn request_consent_to_lead_alone(&mut self, node: usize) {
         let Ok([own, other]) = self.machines.get_disjoint_mut([node, 1 - node]) else { return };
         let (Some(agent), Some(peer), Some(pair)) =
             (&mut own.agent, &mut other.agent, &mut self.pair_state)

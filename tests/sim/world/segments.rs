@@ -65,7 +65,7 @@ impl Group {
         self.coexist.state() == leased::State::Yielding
     }
 
-    pub(super) fn rival(&self, now: Mono) -> Option<Rival> {
+    pub(super) fn foreign_vrrp_master(&self, now: Mono) -> Option<Rival> {
         Some(Rival::classify(
             self.coexist.foreign(now)?.priority,
             PRIORITY,
@@ -73,7 +73,7 @@ impl Group {
         ))
     }
 
-    fn priority(&self) -> u8 {
+    fn advert_priority(&self) -> u8 {
         if self.coexist.state() == leased::State::NoLease {
             self.fallback.config().priority
         } else {
@@ -116,7 +116,7 @@ impl World {
                 group.coexist.mark_already_active();
             }
             group.coexist.require_probes();
-            let alone = alone && group.rival(now).is_none();
+            let alone = alone && group.foreign_vrrp_master(now).is_none();
             self.step_fallback(node, network, Input::Lease);
             self.step_coexistence(node, network, leased::Input::Acquired { alone });
         }
@@ -177,9 +177,11 @@ impl World {
             }
             group.next_advert_at = now + ADVERT_INTERVAL;
             let (priority, should_announce) =
-                (group.priority(), std::mem::take(&mut group.announcement_pending));
+                (group.advert_priority(), std::mem::take(&mut group.announcement_pending));
             self.send_advert(node, network, priority);
-            for other in self.receivers(node, network).into_iter().filter(|_| should_announce) {
+            for other in
+                self.directors_receiving_from(node, network).into_iter().filter(|_| should_announce)
+            {
                 self.on_other_holder_seen(other, network);
             }
         }
@@ -221,8 +223,7 @@ impl World {
         }
     }
 
-    /// Returns the directors that receive this node's frames on `network`.
-    fn receivers(&self, node: usize, network: usize) -> Vec<usize> {
+    fn directors_receiving_from(&self, node: usize, network: usize) -> Vec<usize> {
         let site = &self.liveness_state().site;
         (0..site.directors)
             .filter(|it| {
@@ -233,13 +234,14 @@ impl World {
 
     fn send_probe(&mut self, node: usize, network: usize, with_advert: bool) {
         if with_advert {
-            let priority = self.group_mut(node, network).priority();
+            let priority = self.group_mut(node, network).advert_priority();
             self.send_advert(node, network, priority);
         }
         let answers = |other: &usize| {
-            self.claims_group(*other, network) && self.receivers(*other, network).contains(&node)
+            self.claims_group(*other, network)
+                && self.directors_receiving_from(*other, network).contains(&node)
         };
-        if self.receivers(node, network).iter().any(answers) {
+        if self.directors_receiving_from(node, network).iter().any(answers) {
             self.on_other_holder_seen(node, network);
         }
     }
@@ -251,7 +253,7 @@ impl World {
 
     pub(super) fn send_advert(&mut self, sender: usize, network: usize, priority: u8) {
         let source = fleet::node_address(sender);
-        for node in self.receivers(sender, network) {
+        for node in self.directors_receiving_from(sender, network) {
             if self.liveness_state().site.has_accident(Accident::AdvertsBlocked { node }) {
                 continue;
             }

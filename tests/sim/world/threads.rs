@@ -10,7 +10,7 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::vrrp::no_quorum_fallback;
 use lvsmesh_proto::convert;
 
-use super::{Event, MS, SNAPSHOT_ENTRIES, Time, Violation, World, node_index};
+use super::{ENTRIES_PER_SNAPSHOT, Event, MS, Time, Violation, World, node_index};
 use crate::network::Plane;
 use crate::node::Machine;
 use crate::site::DiskFault;
@@ -24,7 +24,7 @@ impl World {
     }
 
     pub(super) fn wake_lease_thread(&mut self, node: usize) {
-        let delay = self.scheduling_delay();
+        let delay = self.random_scheduling_delay();
         let incarnation = self.machines[node].incarnation;
         let Some(agent) = self.machines[node].agent.as_mut() else { return };
         if !std::mem::replace(&mut agent.lease_wakeup_scheduled, true) {
@@ -32,8 +32,7 @@ impl World {
         }
     }
 
-    /// Returns a random scheduling delay for a thread.
-    pub(super) fn scheduling_delay(&mut self) -> Time {
+    pub(super) fn random_scheduling_delay(&mut self) -> Time {
         let extra_delay = if self.rng.chance_permille(self.late_wakeup_permille) {
             self.rng.in_range(0..40 * MS)
         } else {
@@ -153,7 +152,7 @@ impl World {
     }
 
     pub(super) fn wake_raft_thread(&mut self, node: usize) {
-        let delay = self.scheduling_delay();
+        let delay = self.random_scheduling_delay();
         let incarnation = self.machines[node].incarnation;
         let Some(agent) = self.machines[node].agent.as_mut() else { return };
         let at = (self.now + delay).max(agent.busy_until);
@@ -280,7 +279,7 @@ impl World {
         }
         let is_snapshot_due = |machine: &Machine| {
             let agent = machine.agent.as_ref();
-            agent.is_some_and(|agent| agent.entries_since_snapshot >= SNAPSHOT_ENTRIES)
+            agent.is_some_and(|agent| agent.entries_since_snapshot >= ENTRIES_PER_SNAPSHOT)
         };
         if is_snapshot_due(&self.machines[node]) { self.take_snapshot(node) } else { Ok(()) }
     }

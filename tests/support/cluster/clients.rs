@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::lab::Node;
 use crate::{link, timing};
 
-/// Interval between two clients, and each client's timeout.
+/// Interval between the starts of two clients, which is also each client's timeout.
 const INTERVAL: Duration = Duration::from_millis(50);
 
 const RECENT_WINDOW: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ struct Attempt {
     answered_by: Option<String>,
 }
 
-/// Probes an [`Echo`](crate::probe::Echo) server as one new client after another, until dropped.
+/// Probes an [`Echo`](crate::probe::Echo) server repeatedly until dropped, each time as a new client.
 #[derive(Debug)]
 pub struct NewClients {
     attempts: Arc<Mutex<Vec<Attempt>>>,
@@ -69,7 +69,7 @@ impl NewClients {
 
     /// Returns the node that answered most recently, if it did so within the last half second (scaled).
     #[must_use]
-    pub fn served_by(&self) -> Option<String> {
+    pub fn last_responder(&self) -> Option<String> {
         let attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
         let mut recent = attempts
             .iter()
@@ -80,18 +80,18 @@ impl NewClients {
 
     /// Whether all clients of the last half second (scaled) were served.
     #[must_use]
-    pub fn are_served(&self) -> bool {
-        self.served_by().is_some()
+    pub fn recent_clients_served(&self) -> bool {
+        self.last_responder().is_some()
             && self.downtime(Instant::now() - timing::scaled(RECENT_WINDOW)).is_zero()
     }
 
     pub fn wait_until_served_by(&self, name: &str) {
         timing::eventually(&format!("{name} serves new clients"), Duration::from_secs(40), || {
-            self.served_by().filter(|by| by == name)
+            self.last_responder().filter(|by| by == name)
         });
     }
 
-    /// Total time after `since` in which at least every second client got no reply. An isolated failure is not counted.
+    /// Returns the total time after `since` in which at least half the clients got no reply, ignoring single failures.
     #[must_use]
     pub fn downtime(&self, since: Instant) -> Duration {
         let attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);

@@ -9,12 +9,12 @@ use nix::unistd::{User, chown};
 use tempfile::TempDir;
 
 use super::debian::Debian;
-use super::{frr, start};
+use super::{frr, start_process};
 use crate::lab::{Node, ipv6_address};
 use crate::process::Process;
 use crate::timing;
 
-/// The shipped configurations.
+/// The example routing configurations from `deploy/routing`.
 pub const BIRD_CONF: &str = include_str!("../../../deploy/routing/bird.conf");
 const FRR_CONF: &str = include_str!("../../../deploy/routing/frr.conf");
 
@@ -26,8 +26,7 @@ const EXAMPLE_ROUTER_ID: &str = "192.168.3.11";
 pub struct Speaker {
     processes: Vec<Process>,
     directory: TempDir,
-    /// Name of the daemon's control socket in `directory`.
-    socket: &'static str,
+    control_socket_name: &'static str,
 }
 
 /// Returns the BFD interval in ms. A busy or emulated machine cannot sustain the examples' 300 ms.
@@ -38,22 +37,27 @@ fn bfd_interval_ms() -> u32 {
 impl Speaker {
     /// Starts BIRD with `config`, a variant of [`BIRD_CONF`].
     #[must_use]
-    pub fn bird(debian: Debian, node: &Node, config: &str) -> Self {
+    pub fn start_bird(debian: Debian, node: &Node, config: &str) -> Self {
         let directory = TempDir::with_prefix("lvsmesh-bird-").expect("/tmp is writable");
-        let (file, socket) = (directory.path().join("bird.conf"), "bird.ctl");
+        let (file, control_socket_name) = (directory.path().join("bird.conf"), "bird.ctl");
         let config = config
             .replace(&format!("id {EXAMPLE_ROUTER_ID}"), &format!("id {}", node.address))
             .replace("300 ms", &format!("{} ms", bfd_interval_ms()));
         std::fs::write(&file, config).expect("/tmp is writable");
         let mut command = debian.command("/usr/sbin/bird");
-        command.arg("-f").arg("-c").arg(file).arg("-s").arg(directory.path().join(socket));
-        let process = start(node, "bird", &mut command, directory.path().join("bird.log"));
-        Self { processes: vec![process], directory, socket }.wait_for_control_socket()
+        command
+            .arg("-f")
+            .arg("-c")
+            .arg(file)
+            .arg("-s")
+            .arg(directory.path().join(control_socket_name));
+        let process = start_process(node, "bird", &mut command, directory.path().join("bird.log"));
+        Self { processes: vec![process], directory, control_socket_name }.wait_for_control_socket()
     }
 
     /// Starts BIRD as an ECMP router that distributes flows over `directors`.
     #[must_use]
-    pub fn router(node: &Node, directors: &[&Node]) -> Self {
+    pub fn start_ecmp_router(node: &Node, directors: &[&Node]) -> Self {
         let mut config = format!(
             "router id {};\nprotocol device {{}}\n\
              protocol kernel {{ ipv4 {{ export all; }}; merge paths on; }}\nprotocol kernel {{ ipv6 {{ export all; }}; merge paths on; }}\n\
@@ -71,12 +75,12 @@ impl Speaker {
                 );
             }
         }
-        Self::bird(Debian::Host, node, &config)
+        Self::start_bird(Debian::Host, node, &config)
     }
 
     /// Starts FRR with the shipped configuration.
     #[must_use]
-    pub fn frr(debian: Debian, node: &Node) -> Self {
+    pub fn start_frr(debian: Debian, node: &Node) -> Self {
         let directory = TempDir::with_prefix("lvsmesh-frr-").expect("/tmp is writable");
         let path = directory.path();
         let user = User::from_name("frr").ok().flatten().expect("FRR's package makes its user");
@@ -103,7 +107,7 @@ impl Speaker {
             .output()
             .expect("vtysh is installed");
         assert!(output.status.success(), "vtysh: {output:?}");
-        Self { processes: processes.into(), directory, socket: "bgpd.vty" }
+        Self { processes: processes.into(), directory, control_socket_name: "bgpd.vty" }
     }
 
     fn wait_for_control_socket(mut self) -> Self {
@@ -116,7 +120,7 @@ impl Speaker {
 
     #[must_use]
     pub fn socket_path(&self) -> PathBuf {
-        self.directory.path().join(self.socket)
+        self.directory.path().join(self.control_socket_name)
     }
 
     /// Stops the daemon with SIGTERM.
@@ -138,7 +142,7 @@ impl Speaker {
 
     /// Returns the number of updates and withdrawals that BIRD has received.
     #[must_use]
-    pub fn update_count(&self) -> u64 {
+    pub fn route_update_count(&self) -> u64 {
         let text = self.birdc("show protocols all");
         let counts = text.lines().filter_map(|line| {
             line.trim()

@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateFiles;
 use crate::process::Process;
@@ -26,7 +26,7 @@ pub struct Consul {
     directory: PathBuf,
     node: Node,
     /// Weight of each registered instance, by `ADDRESS:PORT`.
-    registered: BTreeMap<String, u32>,
+    registered_weights: BTreeMap<String, u32>,
 }
 
 impl Consul {
@@ -47,8 +47,12 @@ impl Consul {
         });
         std::fs::write(directory.join("consul.json"), config.to_string())
             .expect("the lab's directory is writable");
-        let mut consul =
-            Self { process: None, directory, node: node.clone(), registered: BTreeMap::new() };
+        let mut consul = Self {
+            process: None,
+            directory,
+            node: node.clone(),
+            registered_weights: BTreeMap::new(),
+        };
         consul.start_again();
         consul
     }
@@ -62,11 +66,11 @@ impl Consul {
     }
 
     /// Replaces the instances of the service `web`. Each instance is an `ADDRESS:PORT` and a weight.
-    pub fn publish(&mut self, instances: &[(&str, u32)]) {
+    pub fn set_instances(&mut self, instances: &[(&str, u32)]) {
         let desired: BTreeMap<String, u32> =
             instances.iter().map(|&(endpoint, weight)| (endpoint.to_owned(), weight)).collect();
         for (endpoint, weight) in &desired {
-            if self.registered.get(endpoint) == Some(weight) {
+            if self.registered_weights.get(endpoint) == Some(weight) {
                 continue;
             }
             let (address, port) = endpoint.rsplit_once(':').expect("an address with a port");
@@ -77,10 +81,12 @@ impl Consul {
             });
             self.put("/v1/agent/service/register", &service.to_string());
         }
-        for endpoint in self.registered.keys().filter(|endpoint| !desired.contains_key(*endpoint)) {
+        for endpoint in
+            self.registered_weights.keys().filter(|endpoint| !desired.contains_key(*endpoint))
+        {
             self.put(&format!("/v1/agent/service/deregister/{endpoint}"), "");
         }
-        self.registered = desired;
+        self.registered_weights = desired;
     }
 
     /// Allows anonymous reads of the catalogue, which DNS queries need.
@@ -128,7 +134,7 @@ impl Consul {
 
     /// Starts Consul again, with an empty catalogue.
     pub fn start_again(&mut self) {
-        self.registered.clear();
+        self.registered_weights.clear();
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/usr/bin/consul");
         assert!(program.exists(), "Consul: `tests/install consul` not found brings it");
         let address = self.node.address.to_string();
@@ -147,7 +153,7 @@ impl Consul {
         // In development mode, Consul looks for its state in the working directory.
         command.current_dir(&self.directory);
         let log = self.directory.join("consul.log");
-        self.process = Some(start(&self.node, "consul", &mut command, log));
+        self.process = Some(start_process(&self.node, "consul", &mut command, log));
         timing::eventually("Consul has a leader", Duration::from_secs(30), || {
             let response = self.request("GET", "/v1/health/service/consul?passing", "").ok()?;
             response.contains("serfHealth").then_some(())

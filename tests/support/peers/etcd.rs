@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateFiles;
 use crate::process::Process;
@@ -16,7 +16,7 @@ use crate::timing;
 
 const PASSWORD: &str = "sesame";
 
-/// Must not exceed etcd's default limit of 128 operations per transaction.
+/// Operations sent in one transaction. Must not exceed etcd's default limit of 128.
 const MAX_OPS_PER_TXN: usize = 100;
 
 /// A single etcd server with HTTP on port 2379 and HTTPS on 2378.
@@ -29,7 +29,7 @@ pub struct Etcd {
     /// Whether authentication is enabled, with `root` as the only user.
     auth_enabled: bool,
     /// The keys and values that [`Self::publish`] last wrote.
-    keys: BTreeMap<String, String>,
+    published_keys: BTreeMap<String, String>,
 }
 
 impl Etcd {
@@ -58,7 +58,7 @@ impl Etcd {
             node: node.clone(),
             certificate: certificate.clone(),
             auth_enabled: false,
-            keys: BTreeMap::new(),
+            published_keys: BTreeMap::new(),
         };
         etcd.start_again();
         etcd
@@ -75,8 +75,9 @@ impl Etcd {
     /// Writes these keys and values, and deletes all other keys that earlier calls wrote.
     pub fn publish(&mut self, pairs: &[(String, String)]) {
         let desired: BTreeMap<String, String> = pairs.iter().cloned().collect();
-        let changed = desired.iter().filter(|(key, value)| self.keys.get(*key) != Some(*value));
-        let removed = self.keys.keys().filter(|key| !desired.contains_key(*key));
+        let changed =
+            desired.iter().filter(|(key, value)| self.published_keys.get(*key) != Some(*value));
+        let removed = self.published_keys.keys().filter(|key| !desired.contains_key(*key));
         // Quote values as JSON, because etcd 3.4 truncates text in single quotes.
         let changes =
             changed.map(|(key, value)| format!("put {key} {}\n", Value::from(value.as_str())));
@@ -90,7 +91,7 @@ impl Etcd {
             let output = self.try_etcdctl(&["txn"], Some(&file));
             output.unwrap_or_else(|output| panic!("etcdctl txn {batch:?}: {output}"));
         }
-        self.keys = desired;
+        self.published_keys = desired;
     }
 
     /// Runs `etcdctl` and returns its output. Panics if it fails.
@@ -143,7 +144,7 @@ impl Etcd {
             .arg("--key-file")
             .arg(&self.certificate.key);
         self.process =
-            Some(start(&self.node, "etcd", &mut command, self.directory.join("etcd.log")));
+            Some(start_process(&self.node, "etcd", &mut command, self.directory.join("etcd.log")));
         timing::eventually("etcd answers", Duration::from_secs(30), || {
             self.try_etcdctl(&["get", "/"], None).ok().map(drop)
         });

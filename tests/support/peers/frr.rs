@@ -9,7 +9,7 @@ use nix::unistd::{User, chown};
 use tempfile::TempDir;
 
 use super::debian::Debian;
-use super::start;
+use super::start_process;
 use crate::lab::Node;
 use crate::process::Process;
 use crate::timing;
@@ -17,7 +17,7 @@ use crate::timing;
 /// vrrpd and zebra on `eth0` of a machine outside the fleet, with VRID 51 and priority 100.
 #[derive(Debug)]
 pub struct Frr {
-    family: &'static str,
+    address_family: &'static str,
     vrrpd: Process,
     _zebra: Process,
     _directory: TempDir,
@@ -52,7 +52,8 @@ impl Frr {
     #[must_use]
     pub fn start(node: &Node, version: u8, centiseconds: u16, vip: impl Into<IpAddr>) -> Self {
         let vip = vip.into();
-        let (family, keyword) = if vip.is_ipv4() { ("IPv4", "ip") } else { ("IPv6", "ipv6") };
+        let (address_family, keyword) =
+            if vip.is_ipv4() { ("IPv4", "ip") } else { ("IPv6", "ipv6") };
         // FRR's daemons drop root privileges, and write files next to their sockets.
         let directory = TempDir::with_prefix("lvsmesh-frr-").expect("/tmp is writable");
         let path = directory.path();
@@ -72,16 +73,16 @@ impl Frr {
             path.join("zserv.api").exists().then_some(())
         });
         let vrrpd = start_daemon(Debian::Host, node, path, "vrrpd", &config);
-        Self { family, vrrpd, _zebra: zebra, _directory: directory }
+        Self { address_family, vrrpd, _zebra: zebra, _directory: directory }
     }
 
     /// Returns the states that the virtual router has entered, oldest first: `Backup` or `Master`.
     #[must_use]
-    pub fn states(&self) -> Vec<String> {
+    pub fn state_history(&self) -> Vec<String> {
         let output = self.vrrpd.output();
         let parse_state = |line: &str| {
             let (before, state) = line.split_once(" -> ")?;
-            before.contains(&format!("[{}]", self.family)).then(|| state.trim().to_owned())
+            before.contains(&format!("[{}]", self.address_family)).then(|| state.trim().to_owned())
         };
         output.lines().filter_map(parse_state).collect()
     }
@@ -89,7 +90,7 @@ impl Frr {
     /// Waits until the virtual router is in `state`.
     pub fn wait_for_state(&self, state: &str, timeout: Duration) {
         timing::eventually(&format!("vrrpd enters {state}"), timeout, || {
-            (self.states().last().map(String::as_str) == Some(state)).then_some(())
+            (self.state_history().last().map(String::as_str) == Some(state)).then_some(())
         });
     }
 
@@ -117,5 +118,5 @@ pub(super) fn start_daemon(
         command.arg("--bfdctl").arg(directory.join("bfdd.sock"));
     }
     let log: PathBuf = directory.join(format!("{name}.log"));
-    start(node, name, &mut command, log)
+    start_process(node, name, &mut command, log)
 }

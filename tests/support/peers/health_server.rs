@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{start, venv, wait_for_listener};
+use super::{start_process, venv_with_package, wait_for_listener};
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateFiles;
 use crate::process::Process;
@@ -18,12 +18,12 @@ impl HealthServer {
     /// Starts the server with this certificate, and waits until it listens.
     #[must_use]
     pub fn start(lab: &Lab, node: &Node, certificate: &CertificateFiles) -> Self {
-        let mut command = Command::new(venv("grpc_health").join("bin/python"));
+        let mut command = Command::new(venv_with_package("grpc_health").join("bin/python"));
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/health_server.py"));
         command.args(["0.0.0.0", "9051", "9052"]);
         command.args([&certificate.cert, &certificate.key]);
         let log = lab.directory(&node.name).join("grpc.log");
-        let process = start(node, "the gRPC server", &mut command, log);
+        let process = start_process(node, "the gRPC server", &mut command, log);
         wait_for_listener(node, 9052);
         Self { _process: process }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::process::Process;
 use crate::timing;
@@ -31,13 +31,13 @@ pub struct Instance {
     /// 1 to 254.
     pub priority: u8,
     /// `advert_int`, in seconds.
-    pub interval: &'static str,
+    pub advert_interval: &'static str,
     /// `auth_pass`. `None` disables authentication.
-    pub pass: Option<&'static str>,
+    pub auth_pass: Option<&'static str>,
     /// `virtual_ipaddress`.
     pub vips: Vec<IpAddr>,
     /// `virtual_ipaddress_excluded`.
-    pub excluded: Vec<IpAddr>,
+    pub excluded_vips: Vec<IpAddr>,
     /// `unicast_src_ip` and `unicast_peer`. `None` selects multicast.
     pub unicast: Option<(IpAddr, Vec<IpAddr>)>,
 }
@@ -46,25 +46,25 @@ impl Instance {
     /// Returns a backup instance for the reference deployment's virtual router, with VRID 51 and priority 100. Version
     /// 2 uses the password 1111.
     #[must_use]
-    pub fn backup(version: u8, interval: &'static str, vips: &[IpAddr]) -> Self {
+    pub fn backup(version: u8, advert_interval: &'static str, vips: &[IpAddr]) -> Self {
         Self {
             name: "web",
             vrid: 51,
             version,
             priority: 100,
-            interval,
-            pass: (version == 2).then_some("1111"),
+            advert_interval,
+            auth_pass: (version == 2).then_some("1111"),
             vips: vips.to_vec(),
-            excluded: Vec::new(),
+            excluded_vips: Vec::new(),
             unicast: None,
         }
     }
 
     fn to_config(&self) -> String {
-        let Self { name, vrid, version, priority, interval, .. } = self;
+        let Self { name, vrid, version, priority, advert_interval, .. } = self;
         let mut text = format!(
             "vrrp_instance {name} {{\n  state BACKUP\n  interface eth0\n  virtual_router_id {vrid}\n  version {version}\n  priority {priority}\n  \
-             advert_int {interval}\n"
+             advert_int {advert_interval}\n"
         );
         let mut write_block = |keyword: &str, lines: &[String]| {
             if !lines.is_empty() {
@@ -72,7 +72,7 @@ impl Instance {
                 let _ok = writeln!(text, "  {keyword} {{\n    {}\n  }}", lines.join("\n    "));
             }
         };
-        if let Some(pass) = self.pass {
+        if let Some(pass) = self.auth_pass {
             write_block("authentication", &["auth_type PASS".into(), format!("auth_pass {pass}")]);
         }
         let prefix = |vip: &IpAddr| if vip.is_ipv4() { 32 } else { 128 };
@@ -80,7 +80,7 @@ impl Instance {
             vips.iter().map(|vip| format!("{vip}/{}", prefix(vip))).collect()
         };
         write_block("virtual_ipaddress", &vips(&self.vips));
-        write_block("virtual_ipaddress_excluded", &vips(&self.excluded));
+        write_block("virtual_ipaddress_excluded", &vips(&self.excluded_vips));
         if let Some((source, peers)) = &self.unicast {
             let peers: Vec<String> = peers.iter().map(ToString::to_string).collect();
             write_block("unicast_peer", &peers);
@@ -136,7 +136,7 @@ impl Keepalived {
             .arg(directory.join("keepalived.pid"))
             .arg("--vrrp_pid")
             .arg(directory.join("vrrp.pid"));
-        Self { process: start(node, "keepalived", &mut command, log), directory }
+        Self { process: start_process(node, "keepalived", &mut command, log), directory }
     }
 
     /// Starts keepalived with a complete configuration, including IPVS.
@@ -158,7 +158,12 @@ impl Keepalived {
             command.arg(option).arg(directory.join(file));
         }
         Self {
-            process: start(node, "keepalived", &mut command, directory.join("keepalived.log")),
+            process: start_process(
+                node,
+                "keepalived",
+                &mut command,
+                directory.join("keepalived.log"),
+            ),
             directory,
         }
     }
@@ -196,13 +201,13 @@ impl Keepalived {
 
     /// Returns the states that the instance `web` has entered, oldest first: `BACKUP`, `MASTER` or `FAULT`.
     #[must_use]
-    pub fn states(&self) -> Vec<String> {
-        self.states_of("web")
+    pub fn state_history(&self) -> Vec<String> {
+        self.state_history_of("web")
     }
 
     /// Returns the states that `instance` has entered, oldest first.
     #[must_use]
-    pub fn states_of(&self, instance: &str) -> Vec<String> {
+    pub fn state_history_of(&self, instance: &str) -> Vec<String> {
         let output = self.process.output();
         let parse_state = |line: &str| {
             let (before, after) = line.split_once("Entering ")?;
@@ -215,9 +220,9 @@ impl Keepalived {
     /// Waits until the instance `web` is in `state`.
     pub fn wait_for_state(&self, state: &str, timeout: Duration) {
         timing::eventually(
-            &format!("keepalived enters {state}; it said {:?}", self.states()),
+            &format!("keepalived enters {state}; it said {:?}", self.state_history()),
             timeout,
-            || (self.states().last().map(String::as_str) == Some(state)).then_some(()),
+            || (self.state_history().last().map(String::as_str) == Some(state)).then_some(()),
         );
     }
 

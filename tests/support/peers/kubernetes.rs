@@ -11,7 +11,7 @@ use lvsmesh_agent::external_clients::tls::Tls;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::{Etcd, start};
+use super::{Etcd, start_process};
 use crate::document::VIP;
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateFiles;
@@ -101,7 +101,7 @@ kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir
 
     fn spawn(&self, node: &Node, program: &str, options: &str) -> Process {
         let log = self.directory.join(format!("{program}-{}.log", node.name));
-        start(
+        start_process(
             node,
             program,
             &mut admin_command(&self.directory, &format!("exec {program} {options}")),

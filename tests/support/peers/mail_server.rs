@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateFiles;
 use crate::process::Process;
@@ -43,8 +43,12 @@ impl MailServer {
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/mail_server.py"));
         command.arg(&directory).arg("0.0.0.0");
         command.args(tls.into_iter().flat_map(|files| [&files.cert, &files.key]));
-        let mut process =
-            start(node, "aiosmtpd", &mut command, lab.directory(&node.name).join("mail.log"));
+        let mut process = start_process(
+            node,
+            "aiosmtpd",
+            &mut command,
+            lab.directory(&node.name).join("mail.log"),
+        );
         timing::eventually("the mail server listens", Duration::from_secs(20), || {
             assert!(
                 process.try_wait().is_none(),

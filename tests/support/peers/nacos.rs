@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::process::Process;
 use crate::timing;
@@ -20,9 +20,9 @@ pub struct Nacos {
     process: Option<Process>,
     directory: PathBuf,
     node: Node,
-    token: String,
+    access_token: String,
     /// Weight of each registered instance, by `ADDRESS:PORT`.
-    registered: BTreeMap<String, u32>,
+    registered_weights: BTreeMap<String, u32>,
 }
 
 impl Nacos {
@@ -37,8 +37,8 @@ impl Nacos {
             process: None,
             directory,
             node,
-            token: String::new(),
-            registered: BTreeMap::new(),
+            access_token: String::new(),
+            registered_weights: BTreeMap::new(),
         };
         nacos.start_again();
         nacos
@@ -46,14 +46,14 @@ impl Nacos {
 
     /// Replaces the instances of the service `web` in the group `shop`. Each instance is an `ADDRESS:PORT` and a
     /// weight.
-    pub fn publish(&mut self, instances: &[(&str, u32)]) {
+    pub fn set_instances(&mut self, instances: &[(&str, u32)]) {
         let desired: BTreeMap<String, u32> =
             instances.iter().map(|&(endpoint, weight)| (endpoint.to_owned(), weight)).collect();
         let changed = desired
             .iter()
-            .filter(|(endpoint, weight)| self.registered.get(*endpoint) != Some(weight));
+            .filter(|(endpoint, weight)| self.registered_weights.get(*endpoint) != Some(weight));
         let removed =
-            self.registered.iter().filter(|(endpoint, _)| !desired.contains_key(*endpoint));
+            self.registered_weights.iter().filter(|(endpoint, _)| !desired.contains_key(*endpoint));
         for (method, (endpoint, weight)) in
             changed.map(|it| ("POST", it)).chain(removed.map(|it| ("DELETE", it)))
         {
@@ -63,12 +63,12 @@ impl Nacos {
             );
             assert_eq!(self.request(method, &path).as_deref(), Some("ok"), "{method} {path}");
         }
-        self.registered = desired;
+        self.registered_weights = desired;
     }
 
     /// Sends an API request and returns the response body.
     fn request(&self, method: &str, path: &str) -> Option<String> {
-        let token = &self.token;
+        let token = &self.access_token;
         let request = format!(
             "{method} /nacos/v1/{path}&accessToken={token} HTTP/1.0\r\nContent-Length: 0\r\n\r\n"
         );
@@ -88,7 +88,7 @@ impl Nacos {
 
     /// Starts the server again, with an empty registry.
     pub fn start_again(&mut self) {
-        self.registered.clear();
+        self.registered_weights.clear();
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/bin/rnacos");
         assert!(program.exists(), "Nacos: `tests/install nacos` not found brings it");
         let data = self.directory.join("nacos");
@@ -106,7 +106,7 @@ impl Nacos {
         let log = self.directory.join("nacos.log");
         let mut launch = || {
             let _absent = (std::fs::remove_dir_all(&data), std::fs::remove_file(&log));
-            start(&self.node, "rnacos", &mut command, log.clone())
+            start_process(&self.node, "rnacos", &mut command, log.clone())
         };
         let mut process = launch();
         let login = format!("auth/login?username=lvs&password={}", Self::PASSWORD);
@@ -121,6 +121,6 @@ impl Nacos {
                 serde_json::from_str(&self.request("POST", &login)?).ok()?;
             response["accessToken"].as_str().map(str::to_owned)
         });
-        (self.process, self.token) = (Some(process), token);
+        (self.process, self.access_token) = (Some(process), token);
     }
 }

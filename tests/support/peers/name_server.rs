@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::process::Process;
 use crate::timing;
@@ -17,7 +17,7 @@ use crate::timing;
 pub struct NameServer {
     process: Option<Process>,
     directory: PathBuf,
-    serial: u32,
+    zone_serial: u32,
 }
 
 impl NameServer {
@@ -53,7 +53,7 @@ impl NameServer {
         );
         std::fs::write(directory.join("named.conf"), config)
             .expect("the lab's directory is writable");
-        let mut server = Self { process: None, directory, serial: 0 };
+        let mut server = Self { process: None, directory, zone_serial: 0 };
         server.write_zone_file(records);
         server.start_again(node);
         server
@@ -61,10 +61,10 @@ impl NameServer {
 
     /// Rewrites the zone file without reloading it, for use while the server is down.
     pub fn write_zone_file(&mut self, records: &str) {
-        self.serial += 1;
+        self.zone_serial += 1;
         let mut zone = format!(
             "$TTL 0\n@ IN SOA ns hostmaster {} 3600 600 86400 0\n@ IN NS ns\nns IN A 127.0.0.1\n",
-            self.serial
+            self.zone_serial
         );
         let _infallible = writeln!(zone, "{records}");
         std::fs::write(self.directory.join("lab.test.zone"), zone)
@@ -76,7 +76,7 @@ impl NameServer {
         self.write_zone_file(records);
         let process = self.process.as_ref().expect("the name server runs");
         process.signal(Signal::SIGHUP);
-        let loaded = format!("zone lab.test/IN: loaded serial {}", self.serial);
+        let loaded = format!("zone lab.test/IN: loaded serial {}", self.zone_serial);
         timing::eventually("the zone is loaded", Duration::from_secs(20), || {
             process.output().contains(&loaded).then_some(())
         });
@@ -95,7 +95,7 @@ impl NameServer {
         let _absent = std::fs::remove_file(&log);
         let mut command = Command::new("named");
         command.args(["-g", "-4", "-n", "1", "-c"]).arg(self.directory.join("named.conf"));
-        let process = start(node, "named", &mut command, log);
+        let process = start_process(node, "named", &mut command, log);
         timing::eventually("the name server runs", Duration::from_secs(20), || {
             process.output().lines().any(|line| line.ends_with(" running")).then_some(())
         });

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateFiles;
 use crate::process::Process;
@@ -64,6 +64,6 @@ impl Nginx {
         std::fs::write(&file, config).expect("the lab's directory is writable");
         let mut command = Command::new("nginx");
         command.args(["-e", "stderr", "-c"]).arg(&file);
-        Self { _process: start(node, "nginx", &mut command, directory.join("nginx.log")) }
+        Self { _process: start_process(node, "nginx", &mut command, directory.join("nginx.log")) }
     }
 }

@@ -8,7 +8,7 @@ use crate::lab::{Lab, Node};
 use crate::process::Process;
 use crate::timing::eventually;
 
-/// Starts the servers on `node` and waits until they listen.
+/// Starts real servers on `node` that work but each violate a protocol rule, and waits until they listen.
 #[must_use]
 pub fn start_nonconforming_servers(lab: &Lab, node: &Node) -> Process {
     let (directory, mut command) = (lab.directory(&node.name), Command::new("/usr/bin/python3"));

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use super::{start, venv};
+use super::{start_process, venv_with_package};
 use crate::lab::Node;
 use crate::pki::CertificateFiles;
 use crate::process::Process;
@@ -15,17 +15,26 @@ use crate::process::Process;
 pub struct PoolClient {
     process: Option<Process>,
     directory: PathBuf,
-    operator: CertificateFiles,
-    agent: String,
+    operator_certificate: CertificateFiles,
+    agent_endpoint: String,
 }
 
 impl PoolClient {
-    /// Prepares a client that connects to `agent` as `operator`, but does not start it.
+    /// Prepares a client that connects to `agent_endpoint` as `operator_certificate`, but does not start it.
     #[must_use]
-    pub fn new(directory: &Path, operator: CertificateFiles, agent: String) -> Self {
+    pub fn new(
+        directory: &Path,
+        operator_certificate: CertificateFiles,
+        agent_endpoint: String,
+    ) -> Self {
         std::fs::write(directory.join("protos.bin"), lvsmesh_proto::DESCRIPTORS)
             .expect("the lab's directory is writable");
-        Self { process: None, directory: directory.to_owned(), operator, agent }
+        Self {
+            process: None,
+            directory: directory.to_owned(),
+            operator_certificate,
+            agent_endpoint,
+        }
     }
 
     /// Sets the real servers that the client reports, as address, port and weight.
@@ -38,13 +47,17 @@ impl PoolClient {
 
     /// Starts the client on `node`. Call [`Self::publish`] first. Needs Python with gRPC.
     pub fn start_on(&mut self, node: &Node) {
-        let mut command = Command::new(venv("grpc").join("bin/python"));
+        let mut command = Command::new(venv_with_package("grpc").join("bin/python"));
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/pool_client.py"));
-        command.arg(&self.agent);
-        command.args([&self.operator.ca, &self.operator.cert, &self.operator.key]);
+        command.arg(&self.agent_endpoint);
+        command.args([
+            &self.operator_certificate.ca,
+            &self.operator_certificate.cert,
+            &self.operator_certificate.key,
+        ]);
         command.args(["protos.bin", "pool.json"].map(|file| self.directory.join(file)));
         let log = self.directory.join("pool_client.log");
-        self.process = Some(start(node, "the pool's client", &mut command, log));
+        self.process = Some(start_process(node, "the pool's client", &mut command, log));
     }
 
     pub fn kill(&mut self) {

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::netns::Namespace;
 use crate::pki::CertificateFiles;
@@ -46,13 +46,12 @@ impl Prometheus {
             .arg(format!("--config.file={}", file.display()))
             .arg(format!("--storage.tsdb.path={}", directory.join("data").display()))
             .arg("--web.listen-address=127.0.0.1:9090");
-        let process = start(node, "prometheus", &mut command, directory.join("log"));
+        let process = start_process(node, "prometheus", &mut command, directory.join("log"));
         Self { _process: process, namespace: node.namespace.clone() }
     }
 
-    /// Returns the queries of the alert rules and the dashboard.
     #[must_use]
-    pub fn queries() -> Vec<String> {
+    pub fn alert_and_dashboard_queries() -> Vec<String> {
         // This series exists only during a fault. The `ipvs_paths` test covers it.
         alert_queries()
             .into_iter()

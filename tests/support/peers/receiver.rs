@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use super::{start, venv};
+use super::{start_process, venv_with_package};
 use crate::lab::{Lab, Node};
 use crate::process::Process;
 use crate::timing;
 
-/// A running Rotel, from the Python virtual environment that `tests/run` creates.
+/// A running OTLP receiver (Rotel), from the Python virtual environment that `tests/run` creates.
 #[derive(Debug)]
 pub struct OtlpReceiver {
     process: Process,
@@ -29,7 +29,7 @@ impl OtlpReceiver {
         command
             .args(["traces", "metrics", "logs"].iter().flat_map(|signal| ["--debug-log", signal]));
         let process =
-            start(node, "rotel", &mut command, lab.directory(&node.name).join("rotel.log"));
+            start_process(node, "rotel", &mut command, lab.directory(&node.name).join("rotel.log"));
         timing::eventually("the OTLP receiver listens", Duration::from_secs(20), || {
             node.namespace.run_inside(|| std::net::TcpStream::connect(&grpc)).ok()
         });
@@ -48,7 +48,7 @@ impl OtlpReceiver {
 
     /// Returns the names of the metrics received so far.
     #[must_use]
-    pub fn metrics(&self) -> BTreeSet<String> {
+    pub fn metric_names(&self) -> BTreeSet<String> {
         let output = self.process.output();
         output
             .lines()
@@ -83,7 +83,7 @@ pub struct Span {
 }
 
 fn rotel_path() -> PathBuf {
-    let root = venv("rotel");
+    let root = venv_with_package("rotel");
     let pythons = std::fs::read_dir(root.join("lib")).into_iter().flatten().filter_map(Result::ok);
     let found = pythons
         .map(|python| python.path().join("site-packages/rotel/rotel-agent"))

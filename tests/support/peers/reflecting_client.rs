@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
-use super::venv;
+use super::venv_with_package;
 use crate::lab::Node;
 use crate::pki::CertificateFiles;
 
@@ -18,7 +18,7 @@ pub fn call_with_python(
     method: &str,
     message: &Value,
 ) -> Value {
-    let mut command = Command::new(venv("grpc_reflection").join("bin/python"));
+    let mut command = Command::new(venv_with_package("grpc_reflection").join("bin/python"));
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/reflecting_client.py"));
     command.arg(agent).args([&operator.ca, &operator.cert, &operator.key]);
     command.args([method, &message.to_string()]);

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::start;
+use super::start_process;
 use crate::lab::{Lab, Node};
 use crate::process::Process;
 
@@ -57,7 +57,7 @@ impl Tshark {
         command.args(FIELDS.iter().flat_map(|field| ["-e", field]));
         // Ignore the user's Wireshark preferences.
         command.env("HOME", &directory);
-        Self { process: start(node, "tshark", &mut command, directory.join("tshark.log")) }
+        Self { process: start_process(node, "tshark", &mut command, directory.join("tshark.log")) }
     }
 
     /// Returns the adverts decoded so far.

@@ -62,12 +62,12 @@ impl RoutedFleet {
     pub fn start_with_roles(network: Network, extra_config: &str, roles: &[&'static str]) -> Self {
         let (lab, authority) = (&network.lab, CertificateAuthority::new(FLEET));
         let mut agents = BTreeMap::new();
-        for (name, daemon) in &network.daemons {
+        for (name, daemon) in &network.daemon_kinds {
             let tls = Some(authority.issue_node(&lab.directory(name), name));
             let settings = Settings {
                 roles: roles.to_vec(),
                 tls,
-                profile: timing::profile().to_owned(),
+                timing_profile: timing::profile().to_owned(),
                 realtime: false,
                 egress_filter: true,
                 otlp_endpoint: None,

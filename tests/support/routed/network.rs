@@ -49,9 +49,9 @@ pub enum Daemon {
 /// A lab with a BGP router, directors, real servers and a client.
 #[derive(Debug)]
 pub struct Network {
-    speakers: BTreeMap<String, Speaker>,
+    bgp_speakers: BTreeMap<String, Speaker>,
     /// The kind of routing daemon on each director.
-    pub daemons: BTreeMap<String, Daemon>,
+    pub daemon_kinds: BTreeMap<String, Daemon>,
     /// The router's BIRD.
     pub router: Speaker,
     pub lab: Lab,
@@ -77,23 +77,22 @@ impl Network {
             lab.run_on(name, &format!("cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce; ip address add {VIP} dev lo; ip address add {VIP6} dev lo"));
             servers::start(lab.node(name), VIP);
         }
-        let router = Speaker::router(
+        let router = Speaker::start_ecmp_router(
             lab.node(ROUTER.0),
             &directors.iter().map(|(name, _)| lab.node(name)).collect::<Vec<_>>(),
         );
-        let daemons =
+        let daemon_kinds =
             directors.into_iter().map(|(name, _)| name).zip(daemons.iter().copied()).collect();
-        let mut network = Self { speakers: BTreeMap::new(), daemons, router, lab };
+        let mut network = Self { bgp_speakers: BTreeMap::new(), daemon_kinds, router, lab };
         network.director_names().iter().for_each(|name| network.start_daemon(name));
         network
     }
 
     #[must_use]
     pub fn director_names(&self) -> Vec<String> {
-        self.daemons.keys().cloned().collect()
+        self.daemon_kinds.keys().cloned().collect()
     }
 
-    /// The client's machine.
     #[must_use]
     pub fn client(&self) -> &Node {
         self.lab.node(CLIENT.0)
@@ -108,11 +107,11 @@ impl Network {
     /// Starts a director's daemon with the shipped configuration.
     pub fn start_daemon(&mut self, name: &str) {
         let node = self.lab.node(name);
-        let speaker = match self.daemons[name] {
-            Daemon::Bird => Speaker::bird(Debian::Host, node, BIRD_CONF),
-            Daemon::Bird3 => Speaker::bird(Debian::Trixie, node, BIRD_CONF),
-            Daemon::Frr => Speaker::frr(Debian::Host, node),
-            Daemon::Frr10 => Speaker::frr(Debian::Trixie, node),
+        let speaker = match self.daemon_kinds[name] {
+            Daemon::Bird => Speaker::start_bird(Debian::Host, node, BIRD_CONF),
+            Daemon::Bird3 => Speaker::start_bird(Debian::Trixie, node, BIRD_CONF),
+            Daemon::Frr => Speaker::start_frr(Debian::Host, node),
+            Daemon::Frr10 => Speaker::start_frr(Debian::Trixie, node),
         };
         self.set_daemon(name, speaker);
     }
@@ -122,18 +121,18 @@ impl Network {
         let _absent = std::fs::remove_file(self.socket_path(name));
         std::os::unix::fs::symlink(speaker.socket_path(), self.socket_path(name))
             .expect("the lab's directory is writable");
-        self.speakers.insert(name.to_owned(), speaker);
+        self.bgp_speakers.insert(name.to_owned(), speaker);
     }
 
     /// Stops a director's daemon cleanly.
     pub fn stop_daemon(&mut self, name: &str) {
-        self.speakers.remove(name).into_iter().for_each(Speaker::stop);
+        self.bgp_speakers.remove(name).into_iter().for_each(Speaker::stop);
     }
 
     /// Cuts the director off without notifying its peers, and kills its routing daemon.
     pub fn power_off(&mut self, name: &str) {
         self.lab.cut_off(name);
-        self.speakers.remove(name);
+        self.bgp_speakers.remove(name);
     }
 
     /// Drops the traffic between this director's agent and the others. BGP and forwarding continue.
@@ -211,7 +210,7 @@ impl Network {
 
     /// Opens connections to the service.
     #[must_use]
-    pub fn connect(&self, count: usize) -> Connections {
+    pub fn open_connections(&self, count: usize) -> Connections {
         Connections::open(self.client(), SERVICE, count, timing::scaled(Duration::from_secs(3)))
     }
 

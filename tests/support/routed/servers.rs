@@ -20,7 +20,7 @@ pub(super) fn start(node: &Node, vip: Ipv4Addr) {
     let [.., last_octet] = node.address.octets();
     std::thread::spawn(move || {
         for connection in listener.incoming().filter_map(Result::ok) {
-            std::thread::spawn(move || serve(connection, last_octet));
+            std::thread::spawn(move || serve_connection(connection, last_octet));
         }
     });
     std::thread::spawn(move || {
@@ -30,7 +30,7 @@ pub(super) fn start(node: &Node, vip: Ipv4Addr) {
     });
 }
 
-fn serve(mut connection: TcpStream, last_octet: u8) -> io::Result<()> {
+fn serve_connection(mut connection: TcpStream, last_octet: u8) -> io::Result<()> {
     let mut byte = [0];
     while connection.read(&mut byte)? == 1 {
         connection

@@ -9,10 +9,10 @@ use serde_json::{Value as Json, json};
 use super::markdown::code_spans;
 use super::{assert_same_items, first_column_names, read_page, table_rows};
 
-const REFERENCE: &str = "docs/reference/document.md";
+const REFERENCE_PAGE_PATH: &str = "docs/reference/document.md";
 
 /// Path of each object type in the document. A type that occurs twice is described at its first path.
-const PLACES: &[(&str, &str)] = &[
+const OBJECT_TYPES_BY_PATH: &[(&str, &str)] = &[
     ("", "Document"),
     ("fleet", "Fleet"),
     ("fleet.ipvs", "Ipvs"),
@@ -171,7 +171,7 @@ fn parse_scalar(text: &str) -> Json {
 }
 
 fn reference_rows() -> Vec<Vec<String>> {
-    let text = read_page(REFERENCE);
+    let text = read_page(REFERENCE_PAGE_PATH);
     ["## fleet", "## vips", "## pools", "## services"]
         .iter()
         .flat_map(|heading| table_rows(&text, heading))
@@ -181,7 +181,7 @@ fn reference_rows() -> Vec<Vec<String>> {
 /// Returns every object type with its path in the document.
 fn object_paths() -> Vec<(&'static str, &'static Object)> {
     let place = |object: &'static Object| {
-        let place = PLACES.iter().find(|(_, name)| *name == object.name);
+        let place = OBJECT_TYPES_BY_PATH.iter().find(|(_, name)| *name == object.name);
         let (path, _) = place.unwrap_or_else(|| panic!("say in PLACES where {} is", object.name));
         (*path, object)
     };
@@ -191,7 +191,7 @@ fn object_paths() -> Vec<(&'static str, &'static Object)> {
 #[test]
 fn every_key_of_the_document_is_in_the_reference() {
     let places = object_paths();
-    assert_eq!(places.len(), PLACES.len(), "PLACES has a map that no document has");
+    assert_eq!(places.len(), OBJECT_TYPES_BY_PATH.len(), "PLACES has a map that no document has");
     let maps: BTreeSet<String> = places.iter().map(|(path, _)| path.replace("[]", "")).collect();
     let mut keys = BTreeSet::new();
     for (path, object) in places {
@@ -208,11 +208,14 @@ fn every_key_of_the_document_is_in_the_reference() {
 
 #[test]
 fn every_unimplemented_key_is_in_the_reference() {
-    let limits = code_spans(&read_page(REFERENCE));
+    let limits = code_spans(&read_page(REFERENCE_PAGE_PATH));
     for (path, object) in object_paths() {
         for key in object.planned {
             let key = format!("{path}.{key}");
-            assert!(limits.contains(&key), "{REFERENCE} does not say that {key} is not built");
+            assert!(
+                limits.contains(&key),
+                "{REFERENCE_PAGE_PATH} does not say that {key} is not built"
+            );
         }
     }
 }
@@ -231,7 +234,7 @@ fn documented_defaults_match_the_decoder() {
             assert_eq!(
                 explicit,
                 decode_with(path, None),
-                "{REFERENCE}: {path} is not {default} by default"
+                "{REFERENCE_PAGE_PATH}: {path} is not {default} by default"
             );
             assert!(explicit.is_ok(), "{path}: {explicit:?}");
             checked += 1;
@@ -265,7 +268,7 @@ fn documented_ranges_match_the_decoder() {
         let faults = decode_with(path, Some(too_large.clone())).expect_err("it is out of range");
         assert!(
             faults.iter().any(|fault| fault.message.contains(&range)),
-            "{REFERENCE}: {path} is not {range}: {too_large} gives {faults:?}"
+            "{REFERENCE_PAGE_PATH}: {path} is not {range}: {too_large} gives {faults:?}"
         );
         checked += 1;
     }

@@ -35,10 +35,10 @@ struct Module {
     file: String,
     parent: Option<ModuleId>,
     children: BTreeMap<String, ModuleId>,
-    defined: BTreeSet<String>,
+    defined_names: BTreeSet<String>,
     uses: Vec<Use>,
     /// Every path and identifier in the module's code.
-    mentions: BTreeSet<Vec<String>>,
+    referenced_paths: BTreeSet<Vec<String>>,
     /// Inherent methods defined in this module, each with the path of its type.
     methods: Vec<(Vec<String>, String)>,
     /// Names of the methods that this module calls.
@@ -84,9 +84,9 @@ impl ModuleTree<'_> {
             file,
             parent,
             children: BTreeMap::new(),
-            defined: BTreeSet::new(),
+            defined_names: BTreeSet::new(),
             uses: Vec::new(),
-            mentions: BTreeSet::new(),
+            referenced_paths: BTreeSet::new(),
             methods: Vec::new(),
             called_methods: BTreeSet::new(),
         });
@@ -173,7 +173,7 @@ impl ModuleTree<'_> {
                     if is_identifier(next) =>
                 {
                     if depth == 0 {
-                        self.modules[id].defined.insert(next.to_owned());
+                        self.modules[id].defined_names.insert(next.to_owned());
                     } else if let (1, "fn", Some(owner)) = (depth, token, &owner) {
                         self.modules[id].methods.push((owner.clone(), next.to_owned()));
                     }
@@ -191,7 +191,7 @@ impl ModuleTree<'_> {
                     {
                         self.modules[id].called_methods.insert(method.clone());
                     }
-                    self.modules[id].mentions.insert(path);
+                    self.modules[id].referenced_paths.insert(path);
                     position = end;
                 }
                 _ => position += 1,
@@ -210,7 +210,7 @@ impl ModuleTree<'_> {
                     references.push((id, item));
                 }
             }
-            for path in &module.mentions {
+            for path in &module.referenced_paths {
                 // A single identifier may be a local variable, unless the module defines or imports it.
                 let known = path.len() > 1 || self.is_in_scope(id, &path[0]);
                 if known && let Some(Resolved::Item(item)) = self.resolve(id, path, 0) {
@@ -233,13 +233,13 @@ impl ModuleTree<'_> {
 
     fn is_in_scope(&self, id: ModuleId, name: &str) -> bool {
         let module = &self.modules[id];
-        module.defined.contains(name) || module.uses.iter().any(|used| used.name == name) || {
+        module.defined_names.contains(name) || module.uses.iter().any(|used| used.name == name) || {
             let globs = module.uses.iter().filter(|used| used.name == "*");
             let mut sources = globs.filter_map(|glob| match self.resolve(id, &glob.path, 0) {
                 Some(Resolved::Module(source)) if source != id => Some(source),
                 Some(Resolved::Module(_) | Resolved::Item(_)) | None => None,
             });
-            sources.any(|source| self.modules[source].defined.contains(name))
+            sources.any(|source| self.modules[source].defined_names.contains(name))
         }
     }
 
@@ -270,7 +270,7 @@ impl ModuleTree<'_> {
             "super" => return self.resolve(module.parent?, rest, hops + 1),
             _ => {}
         }
-        if module.defined.contains(first) {
+        if module.defined_names.contains(first) {
             return Some(Resolved::Item(Item { module: id, name: first.clone() }));
         }
         if let Some(&child) = module.children.get(first) {
@@ -288,7 +288,7 @@ impl ModuleTree<'_> {
         let globs = module.uses.iter().filter(|used| used.name == "*");
         globs.filter_map(|glob| self.resolve(id, &glob.path, hops + 1)).find_map(
             |found| match found {
-                Resolved::Module(source) if self.modules[source].defined.contains(first) => {
+                Resolved::Module(source) if self.modules[source].defined_names.contains(first) => {
                     Some(Resolved::Item(Item { module: source, name: first.clone() }))
                 }
                 Resolved::Module(_) | Resolved::Item(_) => None,

@@ -24,7 +24,7 @@ fn assert_imports(files: &[(&str, &str)], expected: &[&str]) {
 }
 
 #[test]
-fn a_parent_that_declares_and_re_exports_its_children_imports_none() {
+fn mod_declarations_and_re_exports_do_not_count_as_imports() {
     let files = [
         ("lib.rs", "pub mod plan;"),
         (
@@ -38,7 +38,7 @@ fn a_parent_that_declares_and_re_exports_its_children_imports_none() {
 }
 
 #[test]
-fn a_parent_and_its_child_can_import_each_other() {
+fn imports_between_parent_and_child_module_are_found_in_both_directions() {
     let files = [
         ("lib.rs", "mod plan;"),
         ("plan.rs", "mod order; pub struct Plan; fn plan() { order::sort(Plan) }"),

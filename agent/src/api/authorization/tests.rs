@@ -10,21 +10,21 @@ use crate::tls::credentials::tests::TestCa as Issuer;
 
 impl Authorization {
     /// Authorizes a request without identity headers, as agents before 0.3.0 send it.
-    fn authorize_legacy(
+    fn authorize_without_identity_headers(
         &self,
         path: &str,
         certificate: Option<&[u8]>,
         forwarded_for: Option<ForwardedCaller>,
     ) -> Result<(Caller, Grant, Rpc), CallError> {
-        let mut call = Call {
+        let mut call = RequestCredentials {
             path,
             certificate,
             forwarded_for,
-            claim: Claim::default(),
-            callee: None,
+            claimed_identity: Claim::default(),
+            addressed_node: None,
             sender: None,
         };
-        self.authorize(&mut call, &self.layer(()).authenticator.view())
+        self.authorize(&mut call, &self.layer(()).authenticator.fleet_view())
     }
 }
 
@@ -97,7 +97,8 @@ fn each_role_can_call_only_its_permitted_rpcs() {
         for path in declared_rpc_paths() {
             let allowed = min_role(&path).is_some_and(|min_role| role >= min_role);
             let is_public = path.ends_with("/Enrol") || path.ends_with("/Renew");
-            let decision = authorization.authorize_legacy(&path, Some(&own), None);
+            let decision =
+                authorization.authorize_without_identity_headers(&path, Some(&own), None);
             assert_eq!(decision.is_ok(), allowed || is_public, "{role} calls {path}");
             if min_role(&path).is_none() {
                 continue;
@@ -110,17 +111,23 @@ fn each_role_can_call_only_its_permitted_rpcs() {
                 assert_eq!(refusal.to_string(), text);
             }
             // The leader authorizes a forwarded request again.
-            let decision = authorization.authorize_legacy(&path, Some(&node), forwarded_as(role));
+            let decision = authorization.authorize_without_identity_headers(
+                &path,
+                Some(&node),
+                forwarded_as(role),
+            );
             let own = decision.as_ref().is_ok_and(|(_, grant, _)| grant.only.is_some());
             assert_eq!(decision.is_ok() && !own, allowed, "{role} calls {path} by way of lvs-1");
             assert!(
-                authorization.authorize_legacy(&path, Some(&roleless_cert), None).is_ok(),
+                authorization
+                    .authorize_without_identity_headers(&path, Some(&roleless_cert), None)
+                    .is_ok(),
                 "it names no role"
             );
         }
     }
     for wrong in ["lvsmesh:role/boss", "lvsmesh:viewer", "LVSMESH:role/admin"] {
-        let decision = authorization.authorize_legacy(
+        let decision = authorization.authorize_without_identity_headers(
             "/lvsmesh.v1.Control/Get",
             Some(&issue_der(&issuer, &[ada, wrong])),
             None,
@@ -159,14 +166,17 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
         ("spiffe://web/node/lvs-1",        "/lvsmesh.v1.Control/Nope",  Some(tonic::Code::Unimplemented)),
     ];
     for (uri, path, code) in cases {
-        let decision = authorization.authorize_legacy(path, Some(&der(uri)), None);
+        let decision =
+            authorization.authorize_without_identity_headers(path, Some(&der(uri)), None);
         let refused = decision.err().map(|refusal| Status::from(refusal).code());
         assert_eq!(refused, code, "{uri} calls {path}");
     }
     // An operator's request that another agent forwards.
     for (uri, refused) in [("spiffe://web/node/lvs-1", false), ("spiffe://web/node/gone", true)] {
         assert_eq!(
-            authorization.authorize_legacy(control, Some(&der(uri)), forwarded_as(Admin)).is_err(),
+            authorization
+                .authorize_without_identity_headers(control, Some(&der(uri)), forwarded_as(Admin))
+                .is_err(),
             refused,
             "{uri}"
         );
@@ -177,23 +187,41 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     join_tokens.record_key(LVS_1, fingerprint_of(&own).unwrap());
     let state_with_key = Arc::new(fleet.state.clone().with_join_tokens(join_tokens));
     sender.send_modify(|applied| applied.state = state_with_key);
-    assert!(authorization.authorize_legacy(status_path, Some(&own), None).is_ok());
-    assert!(authorization.authorize_legacy(control, Some(&own), forwarded_as(Admin)).is_ok());
+    assert!(
+        authorization.authorize_without_identity_headers(status_path, Some(&own), None).is_ok()
+    );
+    assert!(
+        authorization
+            .authorize_without_identity_headers(control, Some(&own), forwarded_as(Admin))
+            .is_ok()
+    );
     let server = der("spiffe://web/node/web-1");
     assert!(
-        authorization.authorize_legacy(status_path, Some(&server), forwarded_as(Admin)).is_ok()
+        authorization
+            .authorize_without_identity_headers(status_path, Some(&server), forwarded_as(Admin))
+            .is_ok()
     );
-    let decision = authorization.authorize_legacy(control, Some(&server), forwarded_as(Admin));
+    let decision = authorization.authorize_without_identity_headers(
+        control,
+        Some(&server),
+        forwarded_as(Admin),
+    );
     assert!(matches!(decision, Err(CallError::NoOperator { .. })), "{decision:?}");
-    let decision = authorization.authorize_legacy(status_path, Some(&other), None);
+    let decision =
+        authorization.authorize_without_identity_headers(status_path, Some(&other), None);
     assert!(matches!(decision, Err(CallError::Stranger { .. })), "{decision:?}");
     // A real server's certificate allows changes to its own machine and non-secret reads.
     let calls = RPCS.iter().filter(|rpc| !rpc.path.starts_with("/lvsmesh.internal."));
     let viewer_rpc_count = calls.clone().filter(|rpc| rpc.access == Role(Viewer)).count();
     for role in OperatorRole::ALL {
         let calls = calls.clone();
-        let decide =
-            |rpc: &Rpc| authorization.authorize_legacy(rpc.path, Some(&server), forwarded_as(role));
+        let decide = |rpc: &Rpc| {
+            authorization.authorize_without_identity_headers(
+                rpc.path,
+                Some(&server),
+                forwarded_as(role),
+            )
+        };
         let grants = calls.filter_map(|rpc| decide(rpc).ok()).map(|(_, grant, _)| grant.only);
         let (own, all): (Vec<_>, Vec<_>) = grants.partition(Option::is_some);
         assert_eq!(
@@ -202,22 +230,24 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
             "{role}"
         );
     }
-    let decision = authorization.authorize_legacy(control, None, None);
+    let decision = authorization.authorize_without_identity_headers(control, None, None);
     assert!(matches!(decision, Err(CallError::NoCertificate)), "{decision:?}");
     // A removed machine can only find out that it was removed, or join again.
     let removed = der("spiffe://web/node/gone");
-    let open = RPCS
-        .iter()
-        .filter(|rpc| authorization.authorize_legacy(rpc.path, Some(&removed), None).is_ok());
+    let open = RPCS.iter().filter(|rpc| {
+        authorization.authorize_without_identity_headers(rpc.path, Some(&removed), None).is_ok()
+    });
     let open = open.filter_map(|rpc| rpc.path.rsplit('/').next()).collect::<Vec<_>>();
     assert_eq!(open, ["Raft", "Join", "Greet", "Enrol", "Renew"]);
     for rpc in RPCS {
-        let is_allowed =
-            authorization.authorize_legacy(rpc.path, None, forwarded_as(Admin)).is_ok();
+        let is_allowed = authorization
+            .authorize_without_identity_headers(rpc.path, None, forwarded_as(Admin))
+            .is_ok();
         let is_open_to_anybody = ["Enrol", "Renew"].iter().any(|call| rpc.path.ends_with(call));
         assert_eq!(is_allowed, is_open_to_anybody, "{} without a certificate", rpc.path);
     }
-    let (caller, ..) = Authorization::Anybody.authorize_legacy(peer, None, None).unwrap();
+    let (caller, ..) =
+        Authorization::Anybody.authorize_without_identity_headers(peer, None, None).unwrap();
     assert_eq!(caller, Caller::Unverified);
 }
 
@@ -243,7 +273,8 @@ fn local_root_is_admin_on_director_and_viewer_on_real_server() {
     for (authorization, path, code) in cases {
         // Forwarding headers are ignored on the local socket.
         for forwarded_for in [None, forwarded_as(Admin)] {
-            let decision = authorization.authorize_legacy(path, None, forwarded_for);
+            let decision =
+                authorization.authorize_without_identity_headers(path, None, forwarded_for);
             let refused = decision.err().map(|refusal| Status::from(refusal).code());
             assert_eq!(refused, code, "{authorization:?} {path}");
         }

@@ -19,14 +19,14 @@ const FAILURE_THRESHOLD: u32 = 4;
 /// Tests the links to the other voters, and counts each voter's consecutive failures.
 #[derive(Debug, Default)]
 pub(super) struct LinkTester {
-    rounds: u32,
-    failures: BTreeMap<NodeId, FailureCounts>,
+    completed_rounds: u32,
+    consecutive_failures: BTreeMap<NodeId, FailureCounts>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct FailureCounts {
-    calls: u32,
-    datagrams: u32,
+    failed_grpc_pings: u32,
+    missed_udp_probes: u32,
 }
 
 impl LinkTester {
@@ -43,27 +43,31 @@ impl LinkTester {
             join_all(others.map(async |member| (member.id, responds_to_ping(fleet, member).await)))
                 .await;
         let probe_senders = fleet.lease.counters.probe_senders.take();
-        let previous = std::mem::take(&mut self.failures);
+        let previous = std::mem::take(&mut self.consecutive_failures);
         for (id, responded) in ping_results {
-            let FailureCounts { calls, datagrams } = previous.get(&id).copied().unwrap_or_default();
-            let calls = if responded { 0 } else { calls.saturating_add(1) };
-            let datagrams = if supports_probes && !probe_senders.contains(&id) {
-                datagrams.saturating_add(1)
+            let FailureCounts { failed_grpc_pings, missed_udp_probes } =
+                previous.get(&id).copied().unwrap_or_default();
+            let failed_grpc_pings = if responded { 0 } else { failed_grpc_pings.saturating_add(1) };
+            let missed_udp_probes = if supports_probes && !probe_senders.contains(&id) {
+                missed_udp_probes.saturating_add(1)
             } else {
                 0
             };
-            self.failures.insert(id, FailureCounts { calls, datagrams });
+            self.consecutive_failures
+                .insert(id, FailureCounts { failed_grpc_pings, missed_udp_probes });
         }
-        self.rounds = self.rounds.saturating_add(1);
+        self.completed_rounds = self.completed_rounds.saturating_add(1);
         let broken = |count: fn(&FailureCounts) -> u32| {
-            self.failures
+            self.consecutive_failures
                 .iter()
                 .filter(|(_, it)| count(it) >= FAILURE_THRESHOLD)
                 .map(|(id, _)| id.0)
                 .collect()
         };
-        (self.rounds >= FAILURE_THRESHOLD)
-            .then(|| Links { uncalled: broken(|it| it.calls), unheard: broken(|it| it.datagrams) })
+        (self.completed_rounds >= FAILURE_THRESHOLD).then(|| Links {
+            uncalled: broken(|it| it.failed_grpc_pings),
+            unheard: broken(|it| it.missed_udp_probes),
+        })
     }
 }
 

@@ -12,14 +12,14 @@ use lvsmesh_kernel::interface::received_packets;
 #[derive(Debug, Default)]
 pub(super) struct ReceiveMonitor {
     /// By VIP group: its interface's packet counter, and when that last changed.
-    counters: BTreeMap<String, (u64, Mono)>,
+    rx_counters: BTreeMap<String, (u64, Mono)>,
     polled_at: Mono,
 }
 
 impl ReceiveMonitor {
     /// Returns the VIP groups whose interfaces have received frames since the previous poll, and the time of that poll.
     pub(super) fn poll_counters(&mut self, groups: &[Vip]) -> (BTreeSet<String>, Mono) {
-        let (now, previous) = (raw_now(), std::mem::take(&mut self.counters));
+        let (now, previous) = (raw_now(), std::mem::take(&mut self.rx_counters));
         let packets = groups.first().and_then(|_| received_packets().ok()).unwrap_or_default();
         let mut receiving = BTreeSet::new();
         for vip in groups {
@@ -27,7 +27,7 @@ impl ReceiveMonitor {
             let (previous_count, changed_at) =
                 previous.get(&vip.name).copied().unwrap_or((count, now));
             receiving.extend((count > previous_count).then(|| vip.name.clone()));
-            self.counters.insert(
+            self.rx_counters.insert(
                 vip.name.clone(),
                 (count, if count == previous_count { changed_at } else { now }),
             );
@@ -35,8 +35,8 @@ impl ReceiveMonitor {
         (receiving, std::mem::replace(&mut self.polled_at, now))
     }
 
-    pub(super) fn is_silent(&self, group: &str) -> bool {
-        self.counters
+    pub(super) fn has_no_recent_rx(&self, group: &str) -> bool {
+        self.rx_counters
             .get(group)
             .is_some_and(|(_, changed_at)| self.polled_at.since(*changed_at) > RX_EVIDENCE_TTL)
     }

@@ -65,7 +65,7 @@ pub(super) enum ApiError {
     WatchEvent(String),
 }
 
-/// The watch cannot resume, so the slices must be listed again.
+/// A watch failure after which the EndpointSlices must be listed again.
 #[derive(Debug)]
 pub(super) struct WatchError {
     pub(super) reason: ApiError,
@@ -123,12 +123,12 @@ impl Api {
     }
 
     pub(super) async fn list(&self) -> Result<Slices, KubernetesError> {
-        let result = timeout(REQUEST_TIMEOUT, self.request_list()).await;
+        let result = timeout(REQUEST_TIMEOUT, self.fetch_slice_list()).await;
         let result = result.unwrap_or_else(|_| Err(ClientError::Timeout(REQUEST_TIMEOUT).into()));
         result.map_err(|cause| self.error_with_url(cause))
     }
 
-    async fn request_list(&self) -> Result<Slices, ApiError> {
+    async fn fetch_slice_list(&self) -> Result<Slices, ApiError> {
         let config = self.request_config()?;
         let response = config.request(&config.url).fetch(MAX_LIST_BYTES).await?;
         if response.status != StatusCode::OK {

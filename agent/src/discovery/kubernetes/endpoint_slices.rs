@@ -18,7 +18,7 @@ pub(super) const STATUS_GONE: u16 = 410;
 /// All EndpointSlices of a service at one resource version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Slices {
-    /// Opaque to clients.
+    /// Kubernetes' opaque `resourceVersion`, from which a watch resumes.
     resource_version: String,
     by_name: BTreeMap<String, Slice>,
 }
@@ -61,7 +61,7 @@ struct Conditions {
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 struct Port {
-    /// Absent or empty if the service has only one.
+    /// The port's name. Absent or empty if the service has a single port.
     name: Option<String>,
     /// If absent, the endpoints accept all ports.
     port: Option<u16>,
@@ -145,7 +145,6 @@ impl Slices {
         Ok(Self { resource_version: list.metadata.resource_version, by_name })
     }
 
-    /// Returns the resource version from which a watch resumes.
     pub(super) fn resource_version(&self) -> &str {
         &self.resource_version
     }

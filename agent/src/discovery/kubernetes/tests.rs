@@ -152,7 +152,7 @@ struct MockApiServer(Arc<Mutex<MockState>>);
 #[derive(Default)]
 struct MockState {
     list_response: Vec<u8>,
-    list_count: usize,
+    list_request_count: usize,
     /// Namespace of the last list request.
     namespace: String,
     /// Starting resource version of each watch request.
@@ -198,7 +198,7 @@ async fn handle_request(
     assert_eq!(query["labelSelector"], "kubernetes.io/service-name=web");
     if !query.contains_key("watch") {
         return mock.with_state(|inner| {
-            inner.list_count += 1;
+            inner.list_request_count += 1;
             inner.namespace = namespace;
             inner.list_response.clone().into_response()
         });
@@ -296,7 +296,7 @@ async fn service_is_listed_once_then_watched() {
     });
     assert_eq!(format_snapshot(web.snapshot().await), "10.0.0.3=1");
     assert_eq!(
-        mock.with_state(|inner| (inner.list_count, inner.watched_versions.clone())),
+        mock.with_state(|inner| (inner.list_request_count, inner.watched_versions.clone())),
         (1, vec!["7".into(), "23".into()])
     );
 
@@ -313,7 +313,10 @@ async fn service_is_listed_once_then_watched() {
     web.wait_until_due().await;
     mock.with_state(|inner| inner.watch_error = None);
     assert_eq!(format_snapshot(web.snapshot().await), "10.0.0.4=1");
-    assert_eq!(mock.with_state(|inner| (inner.list_count, inner.watched_versions.len())), (3, 3));
+    assert_eq!(
+        mock.with_state(|inner| (inner.list_request_count, inner.watched_versions.len())),
+        (3, 3)
+    );
 }
 
 #[tokio::test]

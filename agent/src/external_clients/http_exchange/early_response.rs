@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A connection that is not readable until something was written to it.
+/// A connection whose reads wait for the first write, so that an early response is read only after the request.
 pub(super) struct RequestFirst<C> {
     connection: C,
     has_written: bool,

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn conflict_trailer_lists_intervening_revisions() {
+    fn revision_conflict_trailer_lists_the_intervening_revisions() {
         let since = vec![sample_revision(4), sample_revision(5)];
         let stale = Rejection::Stale { expected: 3, actual: 5, since };
         let status = Status::from(CallError::from(stale));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn no_quorum_has_a_reason_trailer_and_stopping_has_none() {
+    fn reason_trailer_is_set_for_no_quorum_error_but_not_for_stopping_error() {
         let status = Status::from(CallError::NoQuorum { waited_ms: 5000 });
         assert_eq!((status.code(), reason(&status)), (Code::Unavailable, Some(NO_QUORUM)));
         let status = Status::from(CallError::Stopping);

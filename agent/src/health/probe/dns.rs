@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_matching_response_without_error_passes() {
+    async fn probe_passes_only_when_response_matches_and_has_no_error() {
         let long = Duration::from_secs(20);
         let brief = Duration::from_millis(300);
         type Responder = fn(Message) -> Vec<Vec<u8>>;
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn flood_of_junk_datagrams_times_out() {
+    async fn probe_times_out_when_flooded_with_junk_datagrams() {
         let address = spawn_server(|_| vec![vec![9; 300]; 2000]).await;
         let result = probe(address, Duration::from_millis(300)).await;
         assert!(
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn closed_port_fails_immediately() {
+    async fn probe_fails_immediately_when_port_is_closed() {
         let port = crate::fixtures::ReservedPort::new();
         let address = port.address();
         let fault = format!("querying {address} for www.lab.test. A: Connection refused");

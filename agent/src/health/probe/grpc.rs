@@ -29,7 +29,7 @@ const MAX_HEADER_LIST_LEN: u32 = 16 << 10;
 pub(in crate::health) struct GrpcProbe {
     /// Host name for the request's authority. `None` uses the server's address.
     pub(super) host: Option<String>,
-    /// An empty name checks the whole server.
+    /// The gRPC service to check. An empty name checks the whole server.
     pub(super) service: String,
 }
 
@@ -160,7 +160,7 @@ mod tests {
     const SERVER_PREFACE: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0];
 
     #[tokio::test]
-    async fn misbehaving_server_fails_in_time_and_connection_is_closed() {
+    async fn probe_fails_in_time_and_disconnects_when_server_misbehaves() {
         // PING, and a DATA frame for a call that has no headers.
         let ping: Vec<u8> = [&[0, 0, 8, 6, 0, 0, 0, 0, 0][..], &[7; 8]].concat();
         let data = [&[0, 0, 5, 0, 1, 0, 0, 0, 1][..], &[0; 5]].concat();

@@ -190,7 +190,7 @@ mod tests {
         .await
     }
 
-    fn page(path: &str) -> HttpCheck {
+    fn http_check_for_path(path: &str) -> HttpCheck {
         HttpCheck { path: path.to_owned(), ..HttpCheck::default() }
     }
 
@@ -206,16 +206,16 @@ mod tests {
         tokio::spawn(async move { axum::serve(listener, router).await });
 
         let page_with = |path: &str, change: fn(&mut HttpCheck)| {
-            let mut page = page(path);
+            let mut page = http_check_for_path(path);
             change(&mut page);
             page
         };
         let url = |rest: &str| Some(format!("http://{address}{rest}"));
         #[rustfmt::skip]
         let cases = [
-            (page("/ready"),                                                    None),
-            (page("/down"),                                                     url("/down returned HTTP 503 Service Unavailable")),
-            (page("/nowhere"),                                                  url("/nowhere returned HTTP 404 Not Found")),
+            (http_check_for_path("/ready"),                                                    None),
+            (http_check_for_path("/down"),                                                     url("/down returned HTTP 503 Service Unavailable")),
+            (http_check_for_path("/nowhere"),                                                  url("/nowhere returned HTTP 404 Not Found")),
             (page_with("/down", |p| p.status = vec![Statuses { first: 500, last: 599 }]), None),
             (page_with("/ready", |p| p.method = Method::Head),                       None),
             (page_with("/ready", |p| p.body = Some("^all .* ready$".into())),        url("/ready does not match `check.body`")),
@@ -235,7 +235,8 @@ mod tests {
             });
             assert_eq!(result, expected, "{page:?}");
         }
-        let matching_digest = HttpCheck { digest: Some(sum.to_uppercase()), ..page("/ready") };
+        let matching_digest =
+            HttpCheck { digest: Some(sum.to_uppercase()), ..http_check_for_path("/ready") };
         assert_eq!(
             probe(address, matching_digest, Duration::from_secs(20)).await,
             ProbeResult::Healthy
@@ -262,7 +263,7 @@ mod tests {
         let text = |text: &str| model::HeaderValue::Text(text.to_owned());
         let headers = vec![header("X-Probe", text("1")), header("user-agent", text("me")), secret];
         let body = r#"^\["1"\] \["Basic YTpi"\] \["me"\]$"#;
-        let page = HttpCheck { headers, body: Some(body.to_owned()), ..page("/") };
+        let page = HttpCheck { headers, body: Some(body.to_owned()), ..http_check_for_path("/") };
         let check = Check { page: Some(page), ..Check::new(CheckKind::Http) };
         let allowed =
             Arc::new(AllowedPrograms::new(&crate::config::Checks::default(), directory.path()));
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn misbehaving_server_fails_in_time() {
+    async fn probe_fails_in_time_when_server_misbehaves() {
         let head = "HTTP/1.1 200 OK\r\n";
         let endless = format!("{head}\r\n{}", "x".repeat(2 * MAX_BODY_LEN));
         let headers = format!("{head}{}\r\n", "X-Long: yes\r\n".repeat(200));
@@ -313,7 +314,8 @@ mod tests {
         for (case, response, keep_open) in cases {
             for http2 in [false, true] {
                 let address = spawn_server(response.clone().into_bytes(), keep_open).await;
-                let settings = HttpCheck { http2, body: Some("ready".into()), ..page("/") };
+                let settings =
+                    HttpCheck { http2, body: Some("ready".into()), ..http_check_for_path("/") };
                 let result = probe(address, settings, Duration::from_millis(300)).await;
                 assert!(
                     matches!(result, ProbeResult::Failed(_)),
@@ -322,7 +324,7 @@ mod tests {
             }
         }
         let address = spawn_server(endless.into_bytes(), true).await;
-        let settings = HttpCheck { body: Some("ready".into()), ..page("/") };
+        let settings = HttpCheck { body: Some("ready".into()), ..http_check_for_path("/") };
         let result = probe(address, settings, Duration::from_secs(20)).await;
         let fault = format!("http://{address}/ does not match `check.body`");
         assert_eq!(result, ProbeResult::Failed(fault), "no more is read than the limit");
@@ -345,7 +347,7 @@ mod tests {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let result = runtime.block_on(async {
                 let address = spawn_server(response.clone(), false).await;
-                let settings = HttpCheck { body: Some("^ready$".into()), ..page("/") };
+                let settings = HttpCheck { body: Some("^ready$".into()), ..http_check_for_path("/") };
                 probe(address, settings, Duration::from_secs(20)).await
             });
             prop_assert!(result != ProbeResult::Healthy || response.ends_with(b"ready"), "{:?}", response);
@@ -364,6 +366,9 @@ mod tests {
                 .await
                 .unwrap();
         });
-        assert_eq!(probe(address, page("/"), Duration::from_secs(20)).await, ProbeResult::Healthy);
+        assert_eq!(
+            probe(address, http_check_for_path("/"), Duration::from_secs(20)).await,
+            ProbeResult::Healthy
+        );
     }
 }

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn closed_port_fails_immediately() {
+    async fn probe_fails_immediately_when_port_is_closed() {
         for family in ["127.0.0.1:0", "[::1]:0"] {
             let address = UdpSocket::bind(family).await.unwrap().local_addr().unwrap();
             let result = probe(address, Exchange::default(), Duration::from_secs(20)).await;

@@ -39,7 +39,7 @@ async fn slow_start_reaches_full_weight_despite_failed_proposal() {
     }
     let (state, mut state_rx) = watch::channel(fleet.applied());
     let log = FakeLog { fleet: Arc::new(Mutex::new((fleet, 0))), state: state.clone() };
-    let task = tokio::spawn(propose_steps(log, state.subscribe()));
+    let task = tokio::spawn(propose_weight_steps(log, state.subscribe()));
     let mut shares = vec![];
     loop {
         let share = state_rx.borrow_and_update().state.slow_start_tenths("web", address);

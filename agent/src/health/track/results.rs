@@ -11,9 +11,9 @@ use crate::config::Track;
 pub enum Reading {
     /// The item has neither passed nor failed often enough since the agent started.
     Pending,
-    /// The item adds this value to the priority. Includes a reason if the value is below the item's best.
+    /// The value added to the priority, and a reason if the item fails or is a file with a negative value.
     Adds(i32, Option<String>),
-    /// The item fails and has no weight. Holds the reason.
+    /// An unweighted item fails, so this director should relinquish the VIPs. Holds the reason.
     Fails(String),
     /// A mandatory item makes this director ineligible. Holds the failure reason, or `None` if there is no result yet.
     Excludes(Option<String>),
@@ -62,7 +62,7 @@ impl Tracked {
         self.0.values().any(|reading| *reading == Reading::Excludes(None))
     }
 
-    /// Replaces the `ensure` scripts that count as failing items. Returns whether anything has changed.
+    /// Sets the notify scripts whose repeated failures count as failing tracked items. Returns whether they changed.
     pub(crate) fn set_failing_scripts(&mut self, scripts: BTreeMap<String, String>) -> bool {
         let previous = self.0.clone();
         self.0.retain(|name, _| !name.starts_with("notify.script."));
@@ -73,7 +73,7 @@ impl Tracked {
     /// Returns why this director should relinquish the VIPs: the first unweighted or mandatory item that fails.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
-        self.faults().next().cloned()
+        self.fault_reasons().next().cloned()
     }
 
     /// Returns why this director should not receive the VIPs: a fault, or an item without a result.
@@ -88,11 +88,14 @@ impl Tracked {
     /// Returns one warning for each failing item, weighted or not.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.faults().chain(self.weights().filter_map(|(_, reason)| reason)).cloned().collect()
+        self.fault_reasons()
+            .chain(self.priority_adjustments().filter_map(|(_, reason)| reason))
+            .cloned()
+            .collect()
     }
 
     /// Returns each item's name, and its failure reason if it fails.
-    pub(crate) fn failures(&self) -> BTreeMap<String, Option<String>> {
+    pub(crate) fn failures_by_item(&self) -> BTreeMap<String, Option<String>> {
         let failure = |reading: &Reading| match reading {
             Reading::Pending => None,
             Reading::Adds(_, reason) | Reading::Excludes(reason) => reason.clone(),
@@ -105,14 +108,14 @@ impl Tracked {
     #[must_use]
     pub fn score(&self, priority: Option<u8>) -> Score {
         Score {
-            failing: u32::try_from(self.faults().count()).unwrap_or(u32::MAX),
+            failing: u32::try_from(self.fault_reasons().count()).unwrap_or(u32::MAX),
             priority,
-            adjustment: self.weights().map(|(weight, _)| weight).sum(),
-            lowered: self.weights().find_map(|(_, reason)| reason.cloned()),
+            adjustment: self.priority_adjustments().map(|(weight, _)| weight).sum(),
+            lowered: self.priority_adjustments().find_map(|(_, reason)| reason.cloned()),
         }
     }
 
-    fn faults(&self) -> impl Iterator<Item = &String> {
+    fn fault_reasons(&self) -> impl Iterator<Item = &String> {
         self.0.values().filter_map(|it| {
             if let Reading::Fails(reason) | Reading::Excludes(Some(reason)) = it {
                 Some(reason)
@@ -122,7 +125,7 @@ impl Tracked {
         })
     }
 
-    fn weights(&self) -> impl Iterator<Item = (i32, Option<&String>)> {
+    fn priority_adjustments(&self) -> impl Iterator<Item = (i32, Option<&String>)> {
         self.0.values().filter_map(|it| {
             if let Reading::Adds(weight, reason) = it {
                 Some((*weight, reason.as_ref()))

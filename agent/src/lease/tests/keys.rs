@@ -19,7 +19,7 @@ fn datagram_signed_with_a_retired_or_unknown_key_is_rejected() {
         let authenticator = Authenticator::new("blue", NodeId(2), 1, std::slice::from_ref(key));
         let mut buffer = [0; MAX_LEN];
         let message = Message::Nack { group: 0, epoch: 7, term: 8 };
-        let length = authenticator.write(&message, &mut buffer).unwrap();
+        let length = authenticator.write_lease_message(&message, &mut buffer).unwrap();
         socket.send_to(&buffer[..length], listen).unwrap();
     };
     let counters = Arc::clone(&voter.handle.counters);

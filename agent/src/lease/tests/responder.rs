@@ -259,7 +259,7 @@ fn expiry_and_release_times(vip: Vip, policy: Policy) -> (Mono, Mono) {
     let counters = Arc::clone(&holder.handle.counters);
     let until = Cell::new(Mono(0));
     wait_until("the lease runs out", || {
-        let now = counters.lease_until.get();
+        let now = counters.lease_expires_at.get();
         until.set(until.get().max(now));
         now == Mono(0)
     });
@@ -269,7 +269,7 @@ fn expiry_and_release_times(vip: Vip, policy: Policy) -> (Mono, Mono) {
 }
 
 #[test]
-fn lease_is_released_early_only_with_attach_address_or_a_fallback_policy() {
+fn vips_are_released_before_lease_expiry_unless_in_strict_responder_mode() {
     let (until, released_at) = expiry_and_release_times(responder_group(), Policy::Strict);
     assert!(released_at >= until, "it let go {:?} too early", until.remaining(released_at));
     // Removing addresses, and continuing without a lease, both start 10 ms before expiry. Retry, because a busy machine

@@ -21,7 +21,7 @@ fn unleased_policy(holder: &Holder) -> Option<Unleased> {
 }
 
 #[test]
-fn vrrp_fallback_keeps_yields_and_retakes_the_vip_without_quorum() {
+fn vrrp_fallback_holds_the_vip_without_quorum_unless_a_higher_priority_advertises() {
     let neighbour = Neighbour::new();
     let holder = holder_without_quorum(&neighbour, Policy::Vrrp);
     neighbour.wait_for(Observed::Advert { priority: 199 });
@@ -50,7 +50,7 @@ fn vrrp_fallback_keeps_yields_and_retakes_the_vip_without_quorum() {
 }
 
 #[test]
-fn sticky_holder_releases_before_promising_to_a_new_leader() {
+fn sticky_holder_releases_vips_before_granting_a_new_leader_the_lease() {
     let neighbour = Neighbour::new();
     let holder = holder_without_quorum(&neighbour, Policy::Sticky);
     neighbour.wait_for(Observed::Advert { priority: 199 });

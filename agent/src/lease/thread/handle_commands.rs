@@ -11,7 +11,7 @@ impl LeaseThread {
     pub(super) fn handle_command(&mut self, command: LeaseCommand) {
         match command {
             LeaseCommand::Input(Input::Standing(standing)) => {
-                self.fleet.reported_standing = standing;
+                self.fleet.reported_eligibility_and_rank = standing;
                 self.update_election_rank();
                 self.update_fallback_config();
             }
@@ -37,7 +37,11 @@ impl LeaseThread {
             }
             LeaseCommand::Vips(vips) => self.set_desired_vips(vips),
             LeaseCommand::Probe => {
-                let others = self.fleet.voters.iter().filter_map(|id| self.transport.peers.get(id));
+                let others = self
+                    .fleet
+                    .voters
+                    .iter()
+                    .filter_map(|id| self.transport.member_lease_addresses.get(id));
                 for (address, probe) in
                     others.zip(self.transport.authenticator.write_probe().iter().cycle())
                 {
@@ -48,7 +52,7 @@ impl LeaseThread {
             LeaseCommand::Report(to, report) => {
                 if let Some((address, datagram)) = self
                     .transport
-                    .peers
+                    .member_lease_addresses
                     .get(&to)
                     .zip(self.transport.authenticator.write_report(&report))
                 {
@@ -56,13 +60,13 @@ impl LeaseThread {
                 }
             }
             LeaseCommand::Posture(posture) => {
-                self.fleet.fallback_config.posture = posture;
+                self.fleet.fallback_config.failover_directives = posture;
                 self.update_fallback_config();
                 self.publish_status();
             }
             LeaseCommand::Received(groups, since) => self.for_each_group(|group, context| {
                 if groups.contains(&group.vip.name) {
-                    group.step_fallback(FallbackInput::Received(since), context);
+                    group.step_no_quorum_fallback(FallbackInput::Received(since), context);
                 }
             }),
             LeaseCommand::OtherMaster => {
@@ -74,7 +78,7 @@ impl LeaseThread {
             LeaseCommand::Opened => self.handle_opened_groups(),
             LeaseCommand::InterfacesPolled => self.handle_polled_interfaces(),
             LeaseCommand::Peers(peers) => {
-                self.transport.peers = peers;
+                self.transport.member_lease_addresses = peers;
                 self.send_voters_to_guard();
             }
             LeaseCommand::Gate { ifindex, outcome } => {
@@ -83,8 +87,12 @@ impl LeaseThread {
                     outcome,
                     self.kernel.guard.as_ref(),
                 );
-                self.for_each_group(|group, context| group.arm_filter_if_claimed(ifindex, context));
-                self.kernel.egress_filter.confirm_to_guard(ifindex, self.kernel.guard.as_ref());
+                self.for_each_group(|group, context| {
+                    group.register_in_filter_if_claimed(ifindex, context)
+                });
+                self.kernel
+                    .egress_filter
+                    .report_protection_to_guard(ifindex, self.kernel.guard.as_ref());
                 self.publish_status();
             }
             LeaseCommand::Keys(keys) => self.set_keys(&keys),
@@ -97,7 +105,7 @@ impl LeaseThread {
                 self.publish_status();
             }
             LeaseCommand::Refresh => {
-                self.timers.next_check_at = self.clock.now();
+                self.timers.next_periodic_check_at = self.clock.now();
                 let now = self.clock.now();
                 for group in &mut self.groups {
                     group.reassert_claim(now);
@@ -117,7 +125,11 @@ impl LeaseThread {
     /// Sends the voters' lease addresses to the guard, which needs them for its RELINQUISH.
     fn send_voters_to_guard(&self) {
         let Some(guard) = &self.kernel.guard else { return };
-        let voters = self.transport.peers.iter().filter(|(id, _)| self.fleet.voters.contains(id));
-        guard.set_peers(voters.map(|(_, address)| *address).collect());
+        let voters = self
+            .transport
+            .member_lease_addresses
+            .iter()
+            .filter(|(id, _)| self.fleet.voters.contains(id));
+        guard.set_voter_addresses(voters.map(|(_, address)| *address).collect());
     }
 }

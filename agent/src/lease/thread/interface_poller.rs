@@ -20,7 +20,7 @@ use crate::lease::vip_group::LocalAddresses;
 /// A snapshot of the kernel's state of the groups' interfaces.
 pub(super) struct InterfaceSnapshot {
     /// One result for each group, in the groups' order.
-    pub(super) resolved: Vec<Result<Interface, ResolveError>>,
+    pub(super) group_interfaces: Vec<Result<Interface, ResolveError>>,
     pub(super) addresses: LocalAddresses,
 }
 
@@ -28,8 +28,9 @@ impl InterfaceSnapshot {
     /// Queries the kernel. May block on the RTNL lock.
     pub(super) fn read(vips: &[Vip], policy: Policy) -> Self {
         let all = all_vips(vips);
-        let resolved = vips.iter().map(|vip| resolve_interface(vip, &all, policy)).collect();
-        Self { resolved, addresses: local_addresses(vips) }
+        let group_interfaces =
+            vips.iter().map(|vip| resolve_interface(vip, &all, policy)).collect();
+        Self { group_interfaces, addresses: local_addresses(vips) }
     }
 }
 
@@ -59,7 +60,7 @@ impl InterfacePoller {
     }
 
     /// Returns the newest unread snapshot, and discards older ones.
-    pub(super) fn take_latest(&self) -> Option<InterfaceSnapshot> {
+    pub(super) fn take_latest_snapshot(&self) -> Option<InterfaceSnapshot> {
         self.results.try_iter().last()
     }
 }

@@ -11,7 +11,7 @@ use crate::lease::vip_group::Group;
 
 /// Opens VIP groups in the background, and queues the results.
 pub(super) struct SocketOpener {
-    inputs: LeaseInputs,
+    lease_inputs: LeaseInputs,
     /// Incremented for each new list of groups from the applied state. Results for older lists are obsolete.
     generation: u64,
     results_tx: Sender<OpenedGroups>,
@@ -20,33 +20,31 @@ pub(super) struct SocketOpener {
 
 pub(super) struct OpenedGroups {
     generation: u64,
-    /// The complete desired list of VIP groups.
-    pub(super) vips: Vec<Vip>,
+    pub(super) desired_vips: Vec<Vip>,
     /// The new or changed groups of that list, with open sockets.
     pub(super) groups: Vec<Group>,
 }
 
 impl SocketOpener {
-    pub(super) fn new(inputs: LeaseInputs) -> Self {
+    pub(super) fn new(lease_inputs: LeaseInputs) -> Self {
         let (results_tx, results_rx) = channel();
-        Self { inputs, generation: 0, results_tx, results_rx }
+        Self { lease_inputs, generation: 0, results_tx, results_rx }
     }
 
-    /// Marks all results that are still pending as obsolete.
-    pub(super) fn invalidate_pending(&mut self) {
+    pub(super) fn invalidate_pending_results(&mut self) {
         self.generation += 1;
     }
 
     /// Runs `open` on a new thread. [`LeaseCommand::Opened`] signals completion.
-    pub(super) fn spawn_open(
+    pub(super) fn open_groups_in_background(
         &self,
-        vips: Vec<Vip>,
+        desired_vips: Vec<Vip>,
         open: impl FnOnce() -> Vec<Group> + Send + 'static,
     ) -> io::Result<()> {
         let (generation, results_tx, inputs) =
-            (self.generation, self.results_tx.clone(), self.inputs.clone());
+            (self.generation, self.results_tx.clone(), self.lease_inputs.clone());
         let work = move || {
-            if results_tx.send(OpenedGroups { generation, vips, groups: open() }).is_ok() {
+            if results_tx.send(OpenedGroups { generation, desired_vips, groups: open() }).is_ok() {
                 inputs.send_command(LeaseCommand::Opened);
             }
         };

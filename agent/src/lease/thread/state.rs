@@ -42,7 +42,7 @@ pub(super) struct LeaseThread {
     pub(super) timing: Timing,
     pub(super) effects: Effects,
     pub(super) promise_record: PromiseRecord,
-    pub(super) receiver: LeaseReceiver,
+    pub(super) command_receiver: LeaseReceiver,
     pub(super) transport: LeaseTransport,
     pub(super) groups: Vec<Group>,
     pub(super) socket_opener: SocketOpener,
@@ -57,13 +57,12 @@ pub(super) struct LeaseThread {
 /// The socket, keys and peer addresses for lease datagrams.
 pub(super) struct LeaseTransport {
     pub(super) authenticator: Authenticator,
-    /// This node's ID. With `fleet_name` and `realtime`, it is kept for the guard's credentials.
+    /// This node's ID, for the credentials that the guard needs to send RELINQUISH.
     node_id: NodeId,
     fleet_name: String,
-    realtime: bool,
+    wants_realtime_priority: bool,
     pub(super) socket: UdpSocket,
-    /// The address of each member's lease socket.
-    pub(super) peers: BTreeMap<NodeId, SocketAddr>,
+    pub(super) member_lease_addresses: BTreeMap<NodeId, SocketAddr>,
 }
 
 /// Handles for changing kernel state, shared by all groups, and the guard that cleans up after a crash.
@@ -71,8 +70,8 @@ pub(super) struct KernelHandles {
     pub(super) address_manager: AddressManager,
     pub(super) egress_filter: FilterManager,
     pub(super) guard: Option<Guard>,
-    /// When the last announcement was sent, by interface index.
-    pub(super) last_announced_at: BTreeMap<u32, Mono>,
+    /// When the last gratuitous ARP or neighbour advertisement was sent on each interface.
+    pub(super) last_announced_at_by_ifindex: BTreeMap<u32, Mono>,
 }
 
 /// The lease thread's view of the fleet, as reported by the rest of the agent.
@@ -83,27 +82,26 @@ pub(super) struct FleetView {
     /// The IP addresses of each other director.
     pub(super) director_addresses: Vec<BTreeSet<IpAddr>>,
     pub(super) fallback_config: NodeFallbackConfig,
-    /// This node's eligibility and rank as reported by the rest of the agent.
-    pub(super) reported_standing: Standing,
-    /// The standing last passed to the lease state machine, adjusted so that a holder without a lease is elected.
-    pub(super) effective_standing: Standing,
+    /// This node's eligibility and election rank before the lease thread adjusts them.
+    pub(super) reported_eligibility_and_rank: Standing,
+    /// The eligibility and rank last passed to the lease state machine, adjusted to elect a holder without a lease.
+    pub(super) effective_eligibility_and_rank: Standing,
 }
 
 /// Whether and how this node holds the VIPs.
 pub(super) struct HoldState {
     /// Whether any VIPs are claimed, with or without a lease.
     pub(super) is_holding: bool,
-    /// Whether the VIPs are claimed under a lease.
-    pub(super) is_leased: bool,
+    pub(super) is_holding_with_lease: bool,
     /// When the lease expired, while the holder tries to renew it.
     pub(super) lapsed_since: Option<Mono>,
     /// Epoch of a claim that has not been published as [`Tenure::Holding`] yet.
-    pub(super) unpublished_epoch: Option<u64>,
+    pub(super) unpublished_claim_epoch: Option<u64>,
     /// Set while any group is held without a lease, or probes before such a claim.
     pub(super) unleased_tenure: Option<UnleasedTenure>,
     /// Whether an earlier run may have left VIPs on their interfaces.
     pub(super) may_have_leftover_vips: bool,
-    /// The release margin last passed to the lease state machine.
+    /// How long before lease expiry the VIPs are released, as last passed to the lease state machine.
     pub(super) release_margin: Duration,
 }
 
@@ -120,11 +118,11 @@ pub(super) struct UnleasedTenure {
 /// The channels, counters and shared memory through which the lease thread reports.
 pub(super) struct Outputs {
     pub(super) directive_sink: DirectiveSink,
-    pub(super) tenure: watch::Sender<Tenure>,
-    pub(super) status: watch::Sender<LeaseStatus>,
+    pub(super) tenure_tx: watch::Sender<Tenure>,
+    pub(super) status_tx: watch::Sender<LeaseStatus>,
     pub(super) counters: Arc<Counters>,
     pub(super) takeover_recorder: TakeoverRecorder,
-    pub(super) takeover: watch::Sender<Option<Takeover>>,
+    pub(super) takeover_tx: watch::Sender<Option<Takeover>>,
     /// Memory shared with the guard: the thread's iteration count, and the tenure to relinquish after a crash.
     pub(super) guard_memory: Option<SharedMemory>,
 }
@@ -132,8 +130,8 @@ pub(super) struct Outputs {
 /// Deadlines and shutdown state of the event loop.
 pub(super) struct LoopTimers {
     /// When to check for suspends, interface changes and foreign masters next.
-    pub(super) next_check_at: Mono,
-    pub(super) next_reattach_at: Mono,
+    pub(super) next_periodic_check_at: Mono,
+    pub(super) next_filter_reattach_at: Mono,
     pub(super) stopping_since: Option<Mono>,
     /// Whether the last wait had an overdue deadline and no ready socket, which suggests a busy loop.
     pub(super) may_be_spinning: bool,
@@ -143,10 +141,10 @@ pub(super) struct LoopTimers {
 impl LeaseThread {
     pub(super) fn new(
         config: LeaseThreadConfig,
-        receiver: LeaseReceiver,
+        command_receiver: LeaseReceiver,
         directive_sink: DirectiveSink,
-        tenure: watch::Sender<Tenure>,
-        status: watch::Sender<LeaseStatus>,
+        tenure_tx: watch::Sender<Tenure>,
+        status_tx: watch::Sender<LeaseStatus>,
     ) -> Result<Self, LeaseStartError> {
         let system_error = |what| move |source: io::Error| LeaseStartError::System { what, source };
         let bind_error = |source| LeaseStartError::Bind { address: config.listen, source };
@@ -160,7 +158,7 @@ impl LeaseThread {
         let clock = Clock::new().map_err(system_error("clock"))?;
         let address_manager = AddressManager::open().map_err(system_error("netlink socket"))?;
         let restart_wait_until = match previous_run {
-            Some(state) => state.until,
+            Some(state) => state.bound_until,
             None if config.voted_before => clock.now().after(config.timing.promise_max),
             None => Mono(0),
         };
@@ -179,7 +177,7 @@ impl LeaseThread {
             timing: config.timing,
             effects: Effects::new(),
             promise_record,
-            receiver,
+            command_receiver,
             transport: LeaseTransport {
                 authenticator: Authenticator::new(
                     &config.fleet,
@@ -189,9 +187,9 @@ impl LeaseThread {
                 ),
                 node_id: config.own,
                 fleet_name: config.fleet,
-                realtime: config.realtime,
+                wants_realtime_priority: config.realtime,
                 socket,
-                peers: BTreeMap::new(),
+                member_lease_addresses: BTreeMap::new(),
             },
             groups: vec![],
             socket_opener: SocketOpener::new(config.inputs.clone()),
@@ -202,36 +200,36 @@ impl LeaseThread {
                 member_addresses: BTreeSet::new(),
                 director_addresses: vec![],
                 fallback_config: NodeFallbackConfig::initial(config.timing.longest().promise),
-                reported_standing: Standing::default(),
-                effective_standing: Standing::default(),
+                reported_eligibility_and_rank: Standing::default(),
+                effective_eligibility_and_rank: Standing::default(),
             },
             hold_state: HoldState {
                 is_holding: false,
-                is_leased: false,
+                is_holding_with_lease: false,
                 lapsed_since: None,
-                unpublished_epoch: None,
+                unpublished_claim_epoch: None,
                 unleased_tenure: None,
-                may_have_leftover_vips: previous_run.is_some_and(|state| state.holding),
+                may_have_leftover_vips: previous_run.is_some_and(|state| state.may_hold_vips),
                 release_margin: config.timing.release_margin,
             },
             outputs: Outputs {
                 directive_sink,
-                tenure,
-                status,
+                tenure_tx,
+                status_tx,
                 counters: Arc::new(Counters::default()),
                 takeover_recorder: TakeoverRecorder::default(),
-                takeover: watch::Sender::new(None),
+                takeover_tx: watch::Sender::new(None),
                 guard_memory: config.guard.as_ref().map(Guard::page),
             },
             kernel: KernelHandles {
                 address_manager,
                 egress_filter: FilterManager::load(config.gate, &config.inputs),
                 guard: config.guard,
-                last_announced_at: BTreeMap::new(),
+                last_announced_at_by_ifindex: BTreeMap::new(),
             },
             timers: LoopTimers {
-                next_check_at: clock.now(),
-                next_reattach_at: clock.now().after(FILTER_REATTACH_INTERVAL),
+                next_periodic_check_at: clock.now(),
+                next_filter_reattach_at: clock.now().after(FILTER_REATTACH_INTERVAL),
                 stopping_since: None,
                 may_be_spinning: false,
                 should_exit: false,
@@ -251,8 +249,8 @@ impl LeaseThread {
     /// Gives the guard the identity and signing key that it needs to send RELINQUISH for this node.
     fn send_credentials_to_guard(&self, keys: &[LeaseKey]) {
         let (Some(guard), Some(key)) = (&self.kernel.guard, keys.first()) else { return };
-        let LeaseTransport { node_id, fleet_name, realtime, .. } = &self.transport;
-        let (own, realtime) = (*node_id, *realtime);
+        let LeaseTransport { node_id, fleet_name, wants_realtime_priority, .. } = &self.transport;
+        let (own, realtime) = (*node_id, *wants_realtime_priority);
         guard.set_credentials(Credentials {
             own,
             fleet: fleet_name.clone(),
@@ -272,15 +270,15 @@ impl LeaseThread {
             egress_filter: &mut self.kernel.egress_filter,
             counters: &self.outputs.counters,
             guard: self.kernel.guard.as_ref(),
-            status: &self.outputs.status,
-            last_announced_at: &mut self.kernel.last_announced_at,
+            status_tx: &self.outputs.status_tx,
+            last_announced_at_by_ifindex: &mut self.kernel.last_announced_at_by_ifindex,
         };
         for group in &mut self.groups {
             action(group, &mut context);
         }
     }
 
-    pub(super) fn with_group(
+    pub(super) fn with_group_at(
         &mut self,
         index: usize,
         mut action: impl FnMut(&mut Group, &mut GroupContext<'_>),
@@ -300,14 +298,14 @@ impl LeaseThread {
         for group in &self.groups {
             group.add_to_status(now, &self.kernel.egress_filter, &mut new_status);
         }
-        self.outputs.status.send_if_modified(|status| {
+        self.outputs.status_tx.send_if_modified(|status| {
             let changed = *status != new_status;
             *status = new_status;
             changed
         });
     }
 
-    pub(super) fn set_holding(&mut self, holding: bool) {
+    pub(super) fn set_holding_vips(&mut self, holding: bool) {
         self.hold_state.is_holding = holding;
         if let Some(page) = self.outputs.guard_memory {
             page.set_holding(holding);
@@ -317,13 +315,13 @@ impl LeaseThread {
         }
     }
 
-    /// Records until when this node is bound by promises, and no earlier than `at_least`. Call it before sending
-    /// a promise (ADR 0002 rule 7). Returns whether the write succeeded.
+    /// Saves the time before which this node must not vote after a restart: the end of its promise or lease, or
+    /// `at_least` if later. Call it before sending an ACK (ADR 0002 rule 7). Returns whether the write succeeded.
     pub(super) fn persist_promise_record(&mut self, at_least: Mono, holding: bool) -> bool {
         let bound_until = self.lease.bound_until().max(at_least);
         match self.promise_record.store(PromiseState {
-            until: bound_until,
-            holding: holding || self.hold_state.may_have_leftover_vips,
+            bound_until,
+            may_hold_vips: holding || self.hold_state.may_have_leftover_vips,
         }) {
             Ok(()) => true,
             Err(error) => {
@@ -339,11 +337,11 @@ impl LeaseThread {
         self.lease.promise().is_some_and(|promise| promise.to == node && promise.until > now)
     }
 
-    /// Whether no other director can hold without a lease: the policy is strict, or all have promised. See also
-    /// [`Group::on_lease_acquired`].
+    /// Whether no other director can hold VIPs without a lease, because the `no_quorum` policy is strict or all of them
+    /// have acknowledged this node's lease. See also [`Group::on_lease_acquired`].
     pub(super) fn is_only_possible_holder(&self) -> bool {
         let now = self.clock.now();
-        let directors: &BTreeSet<NodeId> = &self.fleet.fallback_config.directors;
+        let directors: &BTreeSet<NodeId> = &self.fleet.fallback_config.other_directors;
         self.fleet.fallback_config.policy == Policy::Strict
             || directors.iter().all(|director| self.lease.has_promised(*director, now))
     }

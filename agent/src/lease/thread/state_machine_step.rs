@@ -37,7 +37,7 @@ impl LeaseThread {
             self.lease.status(previous_until.map_or(now, |previous_until| previous_until.min(now)));
         let mut effects = std::mem::take(&mut self.effects);
         self.lease.step(now, input, &mut effects);
-        self.outputs.counters.lease_until.set(self.lease.lease_until());
+        self.outputs.counters.lease_expires_at.set(self.lease.lease_until());
         let status = self.lease.status(now);
         if let Some(page) = self.outputs.guard_memory {
             // Update the guard before this step's HOLD is sent. VIPs that are still claimed after a tenure are about to
@@ -47,10 +47,10 @@ impl LeaseThread {
             }
             page.set_tenure(status.phase.map(|_| (status.epoch, status.last_seq)));
         }
-        self.report_durations(previous_status.span, status.span);
+        self.report_lease_durations(previous_status.span, status.span);
         // After giving up a lease, this node stays bound until its addresses are removed, which happens below.
         let is_persisted = self.persist_promise_record(previous_bound, self.hold_state.is_holding);
-        self.yield_before_promising(&effects);
+        self.release_unleased_vips_before_ack(&effects);
         for effect in &effects {
             self.perform_effect(*effect, (previous_until, previous_status.in_force), is_persisted);
         }
@@ -58,7 +58,7 @@ impl LeaseThread {
     }
 
     /// Updates the promise duration gauge, and logs a change of the requested durations.
-    fn report_durations(&self, previous: Span, current: Span) {
+    fn report_lease_durations(&self, previous: Span, current: Span) {
         self.outputs.counters.promise.set(current.promise);
         if current != previous {
             tracing::info!(promise = ?current.promise, lease = ?current.lease, beat = ?current.beat, before = ?previous.promise, "changing the lease duration");
@@ -91,7 +91,7 @@ impl LeaseThread {
             Effect::Prepare { epoch } => {
                 self.outputs.takeover_recorder.record_lease_won(self.clock.now());
                 tracing::info!(epoch, "lease acquired; programming the IPVS table");
-                self.outputs.tenure.send_replace(Tenure::Preparing { epoch });
+                self.outputs.tenure_tx.send_replace(Tenure::Preparing { epoch });
             }
             Effect::Claim { epoch, .. } => self.claim_vips(epoch, is_persisted),
             // Nothing to do: each emission checks the lease itself.
@@ -100,9 +100,9 @@ impl LeaseThread {
                 self.hold_state.lapsed_since = previous_until;
                 self.for_each_group(Group::on_lease_lapsed);
             }
-            Effect::Resume { .. } => self.resume_after_lapse(),
+            Effect::Resume { .. } => self.reclaim_vips_after_late_renewal(),
             Effect::Release { epoch, why } => {
-                let silent = self.take_lapse_duration().unwrap_or_default();
+                let silent = self.take_time_since_lease_expiry().unwrap_or_default();
                 tracing::info!(
                     epoch,
                     held = self.hold_state.is_holding,
@@ -133,9 +133,12 @@ impl LeaseThread {
     }
 
     fn send_message(&mut self, to: NodeId, message: &Message) {
-        let Some(address) = self.transport.peers.get(&to) else { return };
+        let Some(address) = self.transport.member_lease_addresses.get(&to) else { return };
         let mut buffer = [0; MAX_LEN];
-        let Some(length) = self.transport.authenticator.write(message, &mut buffer) else { return };
+        let Some(length) = self.transport.authenticator.write_lease_message(message, &mut buffer)
+        else {
+            return;
+        };
         // A failed send is like a lost datagram, which the protocol tolerates.
         match self.transport.socket.send_to(&buffer[..length], address) {
             Ok(_) => self.outputs.counters.datagrams_sent.add(),
@@ -149,23 +152,23 @@ impl LeaseThread {
             let is_holding = true;
             self.persist_promise_record(Mono(0), is_holding);
         }
-        self.set_holding(true);
-        self.hold_state.is_leased = true;
+        self.set_holding_vips(true);
+        self.hold_state.is_holding_with_lease = true;
         self.outputs.counters.claims.add();
         self.outputs.takeover_recorder.record_claim(self.clock.now());
         let is_only_possible_holder = self.is_only_possible_holder();
         self.for_each_group(|group, context| {
             group.on_lease_acquired(is_only_possible_holder, context);
         });
-        self.hold_state.unpublished_epoch = Some(epoch);
+        self.hold_state.unpublished_claim_epoch = Some(epoch);
         self.publish_status();
-        self.publish_holding();
+        self.publish_holding_after_probes();
         tracing::info!(epoch, groups = self.groups.len(), "holding");
     }
 
     /// Claims the groups again after an expired lease was renewed.
-    fn resume_after_lapse(&mut self) {
-        let silent = self.take_lapse_duration().unwrap_or_default();
+    fn reclaim_vips_after_late_renewal(&mut self) {
+        let silent = self.take_time_since_lease_expiry().unwrap_or_default();
         tracing::info!(?silent, "the lease expired and was renewed; keeping the VIPs");
         self.outputs.counters.lapses.add();
         // A foreign backup may have taken over. Read its adverts first, so that they count as before this claim.
@@ -177,18 +180,19 @@ impl LeaseThread {
         self.publish_status();
     }
 
-    /// Ends a lapse, and returns how long ago the lease expired.
-    fn take_lapse_duration(&mut self) -> Option<Duration> {
+    /// Returns how long ago the lease expired, if a renewal was pending, and clears that state.
+    fn take_time_since_lease_expiry(&mut self) -> Option<Duration> {
         let now = self.clock.now();
         self.hold_state.lapsed_since.take().map(|since| now.since(since))
     }
 
-    /// Publishes [`Tenure::Holding`] once no group is probing, so that a requested move returns with the VIPs claimed.
-    pub(super) fn publish_holding(&mut self) {
+    /// Publishes [`Tenure::Holding`] once no group is still probing, so a VIP move completes only with the VIPs
+    /// claimed.
+    pub(super) fn publish_holding_after_probes(&mut self) {
         if !self.groups.iter().any(Group::is_probing_with_lease)
-            && let Some(epoch) = self.hold_state.unpublished_epoch.take()
+            && let Some(epoch) = self.hold_state.unpublished_claim_epoch.take()
         {
-            self.outputs.tenure.send_replace(Tenure::Holding { epoch });
+            self.outputs.tenure_tx.send_replace(Tenure::Holding { epoch });
         }
     }
 
@@ -197,28 +201,29 @@ impl LeaseThread {
         if self.outputs.takeover_recorder.is_announcing()
             && !self.groups.iter().any(Group::is_claim_in_progress)
         {
-            let last_announced_at = self.kernel.last_announced_at.values().max().copied();
+            let last_announced_at =
+                self.kernel.last_announced_at_by_ifindex.values().max().copied();
             self.outputs
-                .takeover
-                .send_replace(self.outputs.takeover_recorder.finish(last_announced_at));
+                .takeover_tx
+                .send_replace(self.outputs.takeover_recorder.finish_recording(last_announced_at));
         }
     }
 
     /// Releases the VIPs at the end of a tenure.
     pub(super) fn release_vips(&mut self, release: Release) {
-        self.hold_state.unpublished_epoch = None;
-        if std::mem::take(&mut self.hold_state.is_leased) {
+        self.hold_state.unpublished_claim_epoch = None;
+        if std::mem::take(&mut self.hold_state.is_holding_with_lease) {
             self.outputs.counters.releases.add();
             let members = std::mem::take(&mut self.fleet.member_addresses);
             self.for_each_group(|group, context| match release {
                 Release::Planned => group.release_with_priority_zero(context),
                 Release::JustExpired if group.try_keep_without_lease(&members, context) => {}
-                Release::JustExpired | Release::Immediate => group.release(context),
+                Release::JustExpired | Release::Immediate => group.release_after_lease_end(context),
             });
             self.fleet.member_addresses = members;
         }
         // Publish last: on a node with both roles the reconciler then removes the IPVS table, so the VIPs must be gone.
-        self.publish_unleased_groups();
+        self.publish_unleased_tenure();
         self.publish_status();
     }
 
@@ -243,18 +248,21 @@ impl LeaseThread {
         let rank = if self.groups.iter().any(Group::is_held_without_lease) {
             0
         } else if self.groups.iter().any(|group| group.may_have_other_unleased_holder(now)) {
-            self.fleet.reported_standing.rank.saturating_add(UNLEASED_HOLDER_RANK_PENALTY)
+            self.fleet
+                .reported_eligibility_and_rank
+                .rank
+                .saturating_add(UNLEASED_HOLDER_RANK_PENALTY)
         } else {
-            self.fleet.reported_standing.rank
+            self.fleet.reported_eligibility_and_rank.rank
         };
         let standing = Standing {
             rank,
-            eligible: self.fleet.reported_standing.eligible
-                && !self.fleet.fallback_config.posture.defers,
-            ..self.fleet.reported_standing
+            eligible: self.fleet.reported_eligibility_and_rank.eligible
+                && !self.fleet.fallback_config.failover_directives.defers,
+            ..self.fleet.reported_eligibility_and_rank
         };
-        if self.fleet.effective_standing != standing {
-            self.fleet.effective_standing = standing;
+        if self.fleet.effective_eligibility_and_rank != standing {
+            self.fleet.effective_eligibility_and_rank = standing;
             self.step_lease(Input::Standing(standing));
         }
     }

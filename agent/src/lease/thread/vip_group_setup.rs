@@ -17,19 +17,19 @@ impl LeaseThread {
     /// Checks for changes that cause no event: new or changed interfaces, and foreign masters that timed out.
     pub(super) fn run_periodic_checks(&mut self) {
         let now = self.clock.now();
-        if now < self.timers.next_check_at {
+        if now < self.timers.next_periodic_check_at {
             return;
         }
-        self.timers.next_check_at = now.after(PERIODIC_CHECK_INTERVAL);
+        self.timers.next_periodic_check_at = now.after(PERIODIC_CHECK_INTERVAL);
         if !self.groups.is_empty() {
             self.interface_poller.request_snapshot(self.vips(), self.fleet.fallback_config.policy);
         }
-        self.for_each_group(Group::remove_leftovers);
-        if now >= self.timers.next_reattach_at {
-            self.timers.next_reattach_at = now.after(FILTER_REATTACH_INTERVAL);
+        self.for_each_group(Group::remove_leftover_addresses);
+        if now >= self.timers.next_filter_reattach_at {
+            self.timers.next_filter_reattach_at = now.after(FILTER_REATTACH_INTERVAL);
             self.sync_filter_interfaces();
             // VIPs left by an earlier run expire within 11 s, so their filters can be removed by now.
-            self.kernel.egress_filter.detach_stale_once();
+            self.kernel.egress_filter.detach_stale_filters_once();
         }
         self.outputs.counters.stopped.set(self.kernel.egress_filter.dropped_packets());
         self.publish_status();
@@ -37,11 +37,11 @@ impl LeaseThread {
 
     /// Reopens the groups whose interface has changed, and updates local VIP conflicts, if the poller found a change.
     pub(super) fn handle_polled_interfaces(&mut self) {
-        let Some(polled) = self.interface_poller.take_latest() else { return };
+        let Some(polled) = self.interface_poller.take_latest_snapshot() else { return };
         let has_changed = |(group, resolved): (&Group, _)| {
             group.needs_reopen(resolved) || group.has_local_conflict_changed(&polled.addresses)
         };
-        if !self.groups.iter().zip(&polled.resolved).any(has_changed) {
+        if !self.groups.iter().zip(&polled.group_interfaces).any(has_changed) {
             return;
         }
         // Query again, because groups may have been claimed, released or replaced since the snapshot.
@@ -73,7 +73,7 @@ impl LeaseThread {
                 self.kernel.egress_filter.reattach(ifindex);
             }
         }
-        self.for_each_group(Group::remove_leftovers);
+        self.for_each_group(Group::remove_leftover_addresses);
         let local = local_addresses(&vips);
         for group in &mut self.groups {
             group.update_local_conflict(&local);
@@ -93,7 +93,7 @@ impl LeaseThread {
 
     /// Applies the desired VIP groups: immediately on a standby, and on a holder once the new sockets are open.
     pub(super) fn set_desired_vips(&mut self, vips: Vec<Vip>) {
-        self.socket_opener.invalidate_pending();
+        self.socket_opener.invalidate_pending_results();
         let is_changed = |vip: &&Vip| !self.groups.iter().any(|open_group| open_group.vip == **vip);
         let changed: Vec<Vip> = vips.iter().filter(is_changed).cloned().collect();
         if !self.hold_state.is_holding || changed.is_empty() {
@@ -107,7 +107,7 @@ impl LeaseThread {
             let open_group = |vip| Group::new(vip, &all, &directors, &config, now);
             changed.into_iter().map(open_group).collect()
         };
-        if let Err(error) = self.socket_opener.spawn_open(vips.clone(), open) {
+        if let Err(error) = self.socket_opener.open_groups_in_background(vips.clone(), open) {
             tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");
             self.replace_groups(vips, Vec::new());
         }
@@ -117,7 +117,7 @@ impl LeaseThread {
     pub(super) fn handle_opened_groups(&mut self) {
         while let Some((opened, is_current)) = self.socket_opener.next_result() {
             if is_current {
-                self.replace_groups(opened.vips, opened.groups);
+                self.replace_groups(opened.desired_vips, opened.groups);
             } else {
                 opened.groups.into_iter().for_each(close_in_background);
             }
@@ -161,17 +161,19 @@ impl LeaseThread {
         self.for_each_group(Group::release_with_priority_zero);
         std::mem::swap(&mut self.groups, &mut removed);
         removed.into_iter().for_each(close_in_background);
-        self.kernel.egress_filter.clear_arm_errors();
+        self.kernel.egress_filter.clear_registration_errors();
         for (index, predecessor) in &mut added {
             match predecessor {
                 Some(predecessor) => {
-                    self.with_group(*index, |group, context| {
+                    self.with_group_at(*index, |group, context| {
                         group.inherit_from(predecessor, context);
                     });
                 }
                 // Remove an earlier run's VIPs before its egress filter, which still fences them, is replaced.
-                None if self.hold_state.may_have_leftover_vips && !self.hold_state.is_leased => {
-                    self.with_group(*index, Group::remove_addresses);
+                None if self.hold_state.may_have_leftover_vips
+                    && !self.hold_state.is_holding_with_lease =>
+                {
+                    self.with_group_at(*index, Group::remove_addresses);
                 }
                 None => {}
             }
@@ -197,9 +199,9 @@ impl LeaseThread {
         self.publish_status();
     }
 
-    /// Sets how long before expiry the release must begin. Removing addresses takes time, and so does continuing
-    /// without a lease. If neither applies to the current groups or `new_vips`, the margin is zero, and the holder can
-    /// wait for a renewal until expiry (ADR 0002 rule 5).
+    /// Sets how long before lease expiry the VIPs are released. Time is needed to remove addresses, or to switch to
+    /// holding without a lease. If neither the current groups nor `new_vips` need that, the margin is zero, and the
+    /// holder can wait for a renewal until expiry (ADR 0002 rule 5).
     pub(super) fn update_release_margin(&mut self, new_vips: &[Vip]) {
         let groups = self.groups.iter().map(|group| &group.vip);
         let has_address_mode = groups.chain(new_vips).any(|vip| vip.attach == Attach::Address);
@@ -211,16 +213,16 @@ impl LeaseThread {
     }
 
     fn take_over_from_old_group(&mut self, index: usize, old: &mut Group) {
-        self.with_group(index, |group, context| group.inherit_from(old, context));
+        self.with_group_at(index, |group, context| group.inherit_from(old, context));
         self.activate_group(index);
     }
 
     /// Requests the egress filter for a new group, and claims the group if this node has the lease.
     fn activate_group(&mut self, index: usize) {
         let (leased, is_only_possible_holder) =
-            (self.hold_state.is_leased, self.is_only_possible_holder());
-        self.with_group(index, |group, context| {
-            group.request_filter(context);
+            (self.hold_state.is_holding_with_lease, self.is_only_possible_holder());
+        self.with_group_at(index, |group, context| {
+            group.request_filter_attachment(context);
             if leased {
                 group.on_lease_acquired(is_only_possible_holder, context);
             }

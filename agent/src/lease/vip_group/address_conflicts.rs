@@ -17,12 +17,12 @@ impl Group {
         address: IpAddr,
         context: &mut GroupContext<'_>,
     ) -> bool {
-        let is_known_conflict = self.conflicts.contains(address);
+        let is_known_conflict = self.address_conflicts.contains(address);
         // A holder with a lease defends the addresses that it already serves.
-        let defends = self.coexist.state() == State::Active && !is_known_conflict;
+        let defends = self.vrrp_coexistence.state() == State::Active && !is_known_conflict;
         if defends
             || !self.vip.advertised().contains(&address)
-            || self.conflicts.record_claim(address, self.vip.advertised())
+            || self.address_conflicts.record_claim(address, self.vip.advertised())
         {
             return true;
         }
@@ -38,27 +38,29 @@ impl Group {
         false
     }
 
-    pub(super) fn recheck_conflicts(&mut self, context: &GroupContext<'_>) {
+    pub(super) fn reprobe_conflicting_addresses(&mut self, context: &GroupContext<'_>) {
         let now = context.clock.now();
         if self.conflict_recheck_deadline().is_none_or(|due| now < due) {
             return;
         }
         self.conflict_recheck_at = now.after(CONFLICT_RECHECK_INTERVAL);
-        if self.conflicts.record_probe() {
+        if self.address_conflicts.record_probe_round() {
             self.reassert_claim(now);
         }
         let Ok(segment) = &self.segment else { return };
-        for address in self.conflicts.suspects() {
-            let _sent = segment.send_probe(address);
+        for address in self.address_conflicts.suspects() {
+            let _sent = segment.send_address_probe(address);
         }
     }
 
     /// Returns why one of this claimed group's addresses is not served, if that is the case.
     pub(super) fn unserved_address_reason(&self) -> Option<String> {
-        let conflicting =
-            self.conflicts.suspects().find(|address| self.conflicts.contains(*address));
+        let conflicting = self
+            .address_conflicts
+            .suspects()
+            .find(|address| self.address_conflicts.contains(*address));
         conflicting
             .map(|address| format!("another host answers ARP or NDP for {address}"))
-            .or_else(|| self.address_error.clone())
+            .or_else(|| self.address_refresh_error.clone())
     }
 }

@@ -20,8 +20,8 @@ pub(super) enum AdvertSender {
 
 impl Group {
     /// Passes one input to the no-quorum state machine and performs its effect.
-    pub(crate) fn step_fallback(&mut self, input: Input, context: &mut GroupContext<'_>) {
-        let effect = self.fallback.step(context.clock.now(), input);
+    pub(crate) fn step_no_quorum_fallback(&mut self, input: Input, context: &mut GroupContext<'_>) {
+        let effect = self.no_quorum_fallback.step(context.clock.now(), input);
         self.perform_fallback_effect(effect, context);
     }
 
@@ -29,13 +29,13 @@ impl Group {
         match effect {
             None => {}
             Some(Effect::Claim) => {
-                let priority = self.fallback.config().priority;
+                let priority = self.no_quorum_fallback.config().priority;
                 let Ok(segment) = &mut self.segment else { return };
-                segment.set_priority(&self.vip, priority);
+                segment.set_advert_priority(&self.vip, priority);
                 tracing::warn!(vip = %self.vip.name, priority, "holding the VIPs without a quorum");
                 if self.is_claimed() {
                     self.reassert_claim(context.clock.now());
-                    self.emit_due(context);
+                    self.perform_due_actions(context);
                 } else {
                     context.counters.claims.add();
                     context.counters.takeovers.add();
@@ -49,16 +49,16 @@ impl Group {
             }
             Some(Effect::Reassert) => {
                 self.reassert_claim(context.clock.now());
-                self.emit_due(context);
+                self.perform_due_actions(context);
             }
             // A local program has the address. The local kernel would not answer a probe, so report it directly.
-            Some(Effect::Ask { addresses: true }) if self.local_conflict.is_some() => {
-                self.step_fallback(Input::Sighted, context);
+            Some(Effect::Ask { addresses: true }) if self.local_conflict_address.is_some() => {
+                self.step_no_quorum_fallback(Input::Sighted, context);
             }
             Some(Effect::Ask { addresses }) => self.send_fallback_probes(addresses),
             Some(Effect::Preempt) => {
                 let Ok(segment) = &mut self.segment else { return };
-                segment.set_priority(&self.vip, self.fallback.config().priority);
+                segment.set_advert_priority(&self.vip, self.no_quorum_fallback.config().priority);
                 if segment.send_advert().is_ok() {
                     context.counters.adverts_sent.add();
                 }
@@ -71,12 +71,12 @@ impl Group {
     /// Probes the arbiters, and optionally the VIPs. Probes claim nothing, so they need no lease.
     fn send_fallback_probes(&mut self, probe_vips: bool) {
         if probe_vips {
-            self.conflicts.record_probe();
+            self.address_conflicts.record_probe_round();
         }
         let Ok(segment) = &self.segment else { return };
         let vips = self.vip.advertised().iter().filter(|_| probe_vips);
         let outcome = vips
-            .map(|vip| segment.send_probe(*vip))
+            .map(|vip| segment.send_address_probe(*vip))
             .chain([segment.probe_arbiters()])
             .fold(Ok(()), Result::and);
         if let Err(error) = outcome {
@@ -84,12 +84,14 @@ impl Group {
         }
     }
 
-    /// Records another active master. Each split brain counts once, and makes a holder repeat its MASTER notification.
+    /// Records an advert from another master. Each new split brain makes a holder repeat its MASTER notification once.
     pub(crate) fn record_other_master(&mut self, now: Mono) {
-        let OtherMasters { count, last_advert_at } = self.other_masters;
+        let OtherMasters { split_brain_count, last_advert_at } = self.other_masters;
         let is_new = last_advert_at.is_none_or(|last| !self.is_advert_recent(now, last));
-        self.other_masters =
-            OtherMasters { count: count + u64::from(is_new), last_advert_at: Some(now) };
+        self.other_masters = OtherMasters {
+            split_brain_count: split_brain_count + u64::from(is_new),
+            last_advert_at: Some(now),
+        };
     }
 
     /// Passes an advert from any sender to the no-quorum state machine.
@@ -111,7 +113,7 @@ impl Group {
         }
         if !self.is_claimed() {
             // The address claims recorded so far came from that master, so they are not conflicts.
-            self.conflicts = AddressConflicts::default();
+            self.address_conflicts = AddressConflicts::default();
         }
         let input = if priority == PRIORITY_GOODBYE {
             Input::Goodbye
@@ -120,14 +122,18 @@ impl Group {
         } else {
             Input::Heard { priority, source }
         };
-        if self.fallback.is_master()
-            && (priority, source) > (self.fallback.config().priority, self.fallback.config().source)
+        if self.no_quorum_fallback.is_master()
+            && (priority, source)
+                > (
+                    self.no_quorum_fallback.config().priority,
+                    self.no_quorum_fallback.config().source,
+                )
             && let Ok(segment) = &self.segment
         {
             // One last advert makes the winner of a split brain repeat its announcements and its MASTER notification.
             let _sent = segment.send_advert();
         }
-        self.step_fallback(input, context);
+        self.step_no_quorum_fallback(input, context);
     }
 
     /// Applies a changed no-quorum configuration, including this node's advert priority and eligibility.
@@ -137,23 +143,32 @@ impl Group {
         context: &mut GroupContext<'_>,
     ) {
         let now = context.clock.now();
-        let group_config = node_config.for_group(&self.vip, self.segment.as_ref().ok());
+        let group_config =
+            node_config.fallback_config_for_group(&self.vip, self.segment.as_ref().ok());
         self.apply_takeover_policy(node_config, now);
         // A new priority needs only an advert. Announcements would draw clients to an unfit holder.
-        let effect =
-            self.fallback.reconfigure(now, group_config).filter(|effect| *effect != Effect::Claim);
+        let effect = self
+            .no_quorum_fallback
+            .reconfigure(now, group_config)
+            .filter(|effect| *effect != Effect::Claim);
         self.perform_fallback_effect(effect, context);
-        let priority =
-            if self.fallback.is_master() { group_config.priority } else { self.leased_priority };
-        if self.segment.as_mut().is_ok_and(|segment| segment.set_priority(&self.vip, priority))
-            && let Some(schedule) = &mut self.schedule
+        let priority = if self.no_quorum_fallback.is_master() {
+            group_config.priority
+        } else {
+            self.leased_advert_priority
+        };
+        if self
+            .segment
+            .as_mut()
+            .is_ok_and(|segment| segment.set_advert_priority(&self.vip, priority))
+            && let Some(schedule) = &mut self.send_schedule
         {
             tracing::info!(vip = %self.vip.name, priority, "changing the VRRP priority");
             schedule.advertise_now(now);
         }
         let was_down =
             std::mem::replace(&mut self.is_down, node_config.down_groups.contains(&self.vip.name));
-        self.step_fallback(Input::Fit(node_config.is_eligible && !self.is_down), context);
+        self.step_no_quorum_fallback(Input::Fit(node_config.is_eligible && !self.is_down), context);
         if was_down && !self.is_down {
             // The announcements were lost while the group was down.
             self.last_advert_at = now;
@@ -163,23 +178,23 @@ impl Group {
 
     /// At shutdown, releases a group held without a lease, with a priority-0 advert so that others need not wait.
     pub(crate) fn release_unleased_on_shutdown(&mut self, context: &mut GroupContext<'_>) {
-        if self.fallback.is_master()
+        if self.no_quorum_fallback.is_master()
             && let Ok(segment) = &mut self.segment
             && let Err(error) = segment.send_priority_zero_advert()
         {
             tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
         }
-        self.step_fallback(Input::Fit(false), context);
+        self.step_no_quorum_fallback(Input::Fit(false), context);
     }
 
     /// Continues to hold without a lease if `old`, the group being replaced, did so.
     pub(super) fn inherit_fallback(&mut self, old: &mut Self, context: &mut GroupContext<'_>) {
-        let config = *self.fallback.config();
-        let mut fallback = old.fallback.clone();
-        let _ = fallback.step(context.clock.now(), Input::Stance(self.stance));
+        let config = *self.no_quorum_fallback.config();
+        let mut fallback = old.no_quorum_fallback.clone();
+        let _ = fallback.step(context.clock.now(), Input::Stance(self.takeover_policy));
         let effect = fallback.reconfigure(context.clock.now(), config);
         if fallback.is_master() && old.is_claimed() {
-            self.fallback = fallback;
+            self.no_quorum_fallback = fallback;
             self.perform_fallback_effect(effect.or(Some(Effect::Claim)), context);
         }
     }

@@ -20,12 +20,12 @@ pub(crate) type LocalAddresses = BTreeSet<(String, IpAddr)>;
 impl Group {
     /// Records whether another program has one of the VIPs on the group's interface.
     pub(crate) fn update_local_conflict(&mut self, local: &LocalAddresses) {
-        self.local_conflict = self.find_local_conflict(local);
+        self.local_conflict_address = self.find_local_conflict(local);
     }
 
-    /// Whether [`Self::update_local_conflict`] would change anything.
+    /// Whether `local` shows that another program has added or removed one of the VIPs since the last update.
     pub(crate) fn has_local_conflict_changed(&self, local: &LocalAddresses) -> bool {
-        self.local_conflict != self.find_local_conflict(local)
+        self.local_conflict_address != self.find_local_conflict(local)
     }
 
     fn find_local_conflict(&self, local: &LocalAddresses) -> Option<IpAddr> {
@@ -33,10 +33,10 @@ impl Group {
             self.segment.as_ref().is_ok_and(|segment| segment.responder.is_none());
         if is_address_mode
             && !self.is_claimed()
-            && (self.is_probing_with_lease() || self.armed_filter.is_some())
+            && (self.is_probing_with_lease() || self.filter_registration.is_some())
         {
             // The address may be left over from the group that this one replaced.
-            return self.local_conflict;
+            return self.local_conflict_address;
         }
         let added_by_agent = self.is_claimed() && is_address_mode;
         let is_configured = |vip: &&IpAddr| local.contains(&(self.vip.interface.clone(), **vip));
@@ -45,7 +45,8 @@ impl Group {
 
     /// Returns a warning if another program on this machine has one of the VIPs.
     pub(super) fn local_conflict_warning(&self) -> Option<String> {
-        let (vip, group, interface) = (self.local_conflict?, &self.vip.name, &self.vip.interface);
+        let (vip, group, interface) =
+            (self.local_conflict_address?, &self.vip.name, &self.vip.interface);
         let advice = if self.is_claimed() {
             "stop that program: it cannot receive the agent's VRRP adverts because both run on the same machine"
         } else {
@@ -54,17 +55,20 @@ impl Group {
         Some(format!("vips/{group}: {}; {advice}", vip_conflict_message(vip, interface)))
     }
 
-    /// Whether an unmarked advert from a member's address may come from an older agent that does not mark its adverts.
-    /// Such an agent advertises only while it holds, and with the group's priority.
+    /// Whether an advert from a member's address that lacks the agents' ECN mark may come from an older agent, which
+    /// does not set that mark. Such an agent advertises only while it holds, and with the group's priority.
     pub(super) fn is_from_older_agent(
         &mut self,
         now: Mono,
         source: IpAddr,
         advert: &Advert,
     ) -> bool {
-        self.coexist.require_probes();
+        self.vrrp_coexistence.require_probes();
         if advert.priority == PRIORITY_GOODBYE {
-            return self.coexist.foreign(now).is_none_or(|foreign| foreign.source != source);
+            return self
+                .vrrp_coexistence
+                .foreign(now)
+                .is_none_or(|foreign| foreign.source != source);
         }
         // Allow one interval, because the previous holder's last adverts may be read late.
         let interval = self.vip.vrrp.advert_interval;

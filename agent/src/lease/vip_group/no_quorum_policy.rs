@@ -19,7 +19,7 @@ pub(crate) struct NodeFallbackConfig {
     /// This node's position among the directors; 0 is the most preferred.
     pub(crate) rank: u8,
     /// The other voting directors.
-    pub(crate) directors: BTreeSet<NodeId>,
+    pub(crate) other_directors: BTreeSet<NodeId>,
     /// Minimum time without a quorum before this node may take over.
     pub(crate) quorum_timeout: Duration,
     /// Whether this node is eligible to hold VIPs.
@@ -27,7 +27,7 @@ pub(crate) struct NodeFallbackConfig {
     /// Groups that this node cannot serve even if it is eligible.
     pub(crate) down_groups: BTreeSet<String>,
     pub(crate) voter_count: usize,
-    pub(crate) posture: Posture,
+    pub(crate) failover_directives: Posture,
 }
 
 impl NodeFallbackConfig {
@@ -36,22 +36,25 @@ impl NodeFallbackConfig {
         Self {
             policy: Policy::Strict,
             rank: u8::MAX,
-            directors: BTreeSet::new(),
+            other_directors: BTreeSet::new(),
             quorum_timeout: quorum_timeout(0, promise),
             is_eligible: false,
             down_groups: BTreeSet::new(),
             voter_count: 0,
-            posture: Posture::default(),
+            failover_directives: Posture::default(),
         }
     }
 
     /// Returns the reduced advert priority if this node has a fitness penalty and the policy is `vrrp-fallback`.
-    pub(super) fn lowered_priority(&self, vip: &Vip) -> Option<u8> {
-        self.posture.penalty.priority(vip.vrrp.priority).filter(|_| self.policy == Policy::Vrrp)
+    pub(super) fn penalized_advert_priority(&self, vip: &Vip) -> Option<u8> {
+        self.failover_directives
+            .penalty
+            .priority(vip.vrrp.priority)
+            .filter(|_| self.policy == Policy::Vrrp)
     }
 
     pub(super) fn takeover_policy_for(&self, vip: &Vip) -> TakeoverPolicy {
-        let stance = self.posture.takeover_policy(
+        let stance = self.failover_directives.takeover_policy(
             &vip.name,
             vip.vrrp.priority,
             !vip.arbiters.is_empty(),
@@ -60,16 +63,22 @@ impl NodeFallbackConfig {
         TakeoverPolicy { addressless: vip.addresses.is_empty(), ..stance }
     }
 
-    pub(super) fn for_group(&self, vip: &Vip, segment: Option<&Segment>) -> FallbackConfig {
+    pub(super) fn fallback_config_for_group(
+        &self,
+        vip: &Vip,
+        segment: Option<&Segment>,
+    ) -> FallbackConfig {
         let interface = segment.map(|segment| &segment.interface);
         FallbackConfig {
             policy: self.policy,
             patience: self.quorum_timeout,
-            priority: self.lowered_priority(vip).unwrap_or(priority(vip.vrrp.priority, self.rank)),
+            priority: self
+                .penalized_advert_priority(vip)
+                .unwrap_or(priority(vip.vrrp.priority, self.rank)),
             rank: self.rank,
             interval: vip.vrrp.advert_interval,
             source: interface
-                .map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |interface| interface.source),
+                .map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |interface| interface.advert_source),
             arbiters: interface.is_some_and(|interface| !interface.arbiters.is_empty()),
         }
     }

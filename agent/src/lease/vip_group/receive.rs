@@ -29,18 +29,21 @@ impl Group {
         members: &BTreeSet<IpAddr>,
         context: &mut GroupContext<'_>,
     ) -> bool {
-        let before =
-            (self.coexist.state(), self.fallback.is_master(), self.rival(context.clock.now()));
+        let before = (
+            self.vrrp_coexistence.state(),
+            self.no_quorum_fallback.is_master(),
+            self.classify_rival_member(context.clock.now()),
+        );
         let claims_changed = self.receive_arp_and_ndp(context);
         let adverts_changed = self.receive_adverts(members, context);
-        self.fallback.record_poll(context.clock.now());
+        self.no_quorum_fallback.record_poll(context.clock.now());
         adverts_changed
             || claims_changed
             || before
                 != (
-                    self.coexist.state(),
-                    self.fallback.is_master(),
-                    self.rival(context.clock.now()),
+                    self.vrrp_coexistence.state(),
+                    self.no_quorum_fallback.is_master(),
+                    self.classify_rival_member(context.clock.now()),
                 )
     }
 
@@ -56,11 +59,11 @@ impl Group {
                 NeighbourEvent::VipClaimed(_) if !self.vip.probe => continue,
                 NeighbourEvent::VipClaimed(claim) => claim,
                 NeighbourEvent::ArbiterSeen => {
-                    self.step_fallback(no_quorum_fallback::Input::Arbiter, context);
+                    self.step_no_quorum_fallback(no_quorum_fallback::Input::Arbiter, context);
                     continue;
                 }
             };
-            if !self.fallback.is_testing(context.clock.now()) {
+            if !self.no_quorum_fallback.is_testing(context.clock.now()) {
                 context.counters.sightings.add();
             }
             if !self.record_foreign_claim(claim.address, context) {
@@ -68,13 +71,13 @@ impl Group {
             }
             changed |= self.last_foreign_claim != Some(claim);
             self.last_foreign_claim = Some(claim);
-            let effect = self.coexist.step(context.clock.now(), Input::Sighted);
+            let effect = self.vrrp_coexistence.step(context.clock.now(), Input::Sighted);
             if effect.is_some() {
                 let ForeignClaim { address, mac } = claim;
                 tracing::warn!(vip = %self.vip.name, %address, mac = %DisplayMac(mac), "another machine announced a VIP; announcing it again");
             }
             self.perform_coexist_effect(effect, context);
-            self.step_fallback(no_quorum_fallback::Input::Sighted, context);
+            self.step_no_quorum_fallback(no_quorum_fallback::Input::Sighted, context);
         }
         changed
     }
@@ -99,7 +102,7 @@ impl Group {
             let (source, ttl, marked) = (packet.source, packet.ttl, packet.marked);
             let is_other_vrid =
                 packet.payload.get(1).is_some_and(|vrid| *vrid != self.vip.vrrp.vrid);
-            if is_other_vrid || source == segment.interface.source {
+            if is_other_vrid || source == segment.interface.advert_source {
                 continue;
             }
             let decoded = Advert::decode(packet.payload, source, packet.destination);
@@ -124,7 +127,7 @@ impl Group {
                 && !members.contains(&source)
                 && let Some(advert) = &advert
             {
-                self.learn_member_source(source, advert);
+                self.learn_member_source_address(source, advert);
             }
             let is_member_source =
                 members.contains(&source) || self.learned_member_sources.contains(&source);
@@ -150,7 +153,7 @@ impl Group {
                     if (marked || source.is_ipv6())
                         && self.recognize_member_advert(source, &received.advert) =>
                 {
-                    self.coexist.require_probes();
+                    self.vrrp_coexistence.require_probes();
                     self.pass_advert_to_fallback(
                         &received.advert,
                         source,
@@ -199,14 +202,15 @@ impl Group {
         context: &GroupContext<'_>,
     ) {
         context.counters.odd_adverts(reason).add();
-        if self.mismatches.record(context.clock.now(), source, reason, text) {
+        if self.advert_mismatches.record(context.clock.now(), source, reason, text) {
             tracing::warn!(vip = %self.vip.name, %source, reason = reason.name(), text, "received an invalid VRRP advert");
         }
     }
 
-    /// Remembers the source of a marked advert as a member's, if the advert matches that of a holder without a lease.
-    fn learn_member_source(&mut self, source: IpAddr, advert: &Advert) {
-        let is_unleased_holder = self.fallback.config().policy != Policy::Strict
+    /// Records `source` as a fleet member's address if its ECN-marked advert looks like that of a holder without a
+    /// lease.
+    fn learn_member_source_address(&mut self, source: IpAddr, advert: &Advert) {
+        let is_unleased_holder = self.no_quorum_fallback.config().policy != Policy::Strict
             && advert.priority < self.vip.vrrp.priority;
         if is_unleased_holder
             && self.learned_member_sources.len() < MAX_PACKETS_PER_ITERATION
@@ -223,7 +227,7 @@ impl Group {
     /// identical adverts is detected as soon as this node holds, because members then send none. Before that, its
     /// kernel answers the address probes.
     fn recognize_member_advert(&mut self, source: IpAddr, advert: &Advert) -> bool {
-        if !matches!(self.coexist.state(), State::NoLease | State::Checking) {
+        if !matches!(self.vrrp_coexistence.state(), State::NoLease | State::Checking) {
             return false;
         }
         let own_advert = Advert::from_vip(&self.vip);
@@ -237,7 +241,7 @@ impl Group {
         self.learned_member_sources.contains(&source)
     }
 
-    /// Handles a marked or unmarked advert from a member's address. Returns whether it came from a member's agent.
+    /// Handles an advert from a member's address. Returns whether the member's agent, not another program, sent it.
     fn handle_member_advert(
         &mut self,
         (source, marked): (IpAddr, bool),
@@ -254,28 +258,28 @@ impl Group {
             return false;
         }
         let unleased_advert = advert.as_ref().filter(|advert| {
-            self.fallback.config().policy != Policy::Strict
+            self.no_quorum_fallback.config().policy != Policy::Strict
                 && advert.priority != PRIORITY_GOODBYE
                 && advert.priority < configured_priority
         });
         if unleased_advert.is_none() {
-            self.coexist.forget_member(now, source);
+            self.vrrp_coexistence.forget_member(now, source);
         }
         if let Some(advert) = unleased_advert {
             let foreign = Foreign { member: true, ..Foreign::from_advert(advert, source) };
-            let effect = self.coexist.step(now, Input::Heard(foreign));
+            let effect = self.vrrp_coexistence.step(now, Input::Heard(foreign));
             self.perform_coexist_effect(effect, context);
         } else if self.learned_member_sources.contains(&source) {
             // A learned source address proves nothing, so the caller must compare the advert's contents.
             return false;
-        } else if self.fallback.config().policy == Policy::Strict
+        } else if self.no_quorum_fallback.config().policy == Policy::Strict
             && let Some(advert) = &advert
             && advert.priority != PRIORITY_GOODBYE
             && advert.mismatch(&Advert::from_vip(&self.vip)).is_none()
             && marked
         {
             // Only under the strict policy. Under the others, a member may also advertise while it is only probing.
-            self.coexist.record_member_ownership(now);
+            self.vrrp_coexistence.record_member_ownership(now);
         }
         if let Some(advert) = &advert {
             self.pass_advert_to_fallback(advert, source, AdvertSender::Member, context);

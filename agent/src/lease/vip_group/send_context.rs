@@ -13,7 +13,7 @@ use crate::crash_guard::Guard;
 use crate::lease::address_renewal::AddressManager;
 use crate::lease::clock::Clock;
 use crate::lease::counters::Counters;
-use crate::lease::egress_filter::{ArmedFilter, FilterManager};
+use crate::lease::egress_filter::{FilterManager, FilterRegistration};
 use crate::lease::status::LeaseStatus;
 
 /// The parts of the lease thread that a group borrows in order to send packets and change kernel state.
@@ -24,16 +24,16 @@ pub(crate) struct GroupContext<'a> {
     pub(crate) egress_filter: &'a mut FilterManager,
     pub(crate) counters: &'a Counters,
     pub(crate) guard: Option<&'a Guard>,
-    pub(crate) status: &'a watch::Sender<LeaseStatus>,
-    /// When the last announcement was sent, by interface index.
-    pub(crate) last_announced_at: &'a mut BTreeMap<u32, Mono>,
+    pub(crate) status_tx: &'a watch::Sender<LeaseStatus>,
+    /// When the last gratuitous ARP or neighbour advertisement was sent on each interface.
+    pub(crate) last_announced_at_by_ifindex: &'a mut BTreeMap<u32, Mono>,
 }
 
 impl GroupContext<'_> {
     /// Whether a packet may be sent now. Reads the clock and checks the lease, or the no-quorum fallback (ADR 0002 rule
     /// 4). Also moves the egress filter's deadline to match.
-    pub(super) fn may_emit(&self, fallback: &Fallback, armed: Option<&ArmedFilter>) -> bool {
-        let until = self.emit_deadline(fallback);
+    pub(super) fn may_emit(&self, fallback: &Fallback, armed: Option<&FilterRegistration>) -> bool {
+        let until = self.may_emit_until(fallback);
         match (until, armed) {
             (Some(until), Some(armed)) => self.egress_filter.set_deadline(armed, until),
             (Some(_), None) => {}
@@ -43,7 +43,7 @@ impl GroupContext<'_> {
     }
 
     /// Returns until when packets may be sent if nothing changes, or `None` if none may be sent now.
-    pub(super) fn emit_deadline(&self, fallback: &Fallback) -> Option<Mono> {
+    pub(super) fn may_emit_until(&self, fallback: &Fallback) -> Option<Mono> {
         /// The egress filter's timeout without a lease. The thread renews it at least every half lease.
         const UNLEASED_FILTER_TIMEOUT: Duration = Duration::from_secs(2);
         if self.clock.was_suspended() {
@@ -61,7 +61,7 @@ impl GroupContext<'_> {
     /// does not report it as drift. Returns whether it succeeded.
     pub(super) fn remove_address(&mut self, address: &mut PreparedAddress) -> bool {
         let vip = address.address();
-        self.status.send_if_modified(|status| status.attached.remove(&vip));
+        self.status_tx.send_if_modified(|status| status.attached.remove(&vip));
         match self.address_manager.release(address) {
             Ok(()) => true,
             Err(error) => {

@@ -16,7 +16,7 @@ use crate::crash_guard::Guard;
 use crate::lease::advert_mismatch::Mismatches;
 use crate::lease::advert_schedule::Schedule;
 use crate::lease::arp_responder::Responder;
-use crate::lease::egress_filter::ArmedFilter;
+use crate::lease::egress_filter::FilterRegistration;
 use crate::lease::interface::{Interface, ResolveError, resolve_interface};
 use crate::lease::sockets::{ForeignClaim, Segment};
 
@@ -26,9 +26,9 @@ pub(crate) struct Group {
     pub(crate) vip: Vip,
     /// The group's sockets, or a one-line reason why it cannot be used on this node.
     pub(super) segment: Result<Segment, String>,
-    pub(super) coexist: Coexist,
+    pub(super) vrrp_coexistence: Coexist,
     /// The state machine for holding the group without a lease.
-    pub(super) fallback: Fallback,
+    pub(super) no_quorum_fallback: Fallback,
     /// End of the initial listening period. Before it, missing adverts do not prove that no other node advertises.
     pub(super) listening_until: Mono,
     /// When an advert of this virtual router was last received or sent, or else when the group was opened.
@@ -36,40 +36,39 @@ pub(crate) struct Group {
     /// Whether the interface is down, or another fault keeps this node from serving the group.
     pub(super) is_down: bool,
     /// The send schedule. `Some` exactly while the group is claimed.
-    pub(super) schedule: Option<Schedule>,
-    /// The group's egress filter state, kept while the group is claimed or its VIPs could not be removed.
-    pub(super) armed_filter: Option<ArmedFilter>,
+    pub(super) send_schedule: Option<Schedule>,
+    /// The group's registration in the egress filter, kept while the group is claimed or its VIPs could not be removed.
+    pub(super) filter_registration: Option<FilterRegistration>,
     pub(super) pending_announcement: Option<PendingAnnouncement>,
     pub(super) logged_foreign_masters: BTreeSet<IpAddr>,
     /// A VIP that another program on this machine has on the group's interface.
-    pub(super) local_conflict: Option<IpAddr>,
+    pub(super) local_conflict_address: Option<IpAddr>,
     /// Since when this node has had the lease for this group.
     pub(super) leased_since: Option<Mono>,
     /// Source addresses of members' adverts that the configuration does not list.
     pub(super) learned_member_sources: BTreeSet<IpAddr>,
-    pub(super) mismatches: Mismatches,
+    pub(super) advert_mismatches: Mismatches,
     /// The most recent claim of one of the VIPs by another host.
     pub(super) last_foreign_claim: Option<ForeignClaim>,
     /// The last emission error, so that a persistent error is logged only once.
-    pub(super) last_error: Option<String>,
+    pub(super) last_send_error: Option<String>,
     /// The advert priority while the group is held under a lease.
-    pub(super) leased_priority: u8,
-    pub(super) stance: TakeoverPolicy,
+    pub(super) leased_advert_priority: u8,
+    pub(super) takeover_policy: TakeoverPolicy,
     pub(super) last_member_advert_at: Option<Mono>,
     /// A router with this VRID but other addresses.
     pub(super) unrelated_router: Option<UnrelatedRouter>,
     pub(super) other_masters: OtherMasters,
-    pub(super) conflicts: AddressConflicts,
-    /// When to probe the addresses in `conflicts` again.
+    pub(super) address_conflicts: AddressConflicts,
+    /// When to probe the addresses in `address_conflicts` again.
     pub(super) conflict_recheck_at: Mono,
     /// The error from the last refresh, if the kernel rejected one of the addresses.
-    pub(super) address_error: Option<String>,
+    pub(super) address_refresh_error: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingAnnouncement {
-    /// Index of the next address to announce.
-    pub(super) index: usize,
+    pub(super) next_address_index: usize,
     pub(super) due_at: Mono,
 }
 
@@ -83,7 +82,7 @@ pub(super) struct UnrelatedRouter {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OtherMasters {
     /// How many times another master has started advertising.
-    pub(super) count: u64,
+    pub(super) split_brain_count: u64,
     pub(super) last_advert_at: Option<Mono>,
 }
 
@@ -100,42 +99,47 @@ impl Group {
             .and_then(|interface| Segment::open(&vip, interface, directors));
         let source = segment
             .as_ref()
-            .map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |segment| segment.interface.source);
-        let Vrrp { coexist, priority: leased_priority, version, advert_interval, .. } = vip.vrrp;
-        let mut coexist = Coexist::new(coexist, leased_priority, version, advert_interval, source);
+            .map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |segment| segment.interface.advert_source);
+        let Vrrp { coexist, priority: leased_advert_priority, version, advert_interval, .. } =
+            vip.vrrp;
+        let mut vrrp_coexistence =
+            Coexist::new(coexist, leased_advert_priority, version, advert_interval, source);
         if vip.probed().is_empty() {
-            coexist.listen_first(now);
+            vrrp_coexistence.listen_first(now);
         }
         let mut group = Self {
             listening_until: now.after(advert_interval * 6 / 5),
             last_advert_at: now,
             is_down: node_config.down_groups.contains(&vip.name),
-            fallback: Fallback::new(node_config.for_group(&vip, segment.as_ref().ok()), now),
+            no_quorum_fallback: Fallback::new(
+                node_config.fallback_config_for_group(&vip, segment.as_ref().ok()),
+                now,
+            ),
             vip,
             segment,
-            coexist,
-            schedule: None,
-            armed_filter: None,
+            vrrp_coexistence,
+            send_schedule: None,
+            filter_registration: None,
             pending_announcement: None,
             logged_foreign_masters: BTreeSet::new(),
-            local_conflict: None,
+            local_conflict_address: None,
             leased_since: None,
             learned_member_sources: BTreeSet::new(),
-            mismatches: Mismatches::default(),
+            advert_mismatches: Mismatches::default(),
             last_foreign_claim: None,
-            last_error: None,
-            leased_priority,
-            stance: TakeoverPolicy::default(),
+            last_send_error: None,
+            leased_advert_priority,
+            takeover_policy: TakeoverPolicy::default(),
             last_member_advert_at: None,
             unrelated_router: None,
             other_masters: OtherMasters::default(),
-            conflicts: AddressConflicts::default(),
+            address_conflicts: AddressConflicts::default(),
             conflict_recheck_at: now,
-            address_error: None,
+            address_refresh_error: None,
         };
         group.apply_takeover_policy(node_config, now);
         let _ = group
-            .fallback
+            .no_quorum_fallback
             .step(now, no_quorum_fallback::Input::Fit(node_config.is_eligible && !group.is_down));
         group
     }
@@ -149,21 +153,25 @@ impl Group {
     ) {
         self.update_advert_destinations(directors, None);
         self.listening_until = now.after(self.vip.vrrp.advert_interval * 6 / 5);
-        self.fallback =
-            Fallback::new(node_config.for_group(&self.vip, self.segment.as_ref().ok()), now);
+        self.no_quorum_fallback = Fallback::new(
+            node_config.fallback_config_for_group(&self.vip, self.segment.as_ref().ok()),
+            now,
+        );
         self.is_down = node_config.down_groups.contains(&self.vip.name);
         self.apply_takeover_policy(node_config, now);
         let _ = self
-            .fallback
+            .no_quorum_fallback
             .step(now, no_quorum_fallback::Input::Fit(node_config.is_eligible && !self.is_down));
     }
 
     pub(super) fn apply_takeover_policy(&mut self, node_config: &NodeFallbackConfig, now: Mono) {
-        self.leased_priority =
-            node_config.lowered_priority(&self.vip).unwrap_or(self.vip.vrrp.priority);
-        self.coexist.set_priority(self.leased_priority);
-        self.stance = node_config.takeover_policy_for(&self.vip);
-        let _ = self.fallback.step(now, no_quorum_fallback::Input::Stance(self.stance));
+        self.leased_advert_priority =
+            node_config.penalized_advert_priority(&self.vip).unwrap_or(self.vip.vrrp.priority);
+        self.vrrp_coexistence.set_priority(self.leased_advert_priority);
+        self.takeover_policy = node_config.takeover_policy_for(&self.vip);
+        let _ = self
+            .no_quorum_fallback
+            .step(now, no_quorum_fallback::Input::Stance(self.takeover_policy));
     }
 
     /// Updates the destinations of unicast adverts from the directors' current addresses.
@@ -174,10 +182,13 @@ impl Group {
     ) {
         let Ok(segment) = &mut self.segment else { return };
         segment.encode_adverts(&self.vip, directors);
-        if self.schedule.is_some()
+        if self.send_schedule.is_some()
             && let Some(guard) = guard
         {
-            guard.register_adverts(&self.vip.name, segment.priority_zero_adverts(&self.vip));
+            guard.register_priority_zero_adverts(
+                &self.vip.name,
+                segment.priority_zero_adverts(&self.vip),
+            );
         }
     }
 
@@ -199,8 +210,8 @@ impl Group {
         self.segment.as_ref().ok().map(|segment| segment.interface.index)
     }
 
-    pub(crate) fn armed_filter(&self) -> Option<&ArmedFilter> {
-        self.armed_filter.as_ref()
+    pub(crate) fn filter_registration(&self) -> Option<&FilterRegistration> {
+        self.filter_registration.as_ref()
     }
 
     pub(crate) fn socket_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -212,23 +223,23 @@ impl Group {
 
     /// Whether this node has the lease and is probing the addresses before it claims them.
     pub(crate) fn is_probing_with_lease(&self) -> bool {
-        self.coexist.state() == State::Checking
+        self.vrrp_coexistence.state() == State::Checking
     }
 
     /// Whether the claim is still probing or has initial announcements left to send.
     pub(crate) fn is_claim_in_progress(&self) -> bool {
         let due = self
-            .schedule
+            .send_schedule
             .as_ref()
             .is_some_and(|schedule| schedule.next_burst_announcement_at().is_some());
         due || self.pending_announcement.is_some() || self.is_probing_with_lease()
     }
 
     pub(crate) fn is_claimed(&self) -> bool {
-        self.schedule.is_some()
+        self.send_schedule.is_some()
     }
 
-    /// Whether a holder's adverts should arrive here but do not. Unicast adverts may use another interface.
+    /// Whether the holder's multicast adverts are expected on this interface, but none has arrived recently.
     pub(super) fn is_missing_adverts(&self, now: Mono) -> bool {
         // `rp_filter` drops packets that arrive on an interface without an address.
         let numbered = self.segment.as_ref().is_ok_and(|it| it.interface.netmask.is_some());
@@ -242,39 +253,44 @@ impl Group {
     }
 
     pub(crate) fn is_held_without_lease(&self) -> bool {
-        self.fallback.is_master()
+        self.no_quorum_fallback.is_master()
     }
 
     /// Whether this node is probing the addresses before it takes them over without a lease.
     pub(crate) fn is_probing_without_lease(&self) -> bool {
-        matches!(self.fallback.state(), no_quorum_fallback::State::Probing { .. })
+        matches!(self.no_quorum_fallback.state(), no_quorum_fallback::State::Probing { .. })
     }
 
-    /// Whether another member may hold without a lease: its adverts arrive, or the listening period is not over.
+    /// Whether another member may hold the VIPs without a lease: its adverts arrive, or it is too early to rule that
+    /// out.
     pub(crate) fn may_have_other_unleased_holder(&self, now: Mono) -> bool {
         let is_still_listening =
-            self.fallback.config().policy != Policy::Strict && now < self.listening_until;
-        is_still_listening || self.coexist.foreign(now).is_some_and(|foreign| foreign.member)
+            self.no_quorum_fallback.config().policy != Policy::Strict && now < self.listening_until;
+        is_still_listening
+            || self.vrrp_coexistence.foreign(now).is_some_and(|foreign| foreign.member)
     }
 
     pub(super) fn conflict_recheck_deadline(&self) -> Option<Mono> {
-        (self.is_claimed() && self.conflicts.suspects().next().is_some())
+        (self.is_claimed() && self.address_conflicts.suspects().next().is_some())
             .then_some(self.conflict_recheck_at)
     }
 
-    pub(crate) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn next_timer_deadline(&self) -> Option<Mono> {
         let announcing = self.pending_announcement.map(|pending| pending.due_at);
         let emission =
-            self.schedule.as_ref().map(|schedule| schedule.deadline(announcing.is_some()));
+            self.send_schedule.as_ref().map(|schedule| schedule.deadline(announcing.is_some()));
         let announcing = announcing.filter(|_| emission.is_some());
-        let timers =
-            [self.coexist.deadline(), self.fallback.deadline(), self.conflict_recheck_deadline()];
+        let timers = [
+            self.vrrp_coexistence.deadline(),
+            self.no_quorum_fallback.deadline(),
+            self.conflict_recheck_deadline(),
+        ];
         [emission, announcing].into_iter().chain(timers).flatten().min()
     }
 
     /// Makes the address refresh, an advert and the announcements due immediately, if the group is claimed.
     pub(crate) fn reassert_claim(&mut self, now: Mono) {
-        if let Some(schedule) = &mut self.schedule {
+        if let Some(schedule) = &mut self.send_schedule {
             schedule.restart(now);
         }
     }

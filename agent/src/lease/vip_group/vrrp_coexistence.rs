@@ -12,47 +12,48 @@ impl Group {
     /// director can hold without a lease.
     pub(crate) fn on_lease_acquired(&mut self, alone: bool, context: &mut GroupContext<'_>) {
         let now = context.clock.now();
-        let was_held_without_lease = self.fallback.is_master();
+        let was_held_without_lease = self.no_quorum_fallback.is_master();
         if was_held_without_lease {
-            self.coexist.mark_already_active();
+            self.vrrp_coexistence.mark_already_active();
         }
-        let _ = self.fallback.step(now, no_quorum_fallback::Input::Lease);
+        let _ = self.no_quorum_fallback.step(now, no_quorum_fallback::Input::Lease);
         self.leased_since = self.leased_since.or(Some(now));
-        if self.local_conflict.is_some() && !self.is_claimed() {
+        if self.local_conflict_address.is_some() && !self.is_claimed() {
             // Force a check. A probe cannot find a local program, so `probe_addresses` reports it directly.
-            self.coexist.require_probes();
+            self.vrrp_coexistence.require_probes();
         }
         if let Ok(segment) = &mut self.segment {
-            segment.set_priority(&self.vip, self.leased_priority);
+            segment.set_advert_priority(&self.vip, self.leased_advert_priority);
         }
         // Under `vrrp-fallback`, a member may acknowledge heartbeats and still hold the group.
-        let may_be_contested = self.fallback.config().policy == no_quorum_fallback::Policy::Vrrp;
+        let may_be_contested =
+            self.no_quorum_fallback.config().policy == no_quorum_fallback::Policy::Vrrp;
         if may_be_contested {
-            self.coexist.require_probes();
+            self.vrrp_coexistence.require_probes();
         }
         let alone = alone
             && !(may_be_contested
-                && self.coexist.foreign(now).is_some_and(|foreign| foreign.member));
-        let effect = self.coexist.step(now, Input::Acquired { alone });
-        if self.is_claimed() && self.coexist.state() != State::Active {
+                && self.vrrp_coexistence.foreign(now).is_some_and(|foreign| foreign.member));
+        let effect = self.vrrp_coexistence.step(now, Input::Acquired { alone });
+        if self.is_claimed() && self.vrrp_coexistence.state() != State::Active {
             self.release_vips(context);
         }
         self.perform_coexist_effect(effect, context);
-        let foreign = self.coexist.foreign(now).is_some_and(|foreign| !foreign.member);
-        if foreign && matches!(self.coexist.state(), State::Yielding | State::Contesting) {
-            let state = self.coexist.state().name();
+        let foreign = self.vrrp_coexistence.foreign(now).is_some_and(|foreign| !foreign.member);
+        if foreign && matches!(self.vrrp_coexistence.state(), State::Yielding | State::Contesting) {
+            let state = self.vrrp_coexistence.state().name();
             tracing::warn!(vip = %self.vip.name, state, "an external VRRP master is active; keeping the lease but not claiming the VIPs");
         }
     }
 
-    /// Handles an expired lease that may still be renewed. A foreign backup may take the addresses meanwhile; after the
-    /// renewal it is handled as at any claim.
+    /// Handles an expired lease that may still be renewed. A VRRP backup outside the fleet may take the VIPs meanwhile;
+    /// after a renewal it is treated like any foreign master.
     pub(crate) fn on_lease_lapsed(&mut self, context: &mut GroupContext<'_>) {
         let now = context.clock.now();
-        let has_foreign_master = self.is_claimed() && self.coexist.foreign(now).is_some();
-        let _ = self.coexist.step(now, Input::Lost);
+        let has_foreign_master = self.is_claimed() && self.vrrp_coexistence.foreign(now).is_some();
+        let _ = self.vrrp_coexistence.step(now, Input::Lost);
         if has_foreign_master {
-            self.coexist.mark_already_active();
+            self.vrrp_coexistence.mark_already_active();
         }
     }
 
@@ -64,11 +65,11 @@ impl Group {
         {
             tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
         }
-        self.release(context);
+        self.release_after_lease_end(context);
     }
 
-    pub(crate) fn release(&mut self, context: &mut GroupContext<'_>) {
-        let _ = self.coexist.step(context.clock.now(), Input::Lost);
+    pub(crate) fn release_after_lease_end(&mut self, context: &mut GroupContext<'_>) {
+        let _ = self.vrrp_coexistence.step(context.clock.now(), Input::Lost);
         self.leased_since = None;
         self.release_vips(context);
     }
@@ -87,7 +88,7 @@ impl Group {
                 "received a VRRP advert from outside the fleet"
             );
         }
-        let effect = self.coexist.step(context.clock.now(), Input::Heard(foreign));
+        let effect = self.vrrp_coexistence.step(context.clock.now(), Input::Heard(foreign));
         self.perform_coexist_effect(effect, context);
     }
 
@@ -100,7 +101,11 @@ impl Group {
             None => {}
             Some(Effect::Claim) => self.claim_vips(context),
             Some(Effect::Silence) => {
-                if self.coexist.foreign(context.clock.now()).is_some_and(|foreign| foreign.member) {
+                if self
+                    .vrrp_coexistence
+                    .foreign(context.clock.now())
+                    .is_some_and(|foreign| foreign.member)
+                {
                     tracing::warn!(vip = %self.vip.name, "preempted by a healthier director");
                 } else {
                     let message =
@@ -111,22 +116,24 @@ impl Group {
             }
             Some(Effect::Reassert) => {
                 self.reassert_claim(context.clock.now());
-                self.emit_due(context);
+                self.perform_due_actions(context);
             }
             Some(Effect::Ask { advert }) => self.probe_addresses(advert, context),
         }
     }
 
-    /// Probes the advertised addresses, of which a foreign master has all or none. Optionally sends an advert first.
+    /// Probes the advertised VIPs with ARP or NDP to detect a foreign master. If `with_advert`, sends an advert first.
     fn probe_addresses(&mut self, with_advert: bool, context: &mut GroupContext<'_>) {
-        if self.local_conflict.is_some() {
+        if self.local_conflict_address.is_some() {
             self.last_foreign_claim = None;
-            let effect = self.coexist.step(context.clock.now(), Input::Sighted);
+            let effect = self.vrrp_coexistence.step(context.clock.now(), Input::Sighted);
             debug_assert_eq!(effect, None, "who asks has claimed nothing");
             return;
         }
         let Ok(segment) = &self.segment else { return };
-        if with_advert && context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
+        if with_advert
+            && context.may_emit(&self.no_quorum_fallback, self.filter_registration.as_ref())
+        {
             match segment.send_advert() {
                 Ok(()) => context.counters.adverts_sent.add(),
                 Err(error) => {
@@ -134,12 +141,12 @@ impl Group {
                 }
             }
         }
-        self.conflicts.record_probe();
+        self.address_conflicts.record_probe_round();
         for address in self.vip.probed() {
-            if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
+            if !context.may_emit(&self.no_quorum_fallback, self.filter_registration.as_ref()) {
                 return;
             }
-            if let Err(error) = segment.send_probe(*address) {
+            if let Err(error) = segment.send_address_probe(*address) {
                 tracing::debug!(vip = %self.vip.name, %address, %error, "cannot send an ARP or NDP probe");
             }
         }

@@ -18,10 +18,14 @@ pub(super) const UNRELATED_ROUTER_WARNING: &str =
     "it shares the VRID but none of the addresses, and is ignored";
 
 impl Group {
-    /// Returns the member that advertises below the group's configured priority, if any.
-    pub(super) fn rival(&self, now: Mono) -> Option<Rival> {
-        let member = self.coexist.foreign(now).filter(|foreign| foreign.member)?;
-        Some(Rival::classify(member.priority, self.vip.vrrp.priority, self.coexist.outranked(now)))
+    /// Compares this node with another member that advertises below the group's configured priority, if there is one.
+    pub(super) fn classify_rival_member(&self, now: Mono) -> Option<Rival> {
+        let member = self.vrrp_coexistence.foreign(now).filter(|foreign| foreign.member)?;
+        Some(Rival::classify(
+            member.priority,
+            self.vip.vrrp.priority,
+            self.vrrp_coexistence.outranked(now),
+        ))
     }
 
     pub(crate) fn unclaimable_reason(&self) -> Option<String> {
@@ -31,10 +35,10 @@ impl Group {
 
     pub(crate) fn add_to_status(&self, now: Mono, gates: &FilterManager, status: &mut LeaseStatus) {
         if let Some(ifindex) = self.ifindex() {
-            let fault = gates.fault(ifindex);
+            let fault = gates.interface_fault(ifindex);
             // A group is not armed if it was claimed before the filter was attached, or if the filter is full.
             let is_filtered =
-                fault.is_none() && (self.armed_filter.is_some() || !self.is_claimed());
+                fault.is_none() && (self.filter_registration.is_some() || !self.is_claimed());
             if is_filtered {
                 status.gated.insert(self.vip.name.clone());
             } else {
@@ -49,23 +53,23 @@ impl Group {
         }
         status.faults.extend(self.segment.as_ref().err().cloned());
         status.faults.extend(self.local_conflict_warning());
-        let error = self.last_error.as_ref().filter(|_| self.is_claimed());
+        let error = self.last_send_error.as_ref().filter(|_| self.is_claimed());
         status.faults.extend(error.map(|error| format!("vips/{}: {error}", self.vip.name)));
-        status.faults.extend(self.mismatches.warnings(now, &self.vip.name));
+        status.faults.extend(self.advert_mismatches.warnings(now, &self.vip.name));
         status.faults.extend(self.advert_warnings(now));
         self.add_fallback_to_status(now, status);
         let claim = match (self.is_claimed(), self.is_probing_with_lease()) {
-            (true, _) => Claim::Held(self.other_masters.count),
+            (true, _) => Claim::Held(self.other_masters.split_brain_count),
             (false, true) => Claim::Pending,
             (false, false) => Claim::Released,
         };
         status.claims.insert(self.vip.name.clone(), claim);
         status
             .blocked
-            .extend(self.blocked_reason(now).map(|reason| (self.vip.name.clone(), reason)));
-        status.local_conflicts.extend(self.local_conflict.map(|_| self.vip.name.clone()));
-        status.rival = status.rival.max(self.rival(now));
-        status.yielding |= self.coexist.state() == State::Yielding;
+            .extend(self.claim_blocked_reason(now).map(|reason| (self.vip.name.clone(), reason)));
+        status.local_conflicts.extend(self.local_conflict_address.map(|_| self.vip.name.clone()));
+        status.rival = status.rival.max(self.classify_rival_member(now));
+        status.yielding |= self.vrrp_coexistence.state() == State::Yielding;
         status.hears_member |=
             self.last_member_advert_at.is_some_and(|at| self.is_advert_recent(now, at));
         if let Some(UnrelatedRouter { source, priority, .. }) =
@@ -81,13 +85,14 @@ impl Group {
                 misfit: mismatch,
             });
         }
-        if let Some(foreign) = self.coexist.foreign(now).filter(|foreign| !foreign.member) {
+        if let Some(foreign) = self.vrrp_coexistence.foreign(now).filter(|foreign| !foreign.member)
+        {
             status.foreign.push(Foreign {
                 vip: self.vip.name.clone(),
                 source: foreign.source,
                 priority: foreign.priority,
-                yielding: self.coexist.state() == State::Yielding,
-                misfit: self.mismatches.description_for(foreign.source).map(str::to_owned),
+                yielding: self.vrrp_coexistence.state() == State::Yielding,
+                misfit: self.advert_mismatches.description_for(foreign.source).map(str::to_owned),
             });
         }
         if self.is_claimed() {
@@ -95,21 +100,24 @@ impl Group {
                 self.segment.as_ref().is_ok_and(|segment| segment.responder.is_some());
             let served_vips =
                 if has_responder { &mut status.answering } else { &mut status.attached };
-            served_vips
-                .extend(self.vip.addresses.iter().filter(|it| !self.conflicts.contains(**it)));
+            served_vips.extend(
+                self.vip.addresses.iter().filter(|it| !self.address_conflicts.contains(**it)),
+            );
             status.unserved_addresses.extend(
                 self.unserved_address_reason().map(|reason| (self.vip.name.clone(), reason)),
             );
         }
     }
 
-    fn blocked_reason(&self, now: Mono) -> Option<String> {
-        let is_waiting = !matches!(self.coexist.state(), State::NoLease | State::Active);
-        (is_waiting && self.coexist.foreign(now).is_none()).then(|| match self.last_foreign_claim {
-            Some(ForeignClaim { address, mac }) => {
-                format!("{} answers ARP or NDP for {address}", DisplayMac(mac))
+    fn claim_blocked_reason(&self, now: Mono) -> Option<String> {
+        let is_waiting = !matches!(self.vrrp_coexistence.state(), State::NoLease | State::Active);
+        (is_waiting && self.vrrp_coexistence.foreign(now).is_none()).then(|| {
+            match self.last_foreign_claim {
+                Some(ForeignClaim { address, mac }) => {
+                    format!("{} answers ARP or NDP for {address}", DisplayMac(mac))
+                }
+                None => "it is checking for another master".to_owned(),
             }
-            None => "it is checking for another master".to_owned(),
         })
     }
 
@@ -124,22 +132,23 @@ impl Group {
                 "vips/{group}: unicast VRRP adverts have no recipient: no other director has an address in the same address family, and `unicast_peers` is empty"
             ));
         }
-        if let Some(claim) = self.last_foreign_claim.filter(|_| self.coexist.is_occupied()) {
+        if let Some(claim) = self.last_foreign_claim.filter(|_| self.vrrp_coexistence.is_occupied())
+        {
             let ForeignClaim { address, mac } = claim;
             lines.push(format!(
                 "vips/{group}: {} answers ARP or NDP for {address} but sends no VRRP adverts; not claiming the VIPs until it stops answering",
                 DisplayMac(mac)
             ));
         }
-        if self.coexist.state() == State::Contesting {
+        if self.vrrp_coexistence.state() == State::Contesting {
             lines.push(format!(
                 "vips/{group}: taking over from an external VRRP master: sending adverts, but not claiming the VIPs until it steps down"
             ));
         }
-        if let Some(source) = self.coexist.unyielding_master()
-            && self.coexist.foreign(now).is_some_and(|foreign| foreign.source == source)
+        if let Some(source) = self.vrrp_coexistence.unyielding_master()
+            && self.vrrp_coexistence.foreign(now).is_some_and(|foreign| foreign.source == source)
         {
-            let reason = self.mismatches.description_for(source).unwrap_or(
+            let reason = self.advert_mismatches.description_for(source).unwrap_or(
                 "its VRRP settings seem to match this group's; check the log on that machine",
             );
             lines.push(format!(
@@ -151,17 +160,17 @@ impl Group {
 
     /// Adds the no-quorum state to `status`, with a warning if a takeover depends on the arbiters.
     fn add_fallback_to_status(&self, now: Mono, status: &mut LeaseStatus) {
-        let unleased = match self.fallback.state() {
+        let unleased = match self.no_quorum_fallback.state() {
             no_quorum_fallback::State::Master { sticky: true } => Some(Unleased::Sticky),
             no_quorum_fallback::State::Master { sticky: false } => Some(Unleased::Vrrp),
             no_quorum_fallback::State::Idle | no_quorum_fallback::State::Probing { .. } => None,
         };
         status.unleased = status.unleased.max(unleased);
-        let awaits_takeover =
-            self.fallback.config().policy == Policy::Vrrp && self.fallback.is_quorum_lost(now);
+        let awaits_takeover = self.no_quorum_fallback.config().policy == Policy::Vrrp
+            && self.no_quorum_fallback.is_quorum_lost(now);
         if let Ok(segment) = &self.segment
             && awaits_takeover
-            && !self.stance.gateway_optional
+            && !self.takeover_policy.gateway_optional
             && unleased.is_none()
             && !self.is_claimed()
             && !segment.interface.arbiters.is_empty()

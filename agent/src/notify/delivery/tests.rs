@@ -130,7 +130,7 @@ async fn each_webhook_gets_all_events_even_if_another_fails() {
 }
 
 #[tokio::test]
-async fn rejected_message_is_shortened_or_dropped_without_blocking_later_ones() {
+async fn rejected_message_does_not_block_later_messages() {
     let (url, posts) = start_webhook_server().await;
     let name = |path: &str| format!("{url}/{path}");
     let hook = |path| Webhook {

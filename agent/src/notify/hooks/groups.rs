@@ -16,14 +16,14 @@ use super::{Hooks, SHUTDOWN_TIMEOUT};
 use crate::config::{Config, NotifyScript};
 use crate::scripts::Runner;
 
-/// Subject under which VIP group scripts are listed in `NotifyResults::failing`.
+/// Subject under which VIP group scripts are listed in `NotifyResults::current_failures`.
 const GROUP_SCRIPT_SUBJECT: &str = "";
 
 #[derive(Default)]
 struct Group {
     state_machine: GroupScripts,
-    priority: u8,
-    runs: BTreeMap<u64, AbortHandle>,
+    vrrp_priority: u8,
+    abort_handles_by_run_id: BTreeMap<u64, AbortHandle>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,53 +34,55 @@ enum Phase {
     Stopped,
 }
 
-struct Driver {
+struct GroupScriptDriver {
     hooks: Hooks,
     inputs: Inputs,
     groups: BTreeMap<String, Group>,
     /// Running scripts. Each task returns its group name, run ID and result.
-    runs: JoinSet<(String, u64, Result<(), String>)>,
+    running_scripts: JoinSet<(String, u64, Result<(), String>)>,
 }
 
-/// Runs until `shutdown` is cancelled. Once `stopping` is set, scripts get only `STOP`, as under keepalived.
+/// Runs VIP group scripts until `shutdown` is cancelled. With `stopping` set they get only `STOP`, as in keepalived.
 pub(super) async fn run(
     hooks: Hooks,
     stopping: watch::Receiver<bool>,
     shutdown: CancellationToken,
 ) {
-    let mut driver = Driver {
+    let mut driver = GroupScriptDriver {
         inputs: Inputs::new(&hooks),
         hooks,
         groups: BTreeMap::new(),
-        runs: JoinSet::new(),
+        running_scripts: JoinSet::new(),
     };
     shutdown.run_until_cancelled(driver.drive_scripts(stopping)).await;
     driver.inputs.wait_for_routes_removed().await;
-    driver.runs.abort_all();
-    driver.step(Phase::Stopped);
-    let _timed_out =
-        timeout(SHUTDOWN_TIMEOUT, async { while driver.runs.join_next().await.is_some() {} }).await;
+    driver.running_scripts.abort_all();
+    driver.start_and_kill_scripts(Phase::Stopped);
+    let _timed_out = timeout(SHUTDOWN_TIMEOUT, async {
+        while driver.running_scripts.join_next().await.is_some() {}
+    })
+    .await;
 }
 
-impl Driver {
+impl GroupScriptDriver {
     async fn drive_scripts(&mut self, mut stopping: watch::Receiver<bool>) {
         drop(self.inputs.config.wait_for(|config| !config.notify_scripts.is_empty()).await);
-        self.step(Phase::Suppressed);
-        self.inputs.wait_for_startup().await;
+        self.start_and_kill_scripts(Phase::Suppressed);
+        self.inputs.wait_for_initial_eligibility().await;
         loop {
             let phase = if *stopping.borrow() { Phase::Suppressed } else { Phase::Running };
-            self.step(phase);
+            self.start_and_kill_scripts(phase);
             let deadline =
                 self.groups.values().filter_map(|group| group.state_machine.deadline()).min();
             tokio::select! {
-                () = self.inputs.changed() => {}
+                () = self.inputs.wait_for_change() => {}
                 Ok(()) = stopping.changed() => {}
                 () = sleep(deadline.map_or(Duration::MAX, |at| at.remaining(raw_now()))) => {}
-                Some(ended) = self.runs.join_next() => {
+                Some(ended) = self.running_scripts.join_next() => {
                     if let Ok((name, run_id, result)) = ended
                         && let Some(group) = self.groups.get_mut(&name)
                     {
-                        group.runs.remove(&run_id);
+                        group.abort_handles_by_run_id.remove(&run_id);
                         group.state_machine.finished(raw_now(), run_id, result);
                     }
                 }
@@ -88,13 +90,13 @@ impl Driver {
         }
     }
 
-    fn step(&mut self, phase: Phase) {
+    fn start_and_kill_scripts(&mut self, phase: Phase) {
         let config = Arc::clone(&self.inputs.config.borrow());
         let priorities: BTreeMap<String, u8> = self.hooks.read_director_state(|state| {
             state.document().held().map(|vip| (vip.name.clone(), vip.vrrp.priority)).collect()
         });
         for (name, priority) in &priorities {
-            self.groups.entry(name.clone()).or_default().priority = *priority;
+            self.groups.entry(name.clone()).or_default().vrrp_priority = *priority;
         }
         let mut triggers = triggers_by_group(&config);
         for (name, group) in &mut self.groups {
@@ -109,23 +111,32 @@ impl Driver {
             };
             let observation = Observation {
                 state,
-                leased: self.inputs.is_leased(),
+                leased: self.inputs.has_lease(),
                 scripts: &triggers.remove(name.as_str()).unwrap_or_default(),
                 wait: if phase == Phase::Stopped { Duration::ZERO } else { config.notify_wait },
             };
             for action in group.state_machine.step(raw_now(), observation) {
                 match action {
                     Action::Kill(run_id) => {
-                        group.runs.remove(&run_id).iter().for_each(AbortHandle::abort);
+                        group
+                            .abort_handles_by_run_id
+                            .remove(&run_id)
+                            .iter()
+                            .for_each(AbortHandle::abort);
                     }
                     Action::Start(run_id, script, group_state) => {
                         let (name, result) = (
                             name.clone(),
-                            run_script(self.hooks.clone(), script, group_state, group.priority),
+                            run_script(
+                                self.hooks.clone(),
+                                script,
+                                group_state,
+                                group.vrrp_priority,
+                            ),
                         );
-                        group.runs.insert(
+                        group.abort_handles_by_run_id.insert(
                             run_id,
-                            self.runs.spawn(async move { (name, run_id, result.await) }),
+                            self.running_scripts.spawn(async move { (name, run_id, result.await) }),
                         );
                     }
                 }
@@ -137,16 +148,16 @@ impl Driver {
 
     fn publish_results(&self, config: &Config) {
         let mut penalties = BTreeMap::new();
-        self.hooks.results.send_modify(|results| {
-            results.failing.retain(|(_, subject), _| subject != GROUP_SCRIPT_SUBJECT);
-            (results.unconfirmed, results.failed_repeat) = (BTreeMap::new(), None);
+        self.hooks.script_results.send_modify(|results| {
+            results.current_failures.retain(|(_, subject), _| subject != GROUP_SCRIPT_SUBJECT);
+            (results.awaiting_first_success, results.rerun_error) = (BTreeMap::new(), None);
             for (name, script) in &config.notify_scripts {
                 let Some(group) = script.vip() else { continue };
                 let state =
                     self.groups.get(group).and_then(|it| it.state_machine.scripts().get(name));
                 let (key, state) =
                     (format!("notify.script.{name}"), state.cloned().unwrap_or_default());
-                results.failing.extend(
+                results.current_failures.extend(
                     state
                         .failure
                         .clone()
@@ -156,17 +167,17 @@ impl Driver {
                 match (script.ensure, state.succeeded) {
                     (None, _) => {}
                     (Some(_), true) => {
-                        results.failed_repeat = state.failure.or(results.failed_repeat.take());
+                        results.rerun_error = state.failure.or(results.rerun_error.take());
                     }
                     (Some(_), false) => {
                         let reason =
                             state.failure.unwrap_or_else(|| format!("{key} has not succeeded yet"));
-                        results.unconfirmed.insert(group.to_owned(), reason);
+                        results.awaiting_first_success.insert(group.to_owned(), reason);
                     }
                 }
             }
         });
-        self.hooks.tracked.send_if_modified(|tracked| tracked.set_failing_scripts(penalties));
+        self.hooks.tracked_items.send_if_modified(|tracked| tracked.set_failing_scripts(penalties));
     }
 }
 

@@ -25,8 +25,8 @@ pub(super) struct Inputs {
     pub(super) state: watch::Receiver<Applied>,
     groups_with_routes: watch::Receiver<BTreeSet<String>>,
     lease_status: watch::Receiver<LeaseStatus>,
-    report: watch::Receiver<NodeReport>,
-    tracked: watch::Receiver<Tracked>,
+    node_report: watch::Receiver<NodeReport>,
+    tracked_items: watch::Receiver<Tracked>,
 }
 
 impl Inputs {
@@ -36,34 +36,34 @@ impl Inputs {
             state: hooks.fleet.serving.subscribe(),
             groups_with_routes: hooks.groups_with_routes.subscribe(),
             lease_status: hooks.fleet.lease.outlook.clone(),
-            report: hooks.report.clone(),
-            tracked: hooks.tracked.subscribe(),
+            node_report: hooks.node_report.clone(),
+            tracked_items: hooks.tracked_items.subscribe(),
         }
     }
 
     /// Waits for the node's initial eligibility. Until the kernel state has been read, an eligible node appears
     /// ineligible.
-    pub(super) async fn wait_for_startup(&mut self) {
-        drop(self.tracked.wait_for(|tracked| !tracked.has_pending_mandatory_item()).await);
-        if self.tracked.borrow().fault().is_none() {
+    pub(super) async fn wait_for_initial_eligibility(&mut self) {
+        drop(self.tracked_items.wait_for(|tracked| !tracked.has_pending_mandatory_item()).await);
+        if self.tracked_items.borrow().fault().is_none() {
             drop(
                 timeout(
                     STARTUP_TIMEOUT,
-                    self.report.wait_for(|report| report.ineligible.is_none()),
+                    self.node_report.wait_for(|report| report.ineligible.is_none()),
                 )
                 .await,
             );
         }
     }
 
-    pub(super) async fn changed(&mut self) {
+    pub(super) async fn wait_for_change(&mut self) {
         tokio::select! {
             Ok(()) = self.config.changed() => {}
             Ok(()) = self.state.changed() => {}
             Ok(()) = self.groups_with_routes.changed() => {}
             Ok(()) = self.lease_status.changed() => {}
-            Ok(()) = self.report.changed() => {}
-            Ok(()) = self.tracked.changed() => {}
+            Ok(()) = self.node_report.changed() => {}
+            Ok(()) = self.tracked_items.changed() => {}
             else => std::future::pending().await,
         }
     }
@@ -72,8 +72,8 @@ impl Inputs {
     /// it.
     pub(super) fn claim_and_eligibility(&self, group: &str) -> (Claim, bool) {
         let claim = self.lease_status.borrow().claims.get(group).copied();
-        let tracking_passes = self.tracked.borrow().fault().is_none();
-        let (installed, report) = (self.has_routes(group), self.report.borrow());
+        let tracking_passes = self.tracked_items.borrow().fault().is_none();
+        let (installed, report) = (self.has_routes(group), self.node_report.borrow());
         let is_unclaimable = report.unclaimable.contains_key(group);
         let claim = match claim {
             // A group without carrier stays claimed while the holder has others.
@@ -88,7 +88,7 @@ impl Inputs {
         self.groups_with_routes.borrow().contains(group)
     }
 
-    pub(super) fn is_leased(&self) -> bool {
+    pub(super) fn has_lease(&self) -> bool {
         self.lease_status.borrow().unleased.is_none()
     }
 
@@ -120,7 +120,7 @@ impl Hooks {
     /// Returns `track.priority` adjusted by the weights of tracked items.
     pub(super) fn effective_priority(&self) -> Option<u8> {
         let configured = self.config.borrow().track.priority;
-        self.tracked.borrow().score(configured).effective()?.try_into().ok()
+        self.tracked_items.borrow().score(configured).effective()?.try_into().ok()
     }
 
     /// Logs a script's result and counts a failure. Adds the script's name to the error.
@@ -136,7 +136,7 @@ impl Hooks {
         };
         tracing::error!(script, call, error, "a notify script failed");
         let message = format!("{script} failed for {call}: {error}");
-        self.results.send_modify(|results| results.count_failure(&message));
+        self.script_results.send_modify(|results| results.count_failure(&message));
         Err(message)
     }
 }

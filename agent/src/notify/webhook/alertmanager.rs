@@ -17,8 +17,13 @@ const ALERT_LIFETIME_MS: u64 = 180_000;
 pub(crate) struct FiringAlerts(BTreeMap<String, Value>);
 
 impl FiringAlerts {
-    /// Returns the `active` alerts, and resolves alerts that are no longer active, even without a recovery event.
-    pub(crate) fn refresh(&mut self, fleet: &str, active: &[Event], now_ms: u64) -> Vec<Value> {
+    /// Returns the alerts to post: all `active` ones, and a resolution for each alert that has stopped firing.
+    pub(crate) fn refresh_alerts(
+        &mut self,
+        fleet: &str,
+        active: &[Event],
+        now_ms: u64,
+    ) -> Vec<Value> {
         let now = json!(text::time(now_ms));
         let firing = events_to_alerts(fleet, active, now_ms)
             .into_iter()

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::alertmanager::events_to_alerts;
 use crate::notify::message::Message;
 
-/// At four bytes per character, this stays below the limits of Teams (28 kB) and `DingTalk` (20 kB).
+/// Maximum chat message length. At four bytes per character, it fits Teams (28 kB) and `DingTalk` (20 kB).
 const MAX_CHAT_CHARS: usize = 4000;
 
 /// Text limit for the retry after a receiver has rejected the full message.

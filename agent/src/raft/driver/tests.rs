@@ -57,7 +57,7 @@ impl TestNode {
         local_id: NodeId,
         network: &Network,
         compaction: Compaction,
-        auto_pass: bool,
+        auto_pass_vote_gate: bool,
     ) -> Self {
         let (input_tx, inputs) = mpsc::channel();
         let transport = InProcessTransport { local_id, network: Arc::clone(network) };
@@ -71,7 +71,7 @@ impl TestNode {
         let lease_thread = std::thread::spawn(move || {
             while let Ok(input) = inputs.recv() {
                 if let Input::Gate(request) = input {
-                    if auto_pass {
+                    if auto_pass_vote_gate {
                         lease_handle.send_directive(Directive::Pass(request.ticket));
                     }
                     // A test that ignores gate requests may have dropped the receiver.
@@ -137,7 +137,7 @@ impl Fleet {
         initial_log::bootstrap(
             &fleet.log_path(NodeId(1)),
             "test",
-            candidate("n1"),
+            join_candidate("n1"),
             JoinTokens::default(),
         )
         .unwrap();
@@ -172,7 +172,7 @@ impl Fleet {
     }
 }
 
-fn candidate(name: &str) -> Candidate {
+fn join_candidate(name: &str) -> Candidate {
     Candidate {
         name: name.to_owned(),
         roles: BTreeSet::from([Role::Director]),
@@ -183,7 +183,7 @@ fn candidate(name: &str) -> Candidate {
 }
 
 fn admit_command(name: &str) -> Command {
-    Command::Admit(candidate(name))
+    Command::Admit(join_candidate(name))
 }
 
 #[tokio::test]
@@ -205,7 +205,7 @@ async fn proposer_reads_its_own_write() {
 }
 
 #[tokio::test]
-async fn joined_node_can_lead_and_old_leader_redirects_proposals() {
+async fn old_leader_redirects_proposals_after_transfer_to_joined_node() {
     let fleet = Fleet::bootstrap();
     let node1 = fleet.start_node(NodeId(1));
     node1.elect().await;
@@ -250,7 +250,7 @@ async fn node_restarted_without_quorum_restores_its_applied_state() {
 }
 
 #[tokio::test]
-async fn long_log_is_compacted_and_joining_node_gets_the_snapshot() {
+async fn joining_node_gets_a_snapshot_when_long_log_was_compacted() {
     let mut fleet = Fleet::bootstrap();
     fleet.compaction = Compaction { max_entries: 20, max_bytes: u64::MAX, trailing_entries: 3 };
     let node1 = fleet.start_node(NodeId(1));
@@ -279,7 +279,7 @@ async fn long_log_is_compacted_and_joining_node_gets_the_snapshot() {
 }
 
 #[tokio::test]
-async fn election_waits_for_vote_gate_and_lease_thread_gets_updates() {
+async fn lease_thread_gates_the_election_and_receives_each_leader_change() {
     let fleet = Fleet::bootstrap();
     let store = RedbStore::open(&fleet.log_path(NodeId(1))).unwrap();
     let node1 = TestNode::start(store, NodeId(1), &fleet.network, Compaction::default(), false);
@@ -311,11 +311,11 @@ async fn election_waits_for_vote_gate_and_lease_thread_gets_updates() {
 }
 
 #[tokio::test]
-async fn a_failed_write_is_retried_and_the_leader_keeps_its_lease() {
+async fn leader_keeps_its_lease_while_a_failed_log_write_is_retried() {
     for fault in [Fault::BeforeWrite, Fault::AtSync] {
         let disk = Disk::default();
         let mut store = MemoryStore::open(&disk);
-        initial_log::bootstrap_in(&mut store, "test", candidate("n1")).unwrap();
+        initial_log::bootstrap_store(&mut store, "test", join_candidate("n1")).unwrap();
         let network = Network::default();
         let node1 = TestNode::start(store, NodeId(1), &network, Compaction::default(), true);
         node1.elect().await;

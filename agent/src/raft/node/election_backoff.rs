@@ -10,11 +10,11 @@ use raft::{Raft, Storage};
 
 use super::inputs_and_effects::TICK_MS;
 
-/// Sequential writes from a campaign to the winner's lease: its own vote, the other votes, its first entry, and that
-/// entry's replication.
+/// Number of sequential disk writes from a campaign to the winner's lease: its own vote, the other votes, its first
+/// entry, and that entry's replication.
 const WRITES_PER_ELECTION: u64 = 4;
 
-/// Maximum wait for a successor. Bounded because a late acknowledgement is not always caused by a slow disk.
+/// Maximum election backoff after a leadership transfer. A late acknowledgement is not always due to a slow disk.
 const MAX_HANDOVER_BACKOFF_TICKS: u64 = 8000 / TICK_MS;
 
 /// Number of recent entries whose append time the leader tracks.
@@ -23,8 +23,7 @@ const MAX_TRACKED_APPENDS: usize = 64;
 /// Election backoff derived from disk write latency. All times are in ticks.
 #[derive(Debug, Default)]
 pub(super) struct ElectionBackoff {
-    /// Latency of this node's last write, and the term after that write.
-    last_write: (u64, u64),
+    last_write_latency_and_term: (u64, u64),
     /// Index and append time of the newest entries.
     append_times: VecDeque<(u64, u64)>,
     /// For each peer: the index and latency of its last acknowledgement of a tracked entry.
@@ -32,7 +31,7 @@ pub(super) struct ElectionBackoff {
     backoff_until: u64,
     /// The term whose election is in progress.
     election_term: u64,
-    successor: Option<u64>,
+    handover_target: Option<u64>,
 }
 
 impl ElectionBackoff {
@@ -41,12 +40,12 @@ impl ElectionBackoff {
     pub(super) fn record_write(&mut self, now: u64, latency: Duration, term: u64) {
         let latency = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX) / TICK_MS;
         let (previous_latency, previous_term) =
-            std::mem::replace(&mut self.last_write, (latency, term));
+            std::mem::replace(&mut self.last_write_latency_and_term, (latency, term));
         if term > previous_term {
             let until = now.saturating_add(latency.min(previous_latency) * WRITES_PER_ELECTION);
             self.backoff_until =
                 if term == self.election_term { self.backoff_until.max(until) } else { until };
-            (self.election_term, self.successor) = (term, None);
+            (self.election_term, self.handover_target) = (term, None);
         }
     }
 
@@ -66,27 +65,27 @@ impl ElectionBackoff {
         }
     }
 
-    /// Starts a backoff for the transfer of `term` to node `to`.
+    /// Starts a backoff because the leader of `term` is transferring leadership to node `to`.
     pub(super) fn record_handover(&mut self, now: u64, term: u64, to: u64) {
         let ack_latency = self.ack_latencies.get(&to).map_or(0, |(_, ack_latency)| *ack_latency);
         self.backoff_until =
             now + (ack_latency * WRITES_PER_ELECTION).min(MAX_HANDOVER_BACKOFF_TICKS);
-        (self.election_term, self.successor) = (term + 1, Some(to));
+        (self.election_term, self.handover_target) = (term + 1, Some(to));
     }
 
     /// Returns whether a campaign by `candidate`, which may be this node, must wait. The backoff ends early when the
     /// new leader commits.
-    pub(super) fn should_delay<S: Storage>(
+    pub(super) fn should_delay_campaign<S: Storage>(
         &self,
         now: u64,
         candidate: u64,
         raft: &Raft<S>,
     ) -> bool {
         let election_decided = raft.term >= self.election_term && raft.commit_to_current_term();
-        let (latency, persisted_term) = self.last_write;
+        let (latency, persisted_term) = self.last_write_latency_and_term;
         let term_write_pending = latency > 0 && raft.term > persisted_term;
         (now < self.backoff_until || term_write_pending)
             && !election_decided
-            && self.successor != Some(candidate)
+            && self.handover_target != Some(candidate)
     }
 }

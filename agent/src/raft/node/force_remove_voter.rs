@@ -13,8 +13,8 @@ use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use super::{Node, NodeEffect, into_store_error};
 use crate::raft::storage::{Batch, LogStore, StoreError};
 
-/// Term increase that exceeds the number of elections that the other node can have held alone, so that no term has two
-/// leaders.
+/// Amount added to the term when a voter is demoted by force. Exceeds the number of elections that this voter can have
+/// held alone, so that no term has two leaders.
 const FORCED_TERM_INCREMENT: u64 = 1000;
 
 impl<S: LogStore> Node<S> {
@@ -39,8 +39,8 @@ impl<S: LogStore> Node<S> {
         self.force_demote(peer)
     }
 
-    /// Like [`Node::exclude`], but also works if one of the pair has given up its vote. An admin must assert that
-    /// `peer` is dead. Entries that `peer` committed alone are lost.
+    /// Makes this node the only voter of a pair, even if one of the two has given up its vote. An admin must assert
+    /// that `peer` is dead. Entries that `peer` committed alone are lost.
     ///
     /// # Errors
     ///
@@ -52,7 +52,7 @@ impl<S: LogStore> Node<S> {
         if let Some(effects) = self.exclude(peer)? {
             return Ok(Some(effects));
         }
-        if self.awaited_directors().contains(&peer) {
+        if self.directors_yet_to_consent().contains(&peer) {
             return self.force_demote(peer);
         }
         // A third node could have been promoted, or have entries that this one lacks.

@@ -32,16 +32,16 @@ pub enum NodeInput {
     },
     /// Start a pre-vote. A sole voter would elect itself at once, so its campaign goes through the vote gate.
     Campaign,
-    /// Perform the step that is parked at the vote gate under this ticket.
+    /// Perform the vote or campaign that is parked at the vote gate under this ticket.
     Pass(u64),
-    /// Discard the step that is parked at the vote gate under this ticket.
+    /// Discard the vote or campaign that is parked at the vote gate under this ticket.
     Drop(u64),
     /// Stop leading or campaigning in `term`. Ignored in any other term.
     StepDown { term: u64 },
     /// Transfer leadership of `term`, and refuse proposals meanwhile. The node steps down in any case: at once if `to`
     /// is not a voter, and otherwise when `to` takes over or after 300 ms.
     HandOver {
-        /// A candidate in this term steps down. In any other term the input is ignored.
+        /// The term to give up. A candidate in this term steps down; in any other term the input is ignored.
         term: u64,
         /// The successor.
         to: NodeId,
@@ -70,7 +70,7 @@ pub enum NodeInput {
 pub enum NodeEffect {
     /// Send a message, which may be lost.
     Send(Message),
-    /// Submit a step to the lease thread's vote gate. Reply with [`NodeInput::Pass`] or [`NodeInput::Drop`].
+    /// Submit a vote or campaign to the vote gate. Reply with [`NodeInput::Pass`] or [`NodeInput::Drop`].
     Gate(GateRequest),
     /// Replace the state machine with a snapshot.
     Restore {

@@ -7,12 +7,13 @@ use raft::{GetEntriesContext, StorageError};
 use super::inputs_and_effects::{Committed, NodeEffect};
 use crate::raft::storage::{LogStore, StoreError};
 
-/// Maximum size of the entries read at once.
-const CHUNK_BYTES: u64 = 1 << 20;
+const REPLAY_CHUNK_BYTES: u64 = 1 << 20;
 
 /// Returns the store's node ID and the effects that restore the state machine up to the stored applied index.
 /// Configuration changes are skipped, because the store has the resulting configuration.
-pub(super) fn replay<S: LogStore>(store: &S) -> Result<(NodeId, Vec<NodeEffect>), StoreError> {
+pub(super) fn replay_stored_log<S: LogStore>(
+    store: &S,
+) -> Result<(NodeId, Vec<NodeEffect>), StoreError> {
     let id = store.id().ok_or_else(|| StoreError::Vacant { path: store.path().to_owned() })?;
     let mut effects = Vec::new();
     let mut next = 1;
@@ -24,7 +25,7 @@ pub(super) fn replay<S: LogStore>(store: &S) -> Result<(NodeId, Vec<NodeEffect>)
     let end = store.applied() + 1;
     while next < end {
         let entries = store
-            .entries(next, end, CHUNK_BYTES, GetEntriesContext::empty(false))
+            .entries(next, end, REPLAY_CHUNK_BYTES, GetEntriesContext::empty(false))
             .map_err(into_store_error)?;
         for entry in entries {
             next = entry.index + 1;

@@ -33,7 +33,7 @@ impl<S: LogStore> Node<S> {
         LogPosition { term: log.last_term(), index: log.last_index() }
     }
 
-    /// Returns the log position to record for the rest of this boot, or `None` if the record must be deleted.
+    /// Returns the last log position if this node may lead alone despite other directors, for the sole-voter record.
     #[must_use]
     pub fn sole_voter_record(&self) -> Option<LogPosition> {
         (self.may_lead_alone && !self.other_directors.is_empty()).then(|| self.position())
@@ -47,7 +47,7 @@ impl<S: LogStore> Node<S> {
         }
     }
 
-    /// Sets `may_lead_alone`. Also clears the last known leader, because following a leader resets that flag.
+    /// Allows this node to elect itself, and clears the last known leader, because following one revokes that right.
     pub(super) fn grant_may_lead_alone(&mut self) {
         (self.may_lead_alone, self.status_key) = (true, None);
         if !self.is_leader() {
@@ -91,7 +91,7 @@ impl<S: LogStore> Node<S> {
     }
 
     /// Returns the directors whose consent this node needs before it campaigns.
-    pub(super) fn awaited_directors(&self) -> BTreeSet<NodeId> {
+    pub(super) fn directors_yet_to_consent(&self) -> BTreeSet<NodeId> {
         if self.is_sole_voter() && !self.may_lead_alone {
             self.other_directors.clone()
         } else {
@@ -99,19 +99,19 @@ impl<S: LogStore> Node<S> {
         }
     }
 
-    /// Includes `promotable`, which raft-rs checks only for campaigns started by its own timer.
+    /// Returns whether this node is a voter (raft-rs checks only on its timer), not stopping, and needs no consent.
     pub(super) fn may_campaign(&self) -> bool {
-        self.raw.raft.promotable() && !self.stopping && self.awaited_directors().is_empty()
+        self.raw.raft.promotable() && !self.stopping && self.directors_yet_to_consent().is_empty()
     }
 
     /// Returns whether `message` would start a forbidden campaign, or elect a node that has missed its own demotion.
-    pub(super) fn should_ignore(&self, message: &Message) -> bool {
+    pub(super) fn should_ignore_message(&self, message: &Message) -> bool {
         let kind = message.msg_type();
         let from_demoted_node = is_vote_request(kind)
             && self.is_sole_voter()
             && LogPosition { term: message.log_term, index: message.index } <= self.position();
         from_demoted_node
             || (kind == MessageType::MsgTimeoutNow
-                && (self.stopping || !self.awaited_directors().is_empty()))
+                && (self.stopping || !self.directors_yet_to_consent().is_empty()))
     }
 }

@@ -10,7 +10,7 @@ use raft::eraftpb::ConfState;
 use super::super::storage::{Disk, FIRST_INDEX, FIRST_TERM, Fault, MemoryStore};
 use super::*;
 
-const NONE: [u64; 0] = [];
+const NO_NODES: [u64; 0] = [];
 
 /// A simulated machine: its disk, its Raft node while running, and its applied entries.
 struct Host {
@@ -25,8 +25,7 @@ struct Host {
 struct Fleet {
     hosts: BTreeMap<u64, Host>,
     in_flight: VecDeque<Message>,
-    /// Whether the vote gate passes every request immediately.
-    auto_pass: bool,
+    auto_pass_vote_gate: bool,
     /// Messages from or to these nodes are dropped.
     partitioned: BTreeSet<u64>,
     trailing_entries: u64,
@@ -47,7 +46,7 @@ impl Fleet {
         let mut fleet = Self {
             hosts: BTreeMap::new(),
             in_flight: VecDeque::new(),
-            auto_pass: true,
+            auto_pass_vote_gate: true,
             partitioned: BTreeSet::new(),
             trailing_entries: 0,
         };
@@ -103,7 +102,7 @@ impl Fleet {
                     }
                 }
                 NodeEffect::Gate(request) => {
-                    if self.auto_pass {
+                    if self.auto_pass_vote_gate {
                         self.step(id, NodeInput::Pass(request.ticket));
                     } else {
                         host.gate_requests.push(request);
@@ -228,14 +227,14 @@ fn leader_proposals_are_applied_on_every_node() {
         assert_eq!(fleet.status(id).leader, Some(NodeId(2)));
     }
     assert_eq!(applied_requests(&fleet.take_effects(2)), [41, 42]);
-    assert_eq!(applied_requests(&fleet.take_effects(1)), NONE);
+    assert_eq!(applied_requests(&fleet.take_effects(1)), NO_NODES);
 }
 
 #[test]
 fn followers_never_campaign_on_an_election_timeout() {
     let mut fleet = Fleet::with_voters(3);
     fleet.advance_ticks(2_000);
-    assert_eq!(fleet.leaders(), NONE);
+    assert_eq!(fleet.leaders(), NO_NODES);
     assert!(fleet.hosts.keys().all(|id| fleet.status(*id).term == FIRST_TERM));
     // The timer of raft-rs would fire after at most 1,000,001 ticks.
     let follower = fleet.hosts.get_mut(&1).unwrap().node.as_mut().unwrap();
@@ -248,11 +247,11 @@ fn followers_never_campaign_on_an_election_timeout() {
 }
 
 #[test]
-fn sole_voter_elects_itself_with_one_binding_gate_request() {
+fn sole_voter_is_elected_after_passing_the_vote_gate_once() {
     let mut fleet = Fleet::with_voters(1);
-    fleet.auto_pass = false;
+    fleet.auto_pass_vote_gate = false;
     fleet.step(1, NodeInput::Campaign);
-    assert_eq!(fleet.leaders(), NONE);
+    assert_eq!(fleet.leaders(), NO_NODES);
     let gated = fleet.hosts[&1].gate_requests.clone();
     let expected =
         GateRequest { ticket: 1, candidate: NodeId(1), term: FIRST_TERM + 1, binding: true };
@@ -265,7 +264,7 @@ fn sole_voter_elects_itself_with_one_binding_gate_request() {
 #[test]
 fn pre_vote_candidacy_and_vote_each_wait_for_the_vote_gate() {
     let mut fleet = Fleet::with_voters(3);
-    fleet.auto_pass = false;
+    fleet.auto_pass_vote_gate = false;
     fleet.partitioned.insert(3);
     let take_gate_request = |fleet: &mut Fleet, id: u64| {
         fleet.deliver_all();
@@ -295,9 +294,9 @@ fn pre_vote_candidacy_and_vote_each_wait_for_the_vote_gate() {
 }
 
 #[test]
-fn dropped_gate_ticket_cannot_be_passed() {
+fn vote_gate_ticket_has_no_effect_once_dropped() {
     let mut fleet = Fleet::with_voters(3);
-    fleet.auto_pass = false;
+    fleet.auto_pass_vote_gate = false;
     fleet.step(1, NodeInput::Campaign);
     fleet.deliver_all();
     let ticket = fleet.hosts[&2].gate_requests[0].ticket;
@@ -309,7 +308,7 @@ fn dropped_gate_ticket_cannot_be_passed() {
 #[test]
 fn gate_ticket_from_an_earlier_term_is_ignored() {
     let mut fleet = Fleet::with_voters(3);
-    fleet.auto_pass = false;
+    fleet.auto_pass_vote_gate = false;
     fleet.step(1, NodeInput::Campaign);
     fleet.deliver_all();
     for id in [2, 3] {
@@ -335,14 +334,14 @@ fn gate_ticket_from_an_earlier_term_is_ignored() {
 fn timeout_now_waits_for_the_vote_gate() {
     let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.auto_pass = false;
+    fleet.auto_pass_vote_gate = false;
     fleet.hand_over(1, 2);
     fleet.deliver_all();
     let gated = fleet.hosts[&2].gate_requests.clone();
     assert_eq!(gated.len(), 1);
     assert_eq!((gated[0].candidate, gated[0].term, gated[0].binding), (NodeId(2), 3, true));
     assert_eq!(fleet.leaders(), [1]);
-    fleet.auto_pass = true;
+    fleet.auto_pass_vote_gate = true;
     fleet.step(2, NodeInput::Pass(gated[0].ticket));
     fleet.deliver_all();
     assert_eq!(fleet.leaders(), [2]);
@@ -364,7 +363,7 @@ fn leadership_transfer_overrides_all_voter_priorities() {
 }
 
 #[test]
-fn pre_candidate_obeys_timeout_now() {
+fn transfer_target_is_elected_even_if_it_had_started_a_pre_vote() {
     let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.hand_over(1, 2);
@@ -383,7 +382,7 @@ fn stale_timeout_now_does_not_reach_the_vote_gate() {
     let mut timeout_now = Message { from: 1, to: 2, term: 2, ..Message::default() };
     timeout_now.set_msg_type(MessageType::MsgTimeoutNow);
     // Node 2 independently becomes candidate, and then leader, of the next term.
-    fleet.auto_pass = false;
+    fleet.auto_pass_vote_gate = false;
     fleet.step(2, NodeInput::Campaign);
     for id in [1, 3, 2] {
         fleet.deliver_all();
@@ -397,7 +396,7 @@ fn stale_timeout_now_does_not_reach_the_vote_gate() {
         [],
         "a candidate of term 3 asked for a term beyond it"
     );
-    fleet.auto_pass = true;
+    fleet.auto_pass_vote_gate = true;
     for id in [1, 3] {
         fleet.deliver_all();
         let ticket = fleet.hosts[&id].gate_requests.last().unwrap().ticket;
@@ -405,7 +404,7 @@ fn stale_timeout_now_does_not_reach_the_vote_gate() {
     }
     fleet.deliver_all();
     assert_eq!((fleet.leaders(), fleet.status(2).term), (vec![2], 3));
-    fleet.auto_pass = false;
+    fleet.auto_pass_vote_gate = false;
     fleet.step(2, NodeInput::Message(Box::new(timeout_now)));
     assert_eq!(fleet.hosts[&2].gate_requests, [], "a leader asked for a term beyond its own");
     assert_eq!(fleet.leaders(), [2]);
@@ -425,7 +424,7 @@ fn leader_steps_down_when_transfer_fails() {
     fleet.advance_ticks(29);
     assert_eq!(fleet.leaders(), [1]);
     fleet.advance_ticks(2);
-    assert_eq!(fleet.leaders(), NONE);
+    assert_eq!(fleet.leaders(), NO_NODES);
 
     // A transfer for a past term, then a transfer to a non-voter.
     fleet.partitioned.clear();
@@ -433,7 +432,7 @@ fn leader_steps_down_when_transfer_fails() {
     fleet.step(3, NodeInput::HandOver { term: 2, to: NodeId(1) });
     assert_eq!(fleet.leaders(), [3]);
     fleet.hand_over(3, 9);
-    assert_eq!(fleet.leaders(), NONE);
+    assert_eq!(fleet.leaders(), NO_NODES);
 }
 
 #[test]
@@ -571,7 +570,7 @@ fn fleet_with_pending_vote_request() -> (Fleet, Message) {
 }
 
 #[test]
-fn repeated_campaign_inputs_do_not_discard_a_slow_vote() {
+fn delayed_vote_still_counts_after_repeated_campaign_inputs() {
     let (mut fleet, request) = fleet_with_pending_vote_request();
     fleet.in_flight.push_back(request);
     for _ in 0..10 {
@@ -590,7 +589,7 @@ fn candidate_starts_a_new_election_if_its_vote_request_was_lost() {
 }
 
 #[test]
-fn node_with_regressed_log_stops_without_a_panic() {
+fn node_returns_an_error_when_its_log_lacks_acknowledged_entries() {
     let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.propose(1, 1, "a");
@@ -761,7 +760,7 @@ fn only_the_leader_accepts_proposals() {
     fleet.step(1, NodeInput::StepDown { term: term - 1 });
     assert_eq!(fleet.leaders(), [1]);
     fleet.step(1, NodeInput::StepDown { term });
-    assert_eq!(fleet.leaders(), NONE);
+    assert_eq!(fleet.leaders(), NO_NODES);
     fleet.propose(1, 1, "a");
     assert!(fleet.take_effects(1).contains(&refused(None)));
 }
@@ -787,7 +786,7 @@ fn leader_detects_loss_and_recovery_of_quorum() {
 }
 
 #[test]
-fn concurrent_conf_change_and_leader_self_removal_are_refused() {
+fn conf_change_is_refused_when_another_is_pending_or_it_removes_the_leader() {
     let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.step(1, NodeInput::Change { request: 1, change: Change::AddLearner(NodeId(8)) });
@@ -871,7 +870,7 @@ fn lagging_pre_candidate_triggers_no_election_while_leader_is_alive() {
 }
 
 #[test]
-fn newer_last_term_overrides_priority_of_voter_with_longer_log() {
+fn low_priority_candidate_wins_when_its_last_entry_has_a_newer_term() {
     // Node 2 has many unreplicated entries of term 2. Node 3 has fewer, but of a newer term. Node 1, which could break
     // the tie, is dead.
     let mut fleet = Fleet::with_voters(3);
@@ -893,7 +892,7 @@ fn newer_last_term_overrides_priority_of_voter_with_longer_log() {
 }
 
 #[test]
-fn misaddressed_local_and_unknown_message_types_are_ignored() {
+fn message_is_ignored_when_misaddressed_or_of_local_or_unknown_type() {
     let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.take_effects(1);

@@ -9,7 +9,7 @@ use super::{Node, NodeEffect};
 use crate::raft::status::RaftStatus;
 use crate::raft::storage::LogStore;
 
-/// Cache key of the published status. Omits `matched`, which is refreshed once a tick.
+/// The values whose change triggers a new [`RaftStatus`]. Omits the match indexes, which are refreshed once a tick.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct StatusKey {
     role: StateRole,
@@ -70,7 +70,7 @@ impl<S: LogStore> Node<S> {
             commit: raft.raft_log.committed,
             applied: raft.raft_log.applied(),
             fault: None,
-            awaited: self.awaited_directors(),
+            awaited: self.directors_yet_to_consent(),
             ahead: self
                 .followers_ahead
                 .iter()

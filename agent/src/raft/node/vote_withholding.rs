@@ -13,7 +13,7 @@ use crate::raft::storage::LogStore;
 /// flood of forged requests reaches this limit.
 const MAX_PARKED_STEPS: usize = 64;
 
-/// A Raft step that is parked at the vote gate.
+/// A vote or campaign that waits at the vote gate until the lease thread allows it.
 #[derive(Clone, Debug)]
 pub(super) enum GatedStep {
     /// A message that has not been passed to raft-rs yet.
@@ -22,9 +22,9 @@ pub(super) enum GatedStep {
     Campaign,
 }
 
-/// The permission that a step needs. See [`GateRequest`] for the fields.
+/// Permission to help elect `candidate` in `term`. `binding` is true for a real vote and false for a pre-vote.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Permission {
+pub(super) struct VotePermission {
     pub(super) candidate: NodeId,
     pub(super) term: u64,
     pub(super) binding: bool,
@@ -39,8 +39,8 @@ pub(super) struct VoteGate {
 
 impl VoteGate {
     /// Parks a step, and returns the request for the lease thread.
-    pub(super) fn park(&mut self, step: GatedStep, permission: Permission) -> GateRequest {
-        let Permission { candidate, term, binding } = permission;
+    pub(super) fn park(&mut self, step: GatedStep, permission: VotePermission) -> GateRequest {
+        let VotePermission { candidate, term, binding } = permission;
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         self.parked.insert(ticket, (step, term));
@@ -54,9 +54,9 @@ impl VoteGate {
         self.parked.remove(&ticket);
     }
 
-    /// Removes and returns a passed step. Returns `None` if the step would now elect a leader in another term, because
-    /// permission is valid for one term only.
-    pub(super) fn take(&mut self, ticket: u64, current_term: u64) -> Option<GatedStep> {
+    /// Removes and returns the step that the lease thread has allowed. Returns `None` if the step would now elect a
+    /// leader in another term, because permission is valid for one term only.
+    pub(super) fn take_passed_step(&mut self, ticket: u64, current_term: u64) -> Option<GatedStep> {
         let (step, term) = self.parked.remove(&ticket)?;
         let is_stale = match &step {
             GatedStep::Campaign => current_term + 1 != term,
@@ -78,17 +78,21 @@ impl VoteGate {
 pub(super) fn required_permission<S: LogStore>(
     raw: &RawNode<S>,
     message: &Message,
-) -> Option<Permission> {
+) -> Option<VotePermission> {
     let raft = &raw.raft;
     let local_id = NodeId(raft.id);
     match message.get_msg_type() {
         // raft-rs rejects or ignores requests from older terms anyway.
-        MessageType::MsgRequestPreVote if message.term >= raft.term => {
-            Some(Permission { candidate: NodeId(message.from), term: message.term, binding: false })
-        }
-        MessageType::MsgRequestVote if message.term >= raft.term => {
-            Some(Permission { candidate: NodeId(message.from), term: message.term, binding: true })
-        }
+        MessageType::MsgRequestPreVote if message.term >= raft.term => Some(VotePermission {
+            candidate: NodeId(message.from),
+            term: message.term,
+            binding: false,
+        }),
+        MessageType::MsgRequestVote if message.term >= raft.term => Some(VotePermission {
+            candidate: NodeId(message.from),
+            term: message.term,
+            binding: true,
+        }),
         // Only the response that could complete the majority makes this node a candidate.
         MessageType::MsgRequestPreVoteResponse
             if !message.reject && raft.state == StateRole::PreCandidate =>
@@ -97,7 +101,7 @@ pub(super) fn required_permission<S: LogStore>(
             let majority = conf.voters.len() / 2 + 1;
             let joint = !conf.voters_outgoing.is_empty();
             let (granted, _, _) = raft.prs().tally_votes();
-            (joint || granted + 1 >= majority).then_some(Permission {
+            (joint || granted + 1 >= majority).then_some(VotePermission {
                 candidate: local_id,
                 term: message.term,
                 binding: true,
@@ -105,11 +109,13 @@ pub(super) fn required_permission<S: LogStore>(
         }
         // Do not gate a TimeoutNow that raft-rs would ignore. The lease thread would record a vote in a term beyond the
         // one that this node may be about to win, and the node could then never hold in the term that it won.
-        MessageType::MsgTimeoutNow if would_obey_timeout_now(raft, message) => Some(Permission {
-            candidate: local_id,
-            term: campaign_term(raft.term, message),
-            binding: true,
-        }),
+        MessageType::MsgTimeoutNow if would_obey_timeout_now(raft, message) => {
+            Some(VotePermission {
+                candidate: local_id,
+                term: campaign_term(raft.term, message),
+                binding: true,
+            })
+        }
         _ => None,
     }
 }

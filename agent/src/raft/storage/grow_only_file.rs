@@ -13,16 +13,16 @@ use redb::{BackendError, StorageBackend};
 #[derive(Debug)]
 pub(super) struct GrowOnlyFile {
     file: FileBackend,
-    /// The length that redb has set.
-    pub(super) length: Arc<AtomicU64>,
+    /// The file length that redb has set. The real file may be longer.
+    pub(super) logical_len: Arc<AtomicU64>,
     /// Everything from this offset on is zero.
-    written_end: AtomicU64,
+    zeroed_from_offset: AtomicU64,
 }
 
 impl GrowOnlyFile {
     pub(super) fn new(file: FileBackend) -> io::Result<Self> {
         let length = file.len()?;
-        Ok(Self { file, length: Arc::new(length.into()), written_end: length.into() })
+        Ok(Self { file, logical_len: Arc::new(length.into()), zeroed_from_offset: length.into() })
     }
 }
 
@@ -36,7 +36,7 @@ macro_rules! delegate_locks {
 
 impl StorageBackend for GrowOnlyFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.length.load(SeqCst))
+        Ok(self.logical_len.load(SeqCst))
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -47,7 +47,7 @@ impl StorageBackend for GrowOnlyFile {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        let (old_length, written_end) = (self.len()?, self.written_end.load(SeqCst));
+        let (old_length, written_end) = (self.len()?, self.zeroed_from_offset.load(SeqCst));
         // redb expects new space to be zero.
         let (zeros, end) = (vec![0; 1 << 16], written_end.min(length));
         for offset in (old_length..end).step_by(zeros.len()) {
@@ -55,12 +55,12 @@ impl StorageBackend for GrowOnlyFile {
             self.file.write(offset, &zeros[..count])?;
         }
         if length >= written_end {
-            self.written_end.fetch_min(old_length, SeqCst);
+            self.zeroed_from_offset.fetch_min(old_length, SeqCst);
         }
         if length > self.file.len()? {
             self.file.set_len(length)?;
         }
-        self.length.store(length, SeqCst);
+        self.logical_len.store(length, SeqCst);
         Ok(())
     }
 
@@ -69,7 +69,7 @@ impl StorageBackend for GrowOnlyFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.written_end.fetch_max(offset + data.len() as u64, SeqCst);
+        self.zeroed_from_offset.fetch_max(offset + data.len() as u64, SeqCst);
         self.file.write(offset, data)
     }
 

@@ -19,7 +19,7 @@ pub struct LogMetadata {
     pub conf_state: ConfState,
     /// Index of the last applied entry.
     pub applied: u64,
-    /// Index and term of the entry before the first one; `(0, 0)` in an empty log.
+    /// Index and term of the entry just before the log's first entry; `(0, 0)` in an empty log.
     pub truncated: (u64, u64),
     /// Index of the stored snapshot; 0 if there is none. At least `truncated.0`.
     pub snapshot_index: u64,
@@ -81,7 +81,6 @@ impl LogMetadata {
         Ok(())
     }
 
-    /// Returns the initial state for raft-rs.
     #[must_use]
     pub fn raft_state(&self) -> RaftState {
         RaftState::new(self.hard_state.clone(), self.conf_state.clone())

@@ -37,7 +37,7 @@ struct Device {
     unsynced: Vec<DiskOp>,
     write_count: u64,
     skip_syncs: bool,
-    fault: Option<Fault>,
+    next_write_fault: Option<Fault>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -58,33 +58,33 @@ impl Disk {
     /// Returns an independent disk with a copy of the synced data, like a cold snapshot of a virtual machine.
     #[must_use]
     pub fn image(&self) -> Self {
-        let synced = self.device().synced.clone();
+        let synced = self.lock_device().synced.clone();
         Self(Arc::new(Mutex::new(Device { written: synced.clone(), synced, ..Device::default() })))
     }
 
     /// Discards all unsynced data. The store must then be opened again.
     pub fn crash(&self) {
-        let mut device = self.device();
+        let mut device = self.lock_device();
         device.written = device.synced.clone();
         device.unsynced.clear();
-        device.fault = None;
+        device.next_write_fault = None;
     }
 
     /// Returns the number of attempted writes.
     #[must_use]
     pub fn writes(&self) -> u64 {
-        self.device().write_count
+        self.lock_device().write_count
     }
 
     /// Makes the next write fail.
     pub fn fail(&self, fault: Fault) {
-        self.device().fault = Some(fault);
+        self.lock_device().next_write_fault = Some(fault);
     }
 
     /// While enabled, writes succeed without being synced, so a crash loses them. Raft guarantees nothing on such a
     /// disk; tests use it to prove that they would detect the loss.
     pub fn hold_syncs(&self, enabled: bool) {
-        let mut device = self.device();
+        let mut device = self.lock_device();
         device.skip_syncs = enabled;
         if !enabled {
             device.sync();
@@ -93,7 +93,7 @@ impl Disk {
 
     /// Drops the last entry, like a store that opened only the readable part of a damaged log.
     pub fn forget_last_entry(&self) {
-        self.modify_both_images(|image| {
+        self.modify_written_and_synced(|image| {
             if image.entries.pop_last().is_none() || image.metadata.terms.pop_back().is_none() {
                 return;
             }
@@ -104,21 +104,21 @@ impl Disk {
         });
     }
 
-    fn modify_both_images(&self, change: impl Fn(&mut Image)) {
-        let mut device = self.device();
+    fn modify_written_and_synced(&self, change: impl Fn(&mut Image)) {
+        let mut device = self.lock_device();
         change(&mut device.written);
         change(&mut device.synced);
     }
 
-    fn device(&self) -> MutexGuard<'_, Device> {
+    fn lock_device(&self) -> MutexGuard<'_, Device> {
         // Poisoning is ignored, because the panic has already failed the test.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn execute(&self, change: DiskOp) -> Result<(), StoreError> {
-        let mut device = self.device();
+    fn write_and_sync(&self, change: DiskOp) -> Result<(), StoreError> {
+        let mut device = self.lock_device();
         device.write_count += 1;
-        let fault = device.fault.take();
+        let fault = device.next_write_fault.take();
         if fault == Some(Fault::BeforeWrite) {
             return Err(injected_error("write"));
         }
@@ -176,14 +176,14 @@ impl Image {
 #[derive(Debug)]
 pub struct MemoryStore {
     disk: Disk,
-    snapshot_requests: RefCell<BTreeSet<u64>>,
+    nodes_awaiting_snapshot: RefCell<BTreeSet<u64>>,
 }
 
 impl MemoryStore {
     /// Opens the log on `disk`.
     #[must_use]
     pub fn open(disk: &Disk) -> Self {
-        Self { disk: disk.clone(), snapshot_requests: RefCell::default() }
+        Self { disk: disk.clone(), nodes_awaiting_snapshot: RefCell::default() }
     }
 }
 
@@ -193,11 +193,11 @@ impl LogStore for MemoryStore {
     }
 
     fn id(&self) -> Option<NodeId> {
-        self.disk.device().written.metadata.id
+        self.disk.lock_device().written.metadata.id
     }
 
     fn applied(&self) -> u64 {
-        self.disk.device().written.metadata.applied
+        self.disk.lock_device().written.metadata.applied
     }
 
     fn install(
@@ -208,11 +208,11 @@ impl LogStore for MemoryStore {
         if let Some(id) = self.id() {
             return Err(StoreError::Occupied { path: PATH.into(), id });
         }
-        self.disk.execute(DiskOp::Install(id, initial_snapshot.cloned().map(Box::new)))
+        self.disk.write_and_sync(DiskOp::Install(id, initial_snapshot.cloned().map(Box::new)))
     }
 
     fn write(&mut self, batch: &Batch) -> Result<(), StoreError> {
-        self.disk.execute(DiskOp::Write(Box::new(batch.clone())))
+        self.disk.write_and_sync(DiskOp::Write(Box::new(batch.clone())))
     }
 
     fn reopen(&mut self) -> Result<(), StoreError> {
@@ -221,21 +221,21 @@ impl LogStore for MemoryStore {
     }
 
     fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), StoreError> {
-        self.disk.execute(DiskOp::Compact(Box::new(snapshot.clone()), keep))
+        self.disk.write_and_sync(DiskOp::Compact(Box::new(snapshot.clone()), keep))
     }
 
     fn stored_snapshot(&self) -> Result<Option<Snapshot>, StoreError> {
-        Ok(self.disk.device().written.snapshot.clone())
+        Ok(self.disk.lock_device().written.snapshot.clone())
     }
 
     fn take_wanted(&mut self) -> BTreeSet<u64> {
-        self.snapshot_requests.take()
+        self.nodes_awaiting_snapshot.take()
     }
 }
 
 impl Storage for MemoryStore {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(self.disk.device().written.metadata.raft_state())
+        Ok(self.disk.lock_device().written.metadata.raft_state())
     }
 
     fn entries(
@@ -245,7 +245,7 @@ impl Storage for MemoryStore {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let device = self.disk.device();
+        let device = self.disk.lock_device();
         device.written.metadata.check_range(low, high)?;
         let mut entries: Vec<Entry> =
             device.written.entries.range(low..high).map(|(_, entry)| entry.clone()).collect();
@@ -254,25 +254,25 @@ impl Storage for MemoryStore {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        self.disk.device().written.metadata.term(index)
+        self.disk.lock_device().written.metadata.term(index)
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.disk.device().written.metadata.first_index())
+        Ok(self.disk.lock_device().written.metadata.first_index())
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.disk.device().written.metadata.last_index())
+        Ok(self.disk.lock_device().written.metadata.last_index())
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let device = self.disk.device();
+        let device = self.disk.lock_device();
         match &device.written.snapshot {
             Some(snapshot) if device.written.metadata.snapshot_serves(request_index, to) => {
                 Ok(snapshot.clone())
             }
             Some(_) | None => {
-                self.snapshot_requests.borrow_mut().insert(to);
+                self.nodes_awaiting_snapshot.borrow_mut().insert(to);
                 Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }

@@ -17,7 +17,7 @@ use nix::sys::statvfs::fstatvfs;
 const PREALLOCATED_BYTES: u64 = 8 << 20;
 
 /// Space needed for the few writes of an election.
-const ELECTION_BYTES: u64 = 256 << 10;
+const ELECTION_RESERVE_BYTES: u64 = 256 << 10;
 
 const ALLOCATION_RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -29,40 +29,43 @@ pub(super) struct Preallocation {
     used_len: Arc<AtomicU64>,
     /// The value of `used_len` at the last successful allocation.
     allocated_for_len: Option<u64>,
-    failed_at: Option<Instant>,
+    allocation_failed_at: Option<Instant>,
 }
 
 impl Preallocation {
     pub(super) fn new(file: File, used_len: Arc<AtomicU64>) -> Self {
-        let mut preallocation = Self { file, used_len, allocated_for_len: None, failed_at: None };
-        preallocation.top_up();
+        let mut preallocation =
+            Self { file, used_len, allocated_for_len: None, allocation_failed_at: None };
+        preallocation.allocate_missing_space();
         preallocation
     }
 
-    /// Whether [`ELECTION_BYTES`] are preallocated or free. Also `true` on a file system that does not report its size.
-    pub(super) fn has_room(&self) -> bool {
+    /// Whether [`ELECTION_RESERVE_BYTES`] are preallocated or free. Also `true` on a file system that does not report
+    /// its size.
+    pub(super) fn has_room_for_election(&self) -> bool {
         let (Ok(file), Ok(disk)) = (self.file.metadata(), fstatvfs(&self.file)) else {
             return true;
         };
         let preallocated =
             (file.blocks() * 512).saturating_sub(self.used_len.load(Ordering::SeqCst));
         let free = disk.blocks_available().saturating_mul(disk.fragment_size());
-        disk.blocks() == 0 || preallocated.max(free) >= ELECTION_BYTES
+        disk.blocks() == 0 || preallocated.max(free) >= ELECTION_RESERVE_BYTES
     }
 
-    /// Preallocates any missing space.
-    pub(super) fn top_up(&mut self) {
+    pub(super) fn allocate_missing_space(&mut self) {
         let Ok(metadata) = self.file.metadata() else { return };
         let used_len = self.used_len.load(Ordering::SeqCst);
         let target_len = used_len + PREALLOCATED_BYTES;
         let allocated =
             self.allocated_for_len >= Some(used_len) && metadata.blocks() * 512 >= target_len;
-        if allocated || self.failed_at.is_some_and(|at| at.elapsed() < ALLOCATION_RETRY_DELAY) {
+        if allocated
+            || self.allocation_failed_at.is_some_and(|at| at.elapsed() < ALLOCATION_RETRY_DELAY)
+        {
             return;
         }
         let target_len = i64::try_from(target_len).unwrap_or(i64::MAX);
         let result = fallocate(&self.file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, target_len);
         self.allocated_for_len = result.is_ok().then_some(used_len);
-        self.failed_at = result.is_err().then(Instant::now);
+        self.allocation_failed_at = result.is_err().then(Instant::now);
     }
 }

@@ -27,7 +27,7 @@ use super::{Batch, LogMetadata, LogStore, StoreError};
 const ENTRIES_TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 /// Holds the snapshot. In a table shared with small values, it would be rewritten with each of them.
 const SNAPSHOT_TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("large");
-/// All other values, under the keys below.
+/// Holds the log's metadata, such as the node ID and the hard state, under the `*_KEY` constants.
 const META_TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("singles");
 
 const FORMAT_KEY: &[u8] = b"format";
@@ -41,7 +41,7 @@ const SNAPSHOT_KEY: &[u8] = b"snapshot";
 /// File format in which the snapshot is in [`META_TABLE`].
 const FORMAT_V1: u64 = 1;
 /// File format in which the snapshot is in [`SNAPSHOT_TABLE`]. Older agents cannot read it, so a file is upgraded only
-/// with the first snapshot that they could not read anyway.
+/// when it stores a snapshot that those agents could not decode anyway.
 const FORMAT_V2: u64 = 2;
 
 /// Size of redb's page cache. Fits a log of 10,000 typical entries.
@@ -65,7 +65,7 @@ pub struct RedbStore {
     metadata: LogMetadata,
     /// The log's state after the last successful write.
     durable_fingerprint: Fingerprint,
-    snapshot_requests: RefCell<BTreeSet<u64>>,
+    nodes_awaiting_snapshot: RefCell<BTreeSet<u64>>,
     write_failed: bool,
     /// Whether the database is an in-memory copy of a file on a read-only file system.
     read_only: bool,
@@ -89,7 +89,7 @@ impl RedbStore {
             .map_err(|error| io_error("open", path, error))?;
         let backend = FileBackend::new(file).map_err(|error| open_error(path, error))?;
         let backend = GrowOnlyFile::new(backend).map_err(|error| io_error("open", path, error))?;
-        let used_len = backend.length.clone();
+        let used_len = backend.logical_len.clone();
         let mut store = Self::with_backend(backend, path)?;
         store.preallocation = File::options()
             .write(true)
@@ -135,7 +135,7 @@ impl RedbStore {
             path: path.to_owned(),
             durable_fingerprint: fingerprint(&metadata),
             metadata,
-            snapshot_requests: RefCell::default(),
+            nodes_awaiting_snapshot: RefCell::default(),
             write_failed: false,
             read_only: false,
         })
@@ -146,7 +146,7 @@ impl RedbStore {
     }
 
     /// Runs `change` in a durable transaction. After a failure the store rejects further writes.
-    fn commit(
+    fn commit_transaction(
         &mut self,
         action: &'static str,
         change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
@@ -174,7 +174,7 @@ impl RedbStore {
             io_error(action, &self.path, error)
         })?;
         self.durable_fingerprint = fingerprint(&self.metadata);
-        self.preallocation.iter_mut().for_each(Preallocation::top_up);
+        self.preallocation.iter_mut().for_each(Preallocation::allocate_missing_space);
         Ok(())
     }
 }
@@ -205,7 +205,7 @@ impl LogStore for RedbStore {
         if let Some(initial_snapshot) = initial_snapshot {
             metadata.replace(initial_snapshot);
         }
-        self.commit("write", |transaction| {
+        self.commit_transaction("write", |transaction| {
             transaction.open_table(ENTRIES_TABLE)?;
             let mut meta_table = transaction.open_table(META_TABLE)?;
             meta_table.insert(FORMAT_KEY, FORMAT_V1.to_be_bytes().as_slice())?;
@@ -243,7 +243,7 @@ impl LogStore for RedbStore {
         let first_before = self.metadata.first_index();
         self.metadata.record(batch);
         let metadata = self.metadata.clone_without_lists();
-        self.commit("write", |transaction| {
+        self.commit_transaction("write", |transaction| {
             let mut entries = transaction.open_table(ENTRIES_TABLE)?;
             let mut meta_table = transaction.open_table(META_TABLE)?;
             if let Some(snapshot) = &batch.snapshot {
@@ -267,7 +267,7 @@ impl LogStore for RedbStore {
         let first_before = self.metadata.first_index();
         let last_deleted = self.metadata.compact(snapshot, keep);
         let metadata = self.metadata.clone_without_lists();
-        self.commit("compact", |transaction| {
+        self.commit_transaction("compact", |transaction| {
             let mut entries = transaction.open_table(ENTRIES_TABLE)?;
             for index in first_before..=last_deleted {
                 entries.remove(index)?;
@@ -279,7 +279,7 @@ impl LogStore for RedbStore {
     }
 
     fn has_room(&self) -> bool {
-        self.preallocation.as_ref().is_none_or(Preallocation::has_room)
+        self.preallocation.as_ref().is_none_or(Preallocation::has_room_for_election)
     }
 
     fn stored_snapshot(&self) -> Result<Option<Snapshot>, StoreError> {
@@ -290,7 +290,7 @@ impl LogStore for RedbStore {
     }
 
     fn take_wanted(&mut self) -> BTreeSet<u64> {
-        self.snapshot_requests.take()
+        self.nodes_awaiting_snapshot.take()
     }
 }
 
@@ -325,7 +325,7 @@ impl Storage for RedbStore {
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         if !self.metadata.snapshot_serves(request_index, to) {
-            self.snapshot_requests.borrow_mut().insert(to);
+            self.nodes_awaiting_snapshot.borrow_mut().insert(to);
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         self.stored_snapshot()

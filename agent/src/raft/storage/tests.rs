@@ -83,7 +83,7 @@ suite!(
     inconsistent_batch_panics,
 );
 
-const CONTEXT: fn() -> GetEntriesContext = || GetEntriesContext::empty(false);
+const GET_ENTRIES_CONTEXT: fn() -> GetEntriesContext = || GetEntriesContext::empty(false);
 
 fn sample_entry(index: u64, term: u64, data: &str) -> Entry {
     Entry { index, term, data: data.as_bytes().to_vec(), ..Entry::default() }
@@ -131,7 +131,7 @@ fn populated_store<B: StoreFixture>(fixture: &B) -> B::Store {
 fn read_all_entries(store: &impl LogStore) -> Vec<(u64, u64, String)> {
     let (first, last) = (store.first_index().unwrap(), store.last_index().unwrap());
     store
-        .entries(first, last + 1, None, CONTEXT())
+        .entries(first, last + 1, None, GET_ENTRIES_CONTEXT())
         .unwrap()
         .into_iter()
         .map(|entry| (entry.index, entry.term, String::from_utf8(entry.data).unwrap()))
@@ -211,13 +211,13 @@ fn conflicting_entry_truncates_the_log<B: StoreFixture>() {
 
 fn entries_respects_max_size_but_returns_at_least_one<B: StoreFixture>() {
     let store = populated_store(&B::new());
-    let count = |size: Option<u64>| store.entries(2, 7, size, CONTEXT()).unwrap().len();
+    let count = |size: Option<u64>| store.entries(2, 7, size, GET_ENTRIES_CONTEXT()).unwrap().len();
     let entry_len = sample_entry(2, 2, "e2").encoded_len() as u64;
     assert_eq!(count(None), 5);
     assert_eq!(count(Some(0)), 1);
     assert_eq!(count(Some(2 * entry_len)), 2);
     assert_eq!(count(Some(3 * entry_len - 1)), 2);
-    let error = store.entries(1, 3, None, CONTEXT()).unwrap_err();
+    let error = store.entries(1, 3, None, GET_ENTRIES_CONTEXT()).unwrap_err();
     assert_eq!(error, raft::Error::Store(StorageError::Compacted));
 }
 
@@ -266,7 +266,7 @@ fn compaction_keeps_the_tail_and_serves_the_snapshot<B: StoreFixture>() {
         assert_eq!(read_all_entries(store).len(), 3);
         assert_eq!(store.term(3).unwrap(), 2);
         assert_eq!(
-            store.entries(3, 4, None, CONTEXT()).unwrap_err(),
+            store.entries(3, 4, None, GET_ENTRIES_CONTEXT()).unwrap_err(),
             raft::Error::Store(StorageError::Compacted)
         );
         let served = store.snapshot(0, 1).unwrap();
@@ -322,7 +322,7 @@ fn inconsistent_batch_panics<B: StoreFixture>() {
 }
 
 #[test]
-fn failed_write_is_atomic_and_lost_in_a_crash() {
+fn failed_write_leaves_no_trace_after_a_crash() {
     for (fault, written) in [(Fault::BeforeWrite, false), (Fault::AtSync, true)] {
         let fixture = MemoryFixture::new();
         let mut store = populated_store(&fixture);

@@ -260,8 +260,8 @@ impl Host {
     /// Starts the first node of a fleet.
     fn bootstrap(listener: TcpListener) -> Self {
         let mut store = MemoryStore::open(&Disk::default());
-        let first = candidate("n1", listener.local_addr().unwrap());
-        initial_log::bootstrap_in(&mut store, "test", first).unwrap();
+        let first = join_candidate("n1", listener.local_addr().unwrap());
+        initial_log::bootstrap_store(&mut store, "test", first).unwrap();
         Self::start(store, NodeId(1), listener)
     }
 
@@ -339,12 +339,12 @@ impl Host {
     async fn shutdown(self) {
         self.stop.cancel();
         self.transport.await.unwrap();
-        assert!(self.outbox.shared.lock_queues().open.is_empty());
+        assert!(self.outbox.shared.lock_queues().open_streams.is_empty());
         self.raft.shutdown();
     }
 }
 
-fn candidate(name: &str, grpc: SocketAddr) -> Candidate {
+fn join_candidate(name: &str, grpc: SocketAddr) -> Candidate {
     Candidate {
         name: name.to_owned(),
         roles: BTreeSet::from([Role::Director]),
@@ -365,7 +365,7 @@ async fn replication_resumes_after_a_peer_outage() {
     node1.raft.send_directive(Directive::Campaign);
     node1.wait_for_status("elected", |status| status.settled).await;
     let address2 = listener2.local_addr().unwrap();
-    node1.raft.propose(Command::Admit(candidate("n2", address2))).await.unwrap();
+    node1.raft.propose(Command::Admit(join_candidate("n2", address2))).await.unwrap();
     let mut node2 = Host::join(NodeId(2), listener2, node1.members());
     node1.raft.change(Change::AddLearner(NodeId(2))).await.unwrap();
     node1
@@ -398,7 +398,7 @@ async fn joining_node_replicates_from_a_leader_missing_from_its_member_list() {
     node1.wait_for_status("elected", |status| status.settled).await;
     let (listener2, listener3) = (listen("127.0.0.1:0").await, listen("127.0.0.1:0").await);
     let admit = async |name, listener: &TcpListener| {
-        let candidate = candidate(name, listener.local_addr().unwrap());
+        let candidate = join_candidate(name, listener.local_addr().unwrap());
         node1.raft.propose(Command::Admit(candidate)).await.unwrap();
     };
     admit("n2", &listener2).await;
@@ -425,16 +425,16 @@ async fn joining_node_replicates_from_a_leader_missing_from_its_member_list() {
 }
 
 #[tokio::test]
-async fn unresponsive_peer_fills_a_bounded_queue_without_blocking() {
+async fn send_does_not_block_when_queue_to_unresponsive_peer_is_full() {
     // This listener never accepts a connection or starts HTTP/2.
     let silent = listen("127.0.0.1:0").await;
     let address = silent.local_addr().unwrap();
     let mut node1 = Host::bootstrap(listen("127.0.0.1:0").await);
     node1.raft.send_directive(Directive::Campaign);
     node1.wait_for_status("elected", |status| status.settled).await;
-    node1.raft.propose(Command::Admit(candidate("n2", address))).await.unwrap();
+    node1.raft.propose(Command::Admit(join_candidate("n2", address))).await.unwrap();
     let mut attempts = 0;
-    while node1.outbox.shared.lock_queues().open.is_empty() {
+    while node1.outbox.shared.lock_queues().open_streams.is_empty() {
         // Wait for the transport to process the state that was published before the proposal returned.
         tokio::task::yield_now().await;
         attempts += 1;
@@ -442,7 +442,7 @@ async fn unresponsive_peer_fills_a_bounded_queue_without_blocking() {
     }
     let message = || Message { to: 2, from: 1, ..Message::default() };
     node1.outbox.send((0..3 * PEER_QUEUE_CAPACITY).map(|_| message()).collect());
-    let free_capacity = node1.outbox.shared.lock_queues().open[&NodeId(2)].capacity();
+    let free_capacity = node1.outbox.shared.lock_queues().open_streams[&NodeId(2)].capacity();
     assert_eq!(free_capacity, 0);
     node1.shutdown().await;
 }
@@ -467,7 +467,7 @@ fn only_the_leader_keeps_streams_to_non_voters() {
     let mut fleet = TestFleet::new();
     for number in 4..=6_u8 {
         let address = SocketAddr::from(([192, 168, 3, number], 7400));
-        fleet.apply_command(Command::Admit(candidate(&format!("lvs-{number}"), address)));
+        fleet.apply_command(Command::Admit(join_candidate(&format!("lvs-{number}"), address)));
     }
     let (voters, learners) = (BTreeSet::from([NodeId(1), NodeId(2)]), BTreeSet::from([NodeId(3)]));
     let status = |leading| RaftStatus {
@@ -502,7 +502,7 @@ fn only_the_leader_keeps_streams_to_non_voters() {
 }
 
 #[tokio::test]
-async fn the_message_that_opens_a_stream_is_delivered() {
+async fn message_sent_before_the_stream_opens_is_delivered() {
     let mut peer = Host::bootstrap(listen("127.0.0.1:0").await);
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let (mut outbox, transport) =
@@ -510,7 +510,10 @@ async fn the_message_that_opens_a_stream_is_delivered() {
     outbox.send(vec![Message { to: 1, from: 2, ..Message::default() }]);
     let mut links = BTreeMap::new();
     transport.reconcile_streams(&[(NodeId(1), peer.address)].into(), &mut links, &peer.raft);
-    assert_eq!(outbox.shared.lock_queues().open[&NodeId(1)].capacity(), PEER_QUEUE_CAPACITY - 1);
+    assert_eq!(
+        outbox.shared.lock_queues().open_streams[&NodeId(1)].capacity(),
+        PEER_QUEUE_CAPACITY - 1
+    );
     assert_eq!(peer.recv_batch().await, ("test".to_owned(), 2, 1));
     transport.reconcile_streams(&BTreeMap::new(), &mut links, &peer.raft);
     peer.shutdown().await;

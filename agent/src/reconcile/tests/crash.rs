@@ -3,7 +3,7 @@
 
 use lvsmesh_core::model::Document;
 
-use super::scale::{document_with_services, with_weight};
+use super::scale::{document_with_services, with_second_server_weight};
 use super::*;
 
 /// Builds two documents whose diff has operations of every kind: settings, real servers and services are added, changed
@@ -12,7 +12,8 @@ fn documents_before_and_after() -> (Document, Document) {
     let mut before = document_with_services(6);
     before.pools.extend(reference_document().pools);
     before.services.extend(reference_document().services);
-    let mut after = with_weight(with_weight(document_with_services(8), 1, 0), 2, 9);
+    let mut after =
+        with_second_server_weight(with_second_server_weight(document_with_services(8), 1, 0), 2, 9);
     after.services[3].scheduler = Scheduler::Rr;
     after.services.remove(0);
     after.pools.remove(0);
@@ -26,12 +27,12 @@ async fn crash_and_recover(node_id: NodeId, operations: usize) -> (Machine, usiz
     machine.kernel.state().table.as_mut().unwrap().insert(key, service);
     machine.fleet = TestFleet::with_document(before);
     assert!(machine.run_round(HOLDING).await.converged);
-    machine.take_performed();
+    machine.take_executed_actions();
 
     machine.fleet.apply_document(after);
     machine.kernel.state().dies_after = Some(operations);
     machine.run_round_with_depth(HOLDING, ReadDepth::SkipTable).await;
-    let performed = machine.take_performed().len();
+    let performed = machine.take_executed_actions().len();
     machine.kernel.state().dies_after = None;
     machine.restart();
     assert!(machine.run_round(HOLDING).await.converged, "after {operations} operations");
@@ -60,7 +61,10 @@ async fn restart_completes_plan_after_crash_at_any_operation() {
                 service,
                 "the foreign one is as it was"
             );
-            assert_eq!(machine.load_owned().services, machine.planned_service_keys(HOLDING));
+            assert_eq!(
+                machine.load_ownership_record().services,
+                machine.planned_service_keys(HOLDING)
+            );
         }
     }
 }

@@ -24,7 +24,11 @@ fn service_key(index: u16) -> ServiceKey {
     ServiceKey::Address { protocol: Protocol::Tcp, address: ip(100), port: 1000 + index }
 }
 
-pub(super) fn with_weight(mut document: Document, pool_index: usize, weight: u32) -> Document {
+pub(super) fn with_second_server_weight(
+    mut document: Document,
+    pool_index: usize,
+    weight: u32,
+) -> Document {
     if let PoolSource::Listed(listed) = &mut document.pools[pool_index].source {
         listed[1].weight = weight;
     }
@@ -35,13 +39,13 @@ async fn converged_director(count: u16) -> Machine {
     let mut machine = Machine::new(LVS_1);
     machine.fleet = TestFleet::with_document(document_with_services(count));
     assert!(machine.run_round(Tenure::None).await.converged);
-    machine.take_performed();
+    machine.take_executed_actions();
     machine.kernel.state().reads = Reads::default();
     machine
 }
 
 impl Machine {
-    fn take_reads(&self) -> Reads {
+    fn take_kernel_reads(&self) -> Reads {
         std::mem::take(&mut self.kernel.state().reads)
     }
 }
@@ -49,25 +53,32 @@ impl Machine {
 #[tokio::test]
 async fn weight_change_runs_one_op_and_reads_back_one_service() {
     let mut machine = converged_director(100).await;
-    machine.fleet.apply_document(with_weight(document_with_services(100), 70, 9));
+    machine.fleet.apply_document(with_second_server_weight(document_with_services(100), 70, 9));
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
     let operation =
         "set real server 10.0.0.2:1070 of tcp 192.168.3.100:1070 to weight 9, route".to_owned();
-    assert_eq!(machine.take_performed(), [operation]);
-    assert_eq!(machine.take_reads(), Reads { services: vec![service_key(70)], ..Reads::default() });
+    assert_eq!(machine.take_executed_actions(), [operation]);
+    assert_eq!(
+        machine.take_kernel_reads(),
+        Reads { services: vec![service_key(70)], ..Reads::default() }
+    );
 }
 
 #[tokio::test]
-async fn table_only_change_reads_nothing_before_executing() {
+async fn kernel_is_not_read_before_update_when_only_ipvs_table_changes() {
     let mut machine = converged_director(100).await;
     for (weight, depth, host_reads) in
         [(9, ReadDepth::CacheOnly, 1), (8, ReadDepth::SkipTable, 2), (7, ReadDepth::CacheOnly, 1)]
     {
         machine.kernel.state().host_reads = 0;
-        machine.fleet.apply_document(with_weight(document_with_services(100), 70, weight));
+        machine.fleet.apply_document(with_second_server_weight(
+            document_with_services(100),
+            70,
+            weight,
+        ));
         assert!(machine.run_round_with_depth(Tenure::None, depth).await.converged);
-        assert_eq!(machine.take_performed().len(), 1);
+        assert_eq!(machine.take_executed_actions().len(), 1);
         assert_eq!(machine.kernel.state().host_reads, host_reads, "{depth:?}");
     }
     // Non-table state is read first if the plan changes any of it.
@@ -81,20 +92,20 @@ async fn table_only_change_reads_nothing_before_executing() {
 }
 
 #[tokio::test]
-async fn periodic_check_lists_services_and_reads_them_in_rotation() {
+async fn periodic_drift_checks_cover_all_services_without_full_table_read() {
     let mut machine = converged_director(100).await;
     let mut read = std::collections::BTreeSet::new();
     for _ in 0..100_u16.div_ceil(32) {
         assert!(
             machine.run_round_with_depth(Tenure::None, ReadDepth::PartialTable).await.converged
         );
-        let reads = machine.take_reads();
+        let reads = machine.take_kernel_reads();
         assert_eq!((reads.whole, reads.lists), (0, 1));
         assert!(reads.services.len() >= 32, "{}", reads.services.len());
         read.extend(reads.services);
     }
     assert_eq!(read, (0..100).map(service_key).collect(), "each had its turn");
-    assert_eq!(machine.take_performed(), [""; 0]);
+    assert_eq!(machine.take_executed_actions(), [""; 0]);
 }
 
 #[tokio::test]
@@ -137,10 +148,10 @@ async fn every_kind_of_table_drift_is_detected_and_repaired() {
 }
 
 #[tokio::test]
-async fn change_with_stale_cache_falls_back_to_full_read() {
+async fn whole_table_is_reread_when_update_fails_on_stale_cache() {
     let mut machine = converged_director(100).await;
     machine.kernel.state().table.as_mut().unwrap().clear();
-    machine.fleet.apply_document(with_weight(document_with_services(100), 70, 9));
+    machine.fleet.apply_document(with_second_server_weight(document_with_services(100), 70, 9));
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(report.warnings, [""; 0], "the surprise is no failure any more");
@@ -150,7 +161,7 @@ async fn change_with_stale_cache_falls_back_to_full_read() {
         table[&service_key(70)].destinations.values().map(|d| d.weight).collect::<Vec<_>>(),
         [1, 9]
     );
-    assert_eq!(machine.take_reads().whole, 2, "before and after");
+    assert_eq!(machine.take_kernel_reads().whole, 2, "before and after");
 }
 
 #[tokio::test]
@@ -166,25 +177,25 @@ async fn persistent_failure_is_retried_without_repeated_full_reads() {
         assert_eq!(report.warnings.len(), 1, "{:?}", report.warnings);
         assert!(report.warnings[0].contains("set service"), "{:?}", report.warnings);
         // Only the first round with this failure reads the whole table, retries and reads back.
-        assert_eq!(machine.take_reads().whole, usize::from(round == 0), "round {round}");
+        assert_eq!(machine.take_kernel_reads().whole, usize::from(round == 0), "round {round}");
     }
     machine.kernel.state().missing_schedulers.clear();
     assert!(machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await.converged);
 }
 
 #[tokio::test]
-async fn lost_responses_trigger_full_read_without_repeating_ops() {
+async fn table_is_reread_and_ops_are_not_repeated_when_kernel_replies_are_lost() {
     let mut machine = converged_director(100).await;
     let mut changed = document_with_services(100);
     for index in [3, 50, 97] {
-        changed = with_weight(changed, index, 9);
+        changed = with_second_server_weight(changed, index, 9);
     }
     machine.fleet.apply_document(changed);
     machine.kernel.state().lose_answers = 2;
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
-    assert_eq!(machine.take_performed().len(), 3, "each once");
-    assert!(machine.take_reads().whole > 0);
+    assert_eq!(machine.take_executed_actions().len(), 3, "each once");
+    assert!(machine.take_kernel_reads().whole > 0);
 }
 
 #[tokio::test]

@@ -85,19 +85,19 @@ impl PrimaryServer {
         }
     }
 
-    pub(super) fn error_with_name(&self, cause: RequestError) -> ServerError {
+    pub(super) fn error_with_server_name(&self, cause: RequestError) -> ServerError {
         ServerError { server: self.display_name.clone(), cause }
     }
 
     /// Sends `message` and returns the response, regardless of its response code. Uses TCP because messages may be
     /// large.
     pub(super) async fn request(&self, message: Message) -> Result<Message, ServerError> {
-        let result = timeout(REQUEST_TIMEOUT, self.exchange(message)).await;
+        let result = timeout(REQUEST_TIMEOUT, self.sign_and_exchange(message)).await;
         let result = result.unwrap_or(Err(RequestError::Timeout(REQUEST_TIMEOUT)));
-        result.map_err(|cause| self.error_with_name(cause))
+        result.map_err(|cause| self.error_with_server_name(cause))
     }
 
-    async fn exchange(&self, mut message: Message) -> Result<Message, RequestError> {
+    async fn sign_and_exchange(&self, mut message: Message) -> Result<Message, RequestError> {
         let signer = self.key_file.as_ref().map(|file| {
             let key = self.secrets.read(file).map_err(RequestError::UnreadableKey)?;
             parse_tsig_key(key.expose())

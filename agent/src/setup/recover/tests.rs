@@ -33,7 +33,7 @@ fn entry(index: u64, command: &Command) -> Entry {
     Entry { index, term: 4, data, ..Entry::default() }
 }
 
-fn apply_command(message: &str) -> Command {
+fn apply_document_command(message: &str) -> Command {
     Command::Apply(Apply {
         document: Document {
             fleet: Fleet { name: "web".into(), ..Fleet::default() },
@@ -69,7 +69,7 @@ impl Survivor {
             .write(&Batch {
                 snapshot: Some(snapshot),
                 entries: vec![
-                    entry(3, &apply_command("confirmed")),
+                    entry(3, &apply_document_command("confirmed")),
                     Entry { index: 4, term: 4, ..Entry::default() },
                     entry(5, &Command::Remove { name: "n3".into(), vacates: true }),
                 ],
@@ -154,7 +154,7 @@ async fn survivor_becomes_a_single_node_fleet_in_a_new_epoch() {
 }
 
 #[tokio::test]
-async fn recovery_is_refused_for_wrong_names_live_voters_or_a_running_agent() {
+async fn recovery_is_refused_if_names_mismatch_or_voters_or_own_agent_still_run() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let survivor = Survivor::new(listener.local_addr().unwrap().port());
     let recovery_error = |fleet: &'static str, name: &'static str| {

@@ -11,14 +11,17 @@ fn server_address(last_octet: u8) -> SocketAddr {
 /// Simulates a pool for which every proposal is committed. Times are in seconds.
 struct TestPool {
     safeguards: Safeguards,
-    last: Option<Discovered>,
-    in_use: BTreeSet<SocketAddr>,
+    last_discovered: Option<Discovered>,
+    servers_in_use: BTreeSet<SocketAddr>,
 }
 
 impl TestPool {
     fn new(guard: Guard, first: &[u8]) -> Self {
-        let mut pool =
-            Self { safeguards: Safeguards::new(guard), last: None, in_use: BTreeSet::new() };
+        let mut pool = Self {
+            safeguards: Safeguards::new(guard),
+            last_discovered: None,
+            servers_in_use: BTreeSet::new(),
+        };
         pool.discover(0, first);
         pool
     }
@@ -30,9 +33,9 @@ impl TestPool {
         result: Result<Vec<RealServer>, String>,
     ) -> (String, SafeguardedResult) {
         let now = Mono(0).after(Duration::from_secs(second));
-        let (last, in_use) = (self.last.as_ref(), Some(&self.in_use));
+        let (last, in_use) = (self.last_discovered.as_ref(), Some(&self.servers_in_use));
         let outcome = self.safeguards.apply("web", result, last, in_use, now);
-        self.last = Some(outcome.discovered.clone());
+        self.last_discovered = Some(outcome.discovered.clone());
         let weights = outcome.discovered.real_servers.iter().map(|server| {
             let address = server.address.to_string();
             format!("{}:{}", address.rsplit('.').next().unwrap_or_default(), server.weight)
@@ -50,10 +53,10 @@ impl TestPool {
 }
 
 #[test]
-fn result_below_half_is_accepted_only_after_hold_back() {
+fn result_with_less_than_half_of_pool_applies_only_after_delay() {
     let mut pool = TestPool::new(Guard::default(), &[1, 2, 3, 4, 5]);
     assert_eq!(pool.discover(10, &[1, 2]), "1:1 2:1 3:1 4:1 5:1");
-    let status = pool.last.clone().unwrap().status;
+    let status = pool.last_discovered.clone().unwrap().status;
     let reason =
         "the source returned only 2 of 5 real servers; this is accepted if it persists for 30s";
     assert_eq!(status, SourceStatus::Stale(reason.into()));
@@ -67,7 +70,7 @@ fn result_below_half_is_accepted_only_after_hold_back() {
     let (weights, outcome) = pool.apply_result(69, Ok(vec![real_server(9, 1)]));
     assert_eq!((weights.as_str(), outcome.again), ("1:1 2:1 3:1", Some(Mono(70_000_000_000))));
     assert_eq!(pool.discover(70, &[9]), "1:0 2:0 3:0 9:1");
-    assert_eq!(pool.last.unwrap().status, SourceStatus::Synced);
+    assert_eq!(pool.last_discovered.unwrap().status, SourceStatus::Synced);
 
     let guard = Guard { hold_back: Duration::ZERO, ..Guard::default() };
     assert_eq!(
@@ -80,14 +83,14 @@ fn result_below_half_is_accepted_only_after_hold_back() {
 #[test]
 fn unlisted_real_server_drains_until_idle_or_timeout() {
     let mut pool = TestPool::new(Guard::default(), &[1, 2, 3]);
-    pool.in_use = BTreeSet::from([server_address(1), server_address(3)]);
+    pool.servers_in_use = BTreeSet::from([server_address(1), server_address(3)]);
     assert_eq!(pool.discover(10, &[1]), "1:1 2:1 3:1", "held back");
     assert_eq!(pool.discover(11, &[1, 2]), "1:1 2:1 3:0");
     assert_eq!(pool.discover(60, &[1, 2]), "1:1 2:1 3:0", "it has connections");
     let (weights, outcome) = pool.apply_result(61, Err("timed out".into()));
     assert_eq!(weights, "1:1 2:1 3:0");
     assert_eq!(outcome.again, Some(Mono(63_000_000_000)), "they are counted again");
-    pool.in_use.clear();
+    pool.servers_in_use.clear();
     assert_eq!(
         pool.apply_result(63, Err("timed out".into())).0,
         "1:1 2:1",
@@ -95,7 +98,7 @@ fn unlisted_real_server_drains_until_idle_or_timeout() {
     );
     assert!(!pool.safeguards.is_draining());
 
-    pool.in_use.insert(server_address(2));
+    pool.servers_in_use.insert(server_address(2));
     assert_eq!(pool.discover(100, &[1]), "1:1 2:0");
     assert_eq!(pool.discover(101, &[1, 2]), "1:1 2:1", "it is back");
     assert_eq!(pool.discover(102, &[1]), "1:1 2:0");
@@ -119,7 +122,7 @@ fn long_source_outage_keeps_all_real_servers() {
 #[test]
 fn new_leader_continues_draining() {
     let mut pool = TestPool::new(Guard::default(), &[1, 2, 3]);
-    pool.in_use = BTreeSet::from([server_address(3)]);
+    pool.servers_in_use = BTreeSet::from([server_address(3)]);
     assert_eq!(pool.discover(10, &[1, 2]), "1:1 2:1 3:0");
     pool.safeguards = Safeguards::new(Guard::default());
     assert_eq!(
@@ -127,7 +130,7 @@ fn new_leader_continues_draining() {
         "1:1 2:0 3:0",
         "it is no half that is missing: 3 was going"
     );
-    pool.in_use.clear();
+    pool.servers_in_use.clear();
     assert_eq!(pool.discover(13, &[1]), "1:1");
 }
 

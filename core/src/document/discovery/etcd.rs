@@ -18,7 +18,7 @@ settings! {
         .default("`[\"http://127.0.0.1:2379\"]`");
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;
-    keys::VERIFY => verify.write_if(is_encrypted);
+    keys::VERIFY => verify.write_if(has_https_endpoint);
     keys::CA_FILE;
     keys::CERT_FILE;
     keys::KEY_FILE;
@@ -28,7 +28,7 @@ const ENDPOINT_COUNT: RangeInclusive<usize> = 1..=9;
 
 pub(in crate::document) fn read(at: At<'_>, faults: &mut Faults) -> EtcdSource {
     let mut map = Map::open(at, &ETCD_SOURCE, faults);
-    let endpoints = map.has("endpoints").then(|| map.list("endpoints", string));
+    let endpoints = map.contains_key("endpoints").then(|| map.list("endpoints", string));
     let bound_fields = SETTINGS.read(&mut map);
     EtcdSource {
         endpoints: endpoints.unwrap_or_else(|| vec![EtcdSource::ENDPOINT.to_owned()]),
@@ -50,7 +50,7 @@ pub(in crate::document) fn write(etcd: &EtcdSource) -> Value {
     )
 }
 
-fn is_encrypted(etcd: &EtcdSource) -> bool {
+fn has_https_endpoint(etcd: &EtcdSource) -> bool {
     etcd.endpoints.iter().any(|url| url.starts_with("https:"))
 }
 
@@ -66,8 +66,8 @@ pub(in crate::document) fn validate(path: &str, etcd: &EtcdSource, findings: &mu
         }
     }
     validate_credentials(path, etcd.user.as_deref(), etcd.password_file.as_deref(), findings);
-    tls::validate(path, &etcd.tls, is_encrypted(etcd), etcd.verify, findings);
-    if !etcd.verify && !is_encrypted(etcd) {
+    tls::validate(path, &etcd.tls, has_https_endpoint(etcd), etcd.verify, findings);
+    if !etcd.verify && !has_https_endpoint(etcd) {
         findings
             .add(format!("{path}.verify"), "only valid with `https` URLs")
             .depends_on([endpoints_path]);

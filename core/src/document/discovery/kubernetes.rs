@@ -22,7 +22,7 @@ settings! {
         "File containing a bearer token with `list` and `watch` permissions on `endpointslices`").default("the pod's")
         => token_file;
     Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the pod's CA, or the system CAs");
-    keys::VERIFY => verify.write_if(is_encrypted);
+    keys::VERIFY => verify.write_if(api_server_uses_https);
     keys::CERT_FILE;
     keys::KEY_FILE;
 }
@@ -33,8 +33,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> KubernetesSource {
     KubernetesSource { tls: tls::read(&mut map), ..bound_fields }
 }
 
-/// Whether the API server is reached over HTTPS.
-fn is_encrypted(kubernetes: &KubernetesSource) -> bool {
+fn api_server_uses_https(kubernetes: &KubernetesSource) -> bool {
     kubernetes.url.as_ref().is_none_or(|url| url.starts_with("https:"))
 }
 
@@ -60,7 +59,7 @@ pub(super) fn validate(path: &str, kubernetes: &KubernetesSource, findings: &mut
         *verify,
         findings,
     );
-    tls::validate(path, tls, is_encrypted(kubernetes), *verify, findings);
+    tls::validate(path, tls, api_server_uses_https(kubernetes), *verify, findings);
 }
 
 /// Formats all fields of the source as one line.

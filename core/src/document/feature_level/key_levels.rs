@@ -11,7 +11,7 @@ pub struct Need {
     pub level: u32,
 }
 
-/// The feature level requirements of one document.
+/// The keys of one document that need a minimum feature level.
 #[derive(Debug, Default)]
 pub(super) struct Needs(pub(super) Vec<Need>);
 
@@ -20,7 +20,7 @@ impl Needs {
         self.0.push(Need { path: path.into(), word: value.to_string(), level });
     }
 
-    /// Adds the TLS file keys from [`crate::model::TlsFiles::files`], which need level 4.
+    /// Records that each TLS file key in `files` needs feature level 4.
     pub(super) fn add_tls_files<'a>(
         &mut self,
         path: &str,
@@ -30,7 +30,7 @@ impl Needs {
     }
 }
 
-/// Declares that a type's fields or variants were added in the same release as the key that contains the type. The
+/// Asserts at compile time that a type has gained no field or variant since the release that added its key. The
 /// patterns must be exhaustive.
 ///
 /// If a pattern stops compiling, do not extend it. Handle the type in its file's function, and give the new field or

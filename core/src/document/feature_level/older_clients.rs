@@ -18,7 +18,7 @@ use crate::model::{
 };
 use crate::version::UNDECLARED;
 
-/// Whether the whole webhook is hidden at `level`. Older clients reject a webhook that has `url_file` instead of `url`.
+/// Whether a client at feature `level` must not see the webhook, because it would reject its `url_file` key.
 const fn is_webhook_hidden(webhook: &Webhook, level: u32) -> bool {
     level < 4 && matches!(webhook.url, WebhookUrl::File(_))
 }
@@ -51,8 +51,8 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     visible
 }
 
-/// Restores into `sent`, a document from a client at `level`, everything that [`for_client`] hides of `current`.
-/// Returns the restored paths, as they are in `current`.
+/// Copies the keys that [`for_client`] hides from a client at feature `level` from `current` into `sent`, that client's
+/// document. Returns their paths in `current`.
 pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<String> {
     let webhooks = &mut sent.fleet.notifications.webhooks;
     let mut restored = Vec::new();
@@ -68,16 +68,16 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
         restore_level_4_vip_keys(sent, current, &mut restored);
         restore_hidden_checks(sent, current, &mut restored);
         let mut hidden = take_level_4_keys(&mut current.clone());
-        for mut owner in level_4_owners(sent) {
+        for mut owner in objects_with_level_4_keys(sent) {
             if let Some(position) = hidden.iter().position(|(id, ..)| *id == owner.id) {
                 let (_, path, keys) = hidden.swap_remove(position);
-                restored.extend(keys.names().map(|key| format!("{path}.{key}")));
-                owner.restore_keys(keys);
+                restored.extend(keys.non_default_key_names().map(|key| format!("{path}.{key}")));
+                owner.restore_level_4_keys(keys);
             }
         }
     }
     if level < 5 {
-        restore_hidden_groups(sent, current, level, &mut restored);
+        restore_hidden_vip_groups(sent, current, level, &mut restored);
     }
     restored.extend(restore_newer_settings(
         &SETTINGS,
@@ -98,7 +98,7 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     restored
 }
 
-/// Whether a health check uses level 4 keys. Omitting them would change its meaning, so the whole check is hidden.
+/// Whether a health check uses keys of feature level 4. Older clients then do not see the check at all.
 fn check_needs_level_4(check: &Check) -> bool {
     !check.only.is_empty() || check.host_header().is_some()
 }
@@ -138,13 +138,13 @@ fn restore_level_4_vip_keys(sent: &mut Document, current: &Document, restored: &
 fn hide_newer_settings<T>(settings: &Settings<T>, objects: &mut [T], level: u32) {
     for object in objects {
         settings
-            .used_above_level(level.max(UNDECLARED), object)
+            .settings_used_above_level(level.max(UNDECLARED), object)
             .iter()
-            .for_each(|it| it.reset(object));
+            .for_each(|it| it.reset_to_default(object));
     }
 }
 
-/// Undoes [`hide_newer_settings`] for the objects of the top-level key `list`. Returns the restored paths.
+/// Copies settings that a client at `level` cannot see from `current` into `sent`. Returns their paths in `list`.
 fn restore_newer_settings<T>(
     settings: &Settings<T>,
     list: &str,
@@ -155,11 +155,11 @@ fn restore_newer_settings<T>(
 ) -> Vec<String> {
     let mut restored = Vec::new();
     for (index, object) in current.iter().enumerate() {
-        for setting in settings.used_above_level(level.max(UNDECLARED), object) {
+        for setting in settings.settings_used_above_level(level.max(UNDECLARED), object) {
             if let Some(sent_object) = sent.iter_mut().find(|sent_object| {
                 name(sent_object) == name(object) && setting.is_default(sent_object)
             }) {
-                setting.copy(object, sent_object);
+                setting.copy_field(object, sent_object);
                 restored.push(format!("{list}[{index}].{}", setting.key.name));
             }
         }
@@ -167,8 +167,8 @@ fn restore_newer_settings<T>(
     restored
 }
 
-/// Restores `probe: false`, and the hidden VIP groups with their services.
-fn restore_hidden_groups(
+/// Copies into `sent` the VIP groups that an older client cannot see, their services, and `probe: false`.
+fn restore_hidden_vip_groups(
     sent: &mut Document,
     current: &Document,
     level: u32,
@@ -199,8 +199,8 @@ fn restore_hidden_groups(
     }
 }
 
-/// A webhook, registry or discovery source: visible to level 3 clients, but with TLS or format keys of level 4.
-struct Level4Owner<'a> {
+/// A webhook, registry or discovery source whose TLS or format keys need feature level 4.
+struct ObjectWithLevel4Keys<'a> {
     /// Identifies the object across revisions.
     id: String,
     path: String,
@@ -217,14 +217,14 @@ struct Level4Keys {
 }
 
 impl Level4Keys {
-    fn names(&self) -> impl Iterator<Item = &'static str> {
+    fn non_default_key_names(&self) -> impl Iterator<Item = &'static str> {
         let format = (self.format != WebhookFormat::Json).then_some("format");
         self.tls.files().map(|(key, _)| key).chain(format)
     }
 }
 
-impl Level4Owner<'_> {
-    fn take_keys(&mut self) -> Level4Keys {
+impl ObjectWithLevel4Keys<'_> {
+    fn remove_level_4_keys(&mut self) -> Level4Keys {
         let mut tls = take(self.tls);
         if self.ca_file_is_visible {
             self.tls.ca_file = tls.ca_file.take();
@@ -232,8 +232,8 @@ impl Level4Owner<'_> {
         Level4Keys { tls, format: self.format.as_deref_mut().map(take).unwrap_or_default() }
     }
 
-    /// Restores the keys, except those that the client set itself, as a generic gRPC client may.
-    fn restore_keys(&mut self, Level4Keys { tls, format }: Level4Keys) {
+    /// Puts the hidden keys back, except those that the client set itself, as a generic gRPC client may.
+    fn restore_level_4_keys(&mut self, Level4Keys { tls, format }: Level4Keys) {
         let sent = take(self.tls);
         *self.tls = TlsFiles {
             ca_file: sent.ca_file.or(tls.ca_file),
@@ -247,21 +247,21 @@ impl Level4Owner<'_> {
     }
 }
 
-/// Removes the level 4 keys and returns them with their owners' IDs and paths.
+/// Removes the TLS and format keys of feature level 4. Returns `(object ID, object path, keys)` for each object.
 fn take_level_4_keys(document: &mut Document) -> Vec<(String, String, Level4Keys)> {
-    let taken = level_4_owners(document).into_iter().map(|mut owner| {
-        let keys = owner.take_keys();
+    let taken = objects_with_level_4_keys(document).into_iter().map(|mut owner| {
+        let keys = owner.remove_level_4_keys();
         (owner.id, owner.path, keys)
     });
-    taken.filter(|(.., keys)| keys.names().next().is_some()).collect()
+    taken.filter(|(.., keys)| keys.non_default_key_names().next().is_some()).collect()
 }
 
-fn level_4_owners(document: &mut Document) -> Vec<Level4Owner<'_>> {
+fn objects_with_level_4_keys(document: &mut Document) -> Vec<ObjectWithLevel4Keys<'_>> {
     let mut owners = Vec::new();
     for (index, hook) in document.fleet.notifications.webhooks.iter_mut().enumerate() {
         let Webhook { url: WebhookUrl::Inline(url), tls, format, .. } = hook else { continue };
         let path = format!("fleet.notifications.webhooks[{index}]");
-        owners.push(Level4Owner {
+        owners.push(ObjectWithLevel4Keys {
             id: url.clone(),
             path,
             tls,
@@ -275,7 +275,13 @@ fn level_4_owners(document: &mut Document) -> Vec<Level4Owner<'_>> {
             (registry.description(), format!("fleet.publish[{index}].{}", registry.name()));
         match registry {
             Registry::Consul(ConsulAgent { tls, .. }) | Registry::Etcd(EtcdSource { tls, .. }) => {
-                owners.push(Level4Owner { id, path, tls, ca_file_is_visible: false, format: None });
+                owners.push(ObjectWithLevel4Keys {
+                    id,
+                    path,
+                    tls,
+                    ca_file_is_visible: false,
+                    format: None,
+                });
             }
             Registry::Dns(_) => {}
         }
@@ -292,7 +298,13 @@ fn level_4_owners(document: &mut Document) -> Vec<Level4Owner<'_>> {
             | Discovery::Etcd(EtcdSource { tls, .. })
             | Discovery::Kubernetes(KubernetesSource { tls, .. })
             | Discovery::Nacos(NacosSource { tls, .. }) => {
-                owners.push(Level4Owner { id, path, tls, ca_file_is_visible, format: None });
+                owners.push(ObjectWithLevel4Keys {
+                    id,
+                    path,
+                    tls,
+                    ca_file_is_visible,
+                    format: None,
+                });
             }
             Discovery::File(_) | Discovery::Dns(_) | Discovery::Push => {}
         }

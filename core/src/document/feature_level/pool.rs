@@ -11,14 +11,14 @@ use crate::model::{
 };
 use crate::version::OLDEST;
 
-pub(super) fn add_pool_needs(index: usize, pool: &Pool, needs: &mut Needs) {
+pub(super) fn collect_pool_key_levels(index: usize, pool: &Pool, needs: &mut Needs) {
     // The other fields are bound in `SETTINGS`, whose declaration is exhaustive.
     let Pool { source, guard, checks, sorry, .. } = pool;
     let path = |key: &str| format!("pools[{index}].{key}");
     match source {
         PoolSource::Listed(_) => {}
         PoolSource::Discovery(source) => {
-            add_discovery_needs(&path("discovery"), source, *guard, needs);
+            collect_discovery_key_levels(&path("discovery"), source, *guard, needs);
         }
     }
     match sorry {
@@ -28,18 +28,18 @@ pub(super) fn add_pool_needs(index: usize, pool: &Pool, needs: &mut Needs) {
         }
         Some(Sorry { pool: None, quorum, hysteresis: _ }) => needs.add(3, path("quorum"), quorum),
     }
-    for setting in SETTINGS.used_above_level(OLDEST, pool) {
+    for setting in SETTINGS.settings_used_above_level(OLDEST, pool) {
         needs.add(setting.level, path(setting.key.name), setting.display_value(pool));
     }
     if checks.len() > 1 {
         needs.add(3, path("check"), "a list");
     }
     for (check_index, check) in checks.iter().enumerate() {
-        add_check_needs(&path(&check_path(checks, check_index)), check, needs);
+        collect_check_key_levels(&path(&check_path(checks, check_index)), check, needs);
     }
 }
 
-fn add_discovery_needs(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs) {
+fn collect_discovery_key_levels(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs) {
     let mut add = |level, value: &str| needs.add(level, format!("{path}.{}", source.name()), value);
     match source {
         Discovery::File(_) | Discovery::Dns(_) => {}
@@ -65,7 +65,7 @@ fn add_discovery_needs(path: &str, source: &Discovery, guard: Guard, needs: &mut
     }
 }
 
-fn add_check_needs(path: &str, check: &Check, needs: &mut Needs) {
+fn collect_check_key_levels(path: &str, check: &Check, needs: &mut Needs) {
     // `health_check::SETTINGS` is exhaustive. Keys without a level were added together with their check kind.
     let Check { kind, source, only, .. } = check;
     let path = |key: &str| format!("{path}.{key}");
@@ -83,7 +83,7 @@ fn add_check_needs(path: &str, check: &Check, needs: &mut Needs) {
         | CheckKind::Grpcs
         | CheckKind::Ping => needs.add(3, path("kind"), kind.name()),
     }
-    for setting in health_check::SETTINGS.used_above_level(OLDEST, check) {
+    for setting in health_check::SETTINGS.settings_used_above_level(OLDEST, check) {
         needs.add(setting.level, path(setting.key.name), setting.display_value(check));
     }
     if let Some(source) = source {

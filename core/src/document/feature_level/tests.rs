@@ -5,7 +5,7 @@ use crate::model::{By, Check, CheckKind, NewServers, OnFailure, Pool, Service, S
 use crate::version::{LEVEL, UNDECLARED};
 
 #[test]
-fn needs_lists_keys_newer_than_the_oldest_release() {
+fn keys_newer_than_oldest_release_are_listed_with_their_feature_level() {
     let mut document = Document::default();
     document.fleet.notifications.webhooks.push(Webhook {
         url: WebhookUrl::Inline("http://a".into()),
@@ -93,7 +93,7 @@ fn older_client_changes_only_visible_webhooks() {
 }
 
 #[test]
-fn webhook_tls_and_format_are_hidden_from_older_client_and_restored() {
+fn webhook_tls_and_format_survive_round_trip_through_older_client() {
     let mut current = document_with_webhooks(&["https://a/b"]);
     let hook = &mut current.fleet.notifications.webhooks[0];
     (hook.format, hook.tls.ca_file) = (WebhookFormat::Slack, Some("/ca".into()));
@@ -106,7 +106,7 @@ fn webhook_tls_and_format_are_hidden_from_older_client_and_restored() {
 }
 
 #[test]
-fn level_4_vip_keys_and_checks_are_hidden_from_older_client_and_restored() {
+fn newer_vip_keys_and_health_checks_survive_round_trip_through_older_client() {
     use crate::model::{Check, CheckKind, Pool, Vip, VipRoute};
     let address = "192.0.2.1".parse().unwrap();
     let mut vip = Vip::new("web", "eth0", 1, vec![address]);
@@ -133,7 +133,7 @@ fn level_4_vip_keys_and_checks_are_hidden_from_older_client_and_restored() {
 }
 
 #[test]
-fn vip_probe_and_addressless_groups_are_hidden_from_older_client_and_restored() {
+fn vip_probe_key_and_addressless_groups_survive_round_trip_through_older_client() {
     let plain = crate::model::Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
     let mut document = Document { vips: vec![plain.clone(), plain.clone()], ..Document::default() };
     (document.vips[0].name, document.vips[0].addresses, document.vips[1].probe) =

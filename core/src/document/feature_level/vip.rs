@@ -9,8 +9,8 @@ use crate::model::{
 };
 use crate::version::OLDEST;
 
-pub(super) fn add_service_needs(index: usize, service: &Service, needs: &mut Needs) {
-    for setting in SETTINGS.used_above_level(OLDEST, service) {
+pub(super) fn collect_service_key_levels(index: usize, service: &Service, needs: &mut Needs) {
+    for setting in SETTINGS.settings_used_above_level(OLDEST, service) {
         needs.add(
             setting.level,
             format!("services[{index}].{}", setting.key.name),

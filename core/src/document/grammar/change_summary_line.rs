@@ -14,7 +14,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Prefix of a detail about one real server.
+/// Prefix of a change description that concerns one real server.
 pub(crate) const REAL_SERVER_PREFIX: &str = "real server";
 
 /// A revision's change to one object.
@@ -55,7 +55,7 @@ impl<'a> Detail<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// Parses a line written by any release.
+    /// Parses a line of a revision's change summary, as written by any release.
     #[must_use]
     pub fn parse(line: &'a str) -> Option<Self> {
         let (object, effect) = line.split_once(": ")?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::change_summary_line::{Change, Detail, Effect};
 
-/// The changes to one object, one string for each.
+/// Descriptions of one object's changed settings, such as `scheduler wlc -> rr`.
 #[derive(Default)]
 pub(crate) struct Difference(pub(crate) Vec<String>);
 
@@ -52,7 +52,7 @@ impl Difference {
     }
 }
 
-pub(crate) fn diff_by_name<T: PartialEq>(
+pub(crate) fn diff_named_objects<T: PartialEq>(
     list_key: &str,
     old: &[T],
     new: &[T],

@@ -9,14 +9,13 @@ use std::time::Duration;
 pub struct Object {
     /// Name of the corresponding message in `lvsmesh/v1/desired.proto`.
     pub name: &'static str,
-    /// The message's fields in order, without unit suffix.
+    /// The map's keys, in the order of the protobuf fields and without their unit suffixes.
     pub keys: &'static [Key],
     /// Keys that are rejected by name because they are not implemented yet.
     pub planned: &'static [&'static str],
 }
 
 impl Object {
-    /// Returns the names of the map's keys.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         self.keys.iter().map(|key| key.name)
     }
@@ -106,8 +105,7 @@ impl Kind {
     }
 }
 
-/// A fixed set of strings.
+/// The allowed values of an enum-like key.
 pub trait Enumeration: Debug + Sync {
-    /// Returns all allowed strings.
     fn values(&self) -> Vec<&'static str>;
 }

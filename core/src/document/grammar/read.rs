@@ -86,8 +86,7 @@ impl<'a, 'f> Map<'a, 'f> {
         value
     }
 
-    /// Whether the key is present, with any value.
-    pub(crate) fn has(&self, key: &'static str) -> bool {
+    pub(crate) fn contains_key(&self, key: &'static str) -> bool {
         debug_assert!(self.object.has_key(key), "{} has no key {key}", self.object.name);
         self.entries.iter().any(|(other, _)| other == key)
     }
@@ -119,7 +118,7 @@ impl<'a, 'f> Map<'a, 'f> {
     }
 
     /// Reads an optional keyword; `None` if the key is absent or invalid.
-    pub(crate) fn keyword<T: Copy>(
+    pub(crate) fn optional_keyword<T: Copy>(
         &mut self,
         key: &'static str,
         keywords: &'static Keywords<T>,
@@ -131,7 +130,7 @@ impl<'a, 'f> Map<'a, 'f> {
 /// The keywords that a key accepts.
 #[derive(Debug)]
 pub(crate) struct Keywords<T: 'static> {
-    /// Names the value in error messages: `invalid NOUN "wlcc"`.
+    /// Name of the setting in error messages, such as `scheduler` in `invalid scheduler "wlcc"`.
     pub(crate) noun: &'static str,
     pub(crate) all: &'static [T],
     pub(crate) name: fn(T) -> &'static str,

@@ -10,6 +10,7 @@ use super::validation_rules::Findings;
 use super::value::Value;
 use crate::model::text;
 
+/// A type that is stored in a document as a single string, number or boolean.
 pub(crate) trait Scalar {
     fn parse(at: At<'_>, faults: &mut Faults, kind: Kind) -> Self;
     fn text(&self) -> String;
@@ -19,7 +20,7 @@ pub(crate) trait Scalar {
     fn check(&self, _path: &str, _kind: Kind, _findings: &mut Findings) {}
 }
 
-/// A scalar, or an optional one.
+/// A model field that maps to one document key: a [`Scalar`], or an `Option` of one.
 pub(crate) trait Field {
     fn read(&mut self, at: At<'_>, faults: &mut Faults, kind: Kind);
     fn clear(&mut self) {}

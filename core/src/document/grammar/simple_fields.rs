@@ -10,9 +10,9 @@ use super::validation_rules::Findings;
 use super::value::Value;
 use crate::version::OLDEST;
 
-/// Declares the keys of a map. `=> FIELD` binds a key to a model field; calls of [`Setting`] methods may follow. The
-/// braces list the manually handled fields, with a placeholder if the type has no default. A new field does not compile
-/// until it is bound or listed.
+/// Declares the keys of a document map. `=> FIELD` binds a key to a model field, optionally followed by [`Setting`]
+/// method calls. The braces list the fields that are read by hand, with a placeholder if the type has no default. A new
+/// field does not compile until it is bound or listed.
 macro_rules! settings {
     (
         $object:ident $(= $name:literal)?, $settings:ident: $model:ident { $($other:ident $(= $blank:expr)?),* }
@@ -40,6 +40,7 @@ macro_rules! settings {
 }
 pub(crate) use settings;
 
+/// Binds one document key to a field of the model `T`.
 pub(crate) struct Setting<T> {
     pub(crate) key: Key,
     /// The first feature level that supports the key, if the key is newer than its map.
@@ -59,7 +60,7 @@ impl<T> Setting<T> {
         Self { key, level: OLDEST, omits_default: false, should_write: |_| true, get, get_mut }
     }
 
-    /// Marks the key as added in `level`, and omits it at its default, which matches the behaviour of older releases.
+    /// Marks the key as added in feature `level`. It is omitted at its default, which is how older releases behave.
     pub(crate) const fn since(self, level: u32) -> Self {
         Self { level, ..self.omit_default() }
     }
@@ -91,15 +92,15 @@ impl<T> Setting<T> {
         (self.get)(model).display_value()
     }
 
-    pub(crate) fn reset(&self, model: &mut T) {
-        self.set(model, self.default_value());
+    pub(crate) fn reset_to_default(&self, model: &mut T) {
+        self.set_field(model, self.default_value());
     }
 
-    pub(crate) fn copy(&self, from: &T, to: &mut T) {
-        self.set(to, (self.get)(from).write());
+    pub(crate) fn copy_field(&self, from: &T, to: &mut T) {
+        self.set_field(to, (self.get)(from).write());
     }
 
-    fn set(&self, model: &mut T, value: Option<Value>) {
+    fn set_field(&self, model: &mut T, value: Option<Value>) {
         let field = (self.get_mut)(model);
         match value {
             Some(value) => field.read(
@@ -112,14 +113,17 @@ impl<T> Setting<T> {
     }
 }
 
+/// The keys of one document map, and their bindings to the fields of the model `T`.
 pub(crate) struct Settings<T: 'static> {
     pub(crate) object: &'static Object,
+    /// Builds a model whose fields hold placeholders.
     pub(crate) blank: fn() -> T,
+    /// The keys that map directly to a model field.
     pub(crate) bound: &'static [Setting<T>],
 }
 
 impl<T> Settings<T> {
-    /// Reads the bound keys into a new model. Unbound fields keep their placeholders.
+    /// Builds a model from the keys that map directly to a field. Other fields keep their placeholders.
     pub(crate) fn read(&self, map: &mut Map<'_, '_>) -> T {
         let mut model = (self.blank)();
         for setting @ Setting { key, get_mut, .. } in self.bound {
@@ -131,13 +135,13 @@ impl<T> Settings<T> {
                 map.optional(key.name, read)
             };
             if found.is_none() {
-                setting.reset(&mut model);
+                setting.reset_to_default(&mut model);
             }
         }
         model
     }
 
-    /// Writes the whole map. `unbound` yields the values of the unbound keys in declaration order.
+    /// Encodes the model as a map. `unbound` yields, in order, the values of keys that map to no single field.
     pub(crate) fn write(
         &self,
         model: &T,
@@ -167,7 +171,13 @@ impl<T> Settings<T> {
         }
     }
 
-    pub(crate) fn diff_all(&self, prefix: &str, old: &T, new: &T, difference: &mut Difference) {
+    pub(crate) fn diff_bound_keys(
+        &self,
+        prefix: &str,
+        old: &T,
+        new: &T,
+        difference: &mut Difference,
+    ) {
         for setting in self.bound {
             difference.compare_field(
                 &format!("{prefix}{}", setting.key.name),
@@ -200,7 +210,11 @@ impl<T> Settings<T> {
     }
 
     /// Returns the settings that are non-default in `model` and unsupported at feature level `level`.
-    pub(crate) fn used_above_level(&self, level: u32, model: &T) -> Vec<&'static Setting<T>> {
+    pub(crate) fn settings_used_above_level(
+        &self,
+        level: u32,
+        model: &T,
+    ) -> Vec<&'static Setting<T>> {
         self.bound.iter().filter(|it| it.level > level && !it.is_default(model)).collect()
     }
 }

@@ -26,7 +26,6 @@ impl std::fmt::Display for Fault {
 pub struct Faults(pub Vec<Fault>);
 
 impl Faults {
-    /// Adds a fault without a hint.
     pub fn add(&mut self, path: &str, message: impl Into<String>) {
         self.0.push(Fault { path: path.to_owned(), message: message.into(), hint: None });
     }

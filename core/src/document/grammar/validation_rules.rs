@@ -9,12 +9,13 @@ use super::limits;
 use super::validation_error::{Fault, nearest};
 use crate::model::text;
 
+/// The validation rules that a document violates.
 pub(crate) struct Findings(pub(crate) Vec<Finding>);
 
 impl Findings {
     pub(crate) fn add(&mut self, path: String, message: impl Into<String>) -> &mut Finding {
         let fault = Fault { path, message: message.into(), hint: None };
-        self.0.push_mut(Finding { fault, dependencies: Vec::new() })
+        self.0.push_mut(Finding { fault, dependency_paths: Vec::new() })
     }
 
     pub(crate) fn validate_name(&mut self, path: &str, name: &str) {
@@ -127,15 +128,15 @@ impl Findings {
 #[derive(Debug)]
 pub(crate) struct Finding {
     pub(crate) fault: Fault,
-    /// Paths that the violation depends on, in addition to the fault's own.
-    pub(crate) dependencies: Vec<String>,
+    /// Paths of the other values that the violated rule reads.
+    pub(crate) dependency_paths: Vec<String>,
 }
 
 impl Finding {
     /// Whether the violation involves a value that failed to parse, and so may be caused by its placeholder.
-    pub(crate) fn depends_on_any(&self, faults: &[Fault]) -> bool {
+    pub(crate) fn involves_parse_error(&self, faults: &[Fault]) -> bool {
         std::iter::once(&self.fault.path)
-            .chain(&self.dependencies)
+            .chain(&self.dependency_paths)
             .any(|path| faults.iter().any(|fault| path_contains(&fault.path, path)))
     }
 
@@ -145,7 +146,7 @@ impl Finding {
     }
 
     pub(crate) fn depends_on(&mut self, paths: impl IntoIterator<Item = String>) -> &mut Self {
-        self.dependencies.extend(paths);
+        self.dependency_paths.extend(paths);
         self
     }
 }

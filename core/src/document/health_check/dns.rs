@@ -14,7 +14,7 @@ pub(crate) const RECORD: Keywords<RecordType> = Keywords {
 pub(super) fn read(map: &mut Map<'_, '_>, default: Lookup) -> Lookup {
     Lookup {
         name: map.optional("name", string).unwrap_or(default.name),
-        record: map.keyword("record", &RECORD).unwrap_or(default.record),
+        record: map.optional_keyword("record", &RECORD).unwrap_or(default.record),
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) fn read(map: &mut Map<'_, '_>, default: HttpCheck) -> HttpCheck {
     };
     HttpCheck {
         path: map.optional("path", string).unwrap_or(default.path),
-        method: map.keyword("method", &METHOD).unwrap_or(default.method),
+        method: map.optional_keyword("method", &METHOD).unwrap_or(default.method),
         http2: map.optional("http2", boolean).unwrap_or(default.http2),
         headers: headers::read(map),
         status: status.map_or(default.status, to_statuses),

@@ -11,7 +11,7 @@ use crate::model::{Check, Pool, PoolSource, RealServer};
 /// Valid numbers of health checks for one real server.
 pub const CHECKS: RangeInclusive<usize> = 0..=16;
 
-/// Maximum number of health checks in a pool, including those that `only` limits to some real servers.
+/// Maximum number of health checks in a pool, including checks that apply to only some of its real servers.
 const MAX_CHECKS_PER_POOL: usize = 1024;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vec<Check> {

@@ -70,12 +70,12 @@ enum Claim {
     Mark { ipv6: bool, mark: u32 },
 }
 
-/// Maps each claim seen so far to the index of its service.
+/// Maps each listen address or firewall mark seen so far to the index of the service that uses it.
 #[derive(Default)]
 pub(super) struct Claims(BTreeMap<Claim, usize>);
 
 impl Claims {
-    /// Adds the claims of the service at `index`, and reports a conflict with an earlier service.
+    /// Records the listen addresses or marks of the service at `index`, and reports any that an earlier service uses.
     pub(super) fn add(&mut self, index: usize, document: &Document, findings: &mut Findings) {
         let service = &document.services[index];
         let Some(vip) = document.vip(&service.vip) else { return };

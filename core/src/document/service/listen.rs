@@ -11,14 +11,14 @@ use crate::model::{Listen, Marking, PortRange, Protocol, Service};
 pub(crate) const PROTOCOL: Keywords<Protocol> =
     Keywords { noun: "protocol", all: &Protocol::ALL, name: Protocol::name, planned: &[] };
 
-/// Valid numbers of port ranges that one firewall mark service marks.
+/// Valid numbers of port ranges in a firewall mark service.
 pub const MARKED_PORTS: RangeInclusive<usize> = 1..=64;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
     let port = map.optional("port", number(&PORT_OR_ALL));
-    let protocol = map.keyword("protocol", &PROTOCOL);
+    let protocol = map.optional_keyword("protocol", &PROTOCOL);
     let mark = map.optional("fwmark", number(&MARK));
-    let has_ports = map.has("ports");
+    let has_ports = map.contains_key("ports");
     let ports: Vec<_> = map.list("ports", read_port_range).into_iter().flatten().collect();
     match (mark, port) {
         (None, None) => {
@@ -43,7 +43,7 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
                     "list the ports for lvsmesh to mark under `ports`",
                 );
             }
-            if !has_ports && map.has("protocol") {
+            if !has_ports && map.contains_key("protocol") {
                 map.reject_key(
                     "protocol",
                     "a firewall mark matches all protocols",

@@ -27,7 +27,7 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Persistence {
         prefix: map
             .optional("persistence_prefix", number(&PERSISTENCE_PREFIX))
             .unwrap_or(default.prefix),
-        engine: map.keyword("persistence_engine", &ENGINE),
+        engine: map.optional_keyword("persistence_engine", &ENGINE),
     }
 }
 

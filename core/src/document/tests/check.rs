@@ -3,7 +3,7 @@
 use super::*;
 use crate::model::{CheckKind, Method};
 
-fn check_faults(check: Value) -> String {
+fn faults_with_health_check(check: Value) -> String {
     faults_after(&[("pools.0.check", check)])
 }
 
@@ -34,7 +34,7 @@ fn check_keys_are_validated_for_each_kind() {
         tree!({ kind: "http", body: "(?i)all (is )?well", digest: "9B3a0c85a887a256d6939da88aabd8cd" }),
     ];
     for check in valid {
-        assert_eq!(check_faults(check.clone()), "", "{check:?}");
+        assert_eq!(faults_with_health_check(check.clone()), "", "{check:?}");
     }
     #[rustfmt::skip]
     let cases = [
@@ -74,9 +74,9 @@ fn check_keys_are_validated_for_each_kind() {
         (tree!({ kind: "http", rise: 0 }),          "rise: 0 is outside 1 to 100"),
     ];
     for (check, expected) in cases {
-        assert_eq!(check_faults(check), format!("pools[0].check.{expected}"));
+        assert_eq!(faults_with_health_check(check), format!("pools[0].check.{expected}"));
     }
-    let regex_fault = check_faults(tree!({ kind: "http", body: "(up" }));
+    let regex_fault = faults_with_health_check(tree!({ kind: "http", body: "(up" }));
     assert!(regex_fault.starts_with("pools[0].check.body: invalid regular expression \"(up\": "));
 }
 
@@ -109,7 +109,7 @@ fn http_discovery_requires_valid_url_without_credentials() {
 #[test]
 fn check_through_vip_is_rejected_with_nat() {
     let check = tree!({ kind: "tcp", through: "vip" });
-    assert_eq!(check_faults(check.clone()), "");
+    assert_eq!(faults_with_health_check(check.clone()), "");
     let nat = ("services.0.forwarding", "nat".into());
     let output = faults_after(&[("pools.0.check", check), nat]);
     assert!(output.starts_with("pools[0].check.through: service `web` has real servers with `forwarding: nat`, which do not have the VIP; "), "{output}");

@@ -63,7 +63,7 @@ fn invalid_publish_settings_are_rejected() {
 }
 
 #[test]
-fn registries_at_different_addresses_may_be_the_same_registry() {
+fn registry_identity_depends_on_kind_zone_and_prefix_but_not_address() {
     let decoded = |publish: Value| decode(&tree_with_publish(publish)).unwrap().fleet.publish;
     #[rustfmt::skip]
     let cases = [

@@ -32,7 +32,7 @@ fn routed_service_defaults_to_mh_port_unless_persistent() {
 }
 
 #[test]
-fn settings_incompatible_with_routed_group_are_rejected_at_their_key() {
+fn settings_incompatible_with_routed_group_are_rejected_with_key_path() {
     let sync = || ("fleet.ipvs.sync", tree!({ interface: "eth0" }));
     let sorry = tree!({ name: "sorry", real_servers: [{ address: "10.0.0.4", port: 80, forwarding: "nat" }] });
     let non_routed =
@@ -85,7 +85,7 @@ fn settings_incompatible_with_routed_group_are_rejected_at_their_key() {
 }
 
 #[test]
-fn routed_group_is_hidden_from_older_client_and_restored() {
+fn routed_group_survives_round_trip_through_older_client() {
     let document = decode(&routed_tree(&[])).unwrap();
     let mut visible = for_client(&document, 3);
     assert_eq!((level(&document), level(&visible), faults(&visible)), (4, 2, vec![]));

@@ -2,12 +2,12 @@
 
 use super::*;
 
-fn vip_changes(keys: &[(&str, Value)]) -> Vec<(String, Value)> {
+fn prefix_keys_with_vip_path(keys: &[(&str, Value)]) -> Vec<(String, Value)> {
     keys.iter().map(|(key, value)| (format!("vips.0.{key}"), value.clone())).collect()
 }
 
-fn vip_faults(keys: &[(&str, Value)]) -> String {
-    let changes = vip_changes(keys);
+fn faults_with_vip_keys(keys: &[(&str, Value)]) -> String {
+    let changes = prefix_keys_with_vip_path(keys);
     let changes: Vec<_> =
         changes.iter().map(|(path, value)| (path.as_str(), value.clone())).collect();
     faults_after(&changes)
@@ -22,7 +22,7 @@ fn vip_defaults_to_multicast_adverts_and_default_garp() {
 }
 
 #[test]
-fn excluded_addresses_follow_advertised_ones_and_are_limited() {
+fn vip_group_accepts_up_to_200_addresses_excluded_from_adverts() {
     let mut tree = minimal_tree();
     set_path(&mut tree, "vips.0.addresses", Some(tree!(["192.0.2.100"])));
     set_path(&mut tree, "vips.0.excluded", Some(tree!(["2001:db8::100", "192.0.2.101"])));
@@ -45,13 +45,13 @@ fn excluded_addresses_follow_advertised_ones_and_are_limited() {
 }
 
 #[test]
-fn invalid_excluded_garp_and_peer_settings_are_rejected() {
+fn invalid_excluded_addresses_and_garp_and_peer_settings_are_rejected() {
     let unicast = |peers: Value| {
         let mut vrrp = tree!({ vrid: 51, peers: "unicast" });
         set_path(&mut vrrp, "unicast_peers", Some(peers));
         vec![("addresses", tree!(["192.0.2.100"])), ("vrrp", vrrp)]
     };
-    assert_eq!(vip_faults(&unicast(tree!(["192.0.2.9", "192.0.2.10"]))), "");
+    assert_eq!(faults_with_vip_keys(&unicast(tree!(["192.0.2.9", "192.0.2.10"]))), "");
     let mut text = String::new();
     for overrides in [
         vec![("addresses", tree!([])), ("excluded", tree!(["192.0.2.100"]))],
@@ -65,7 +65,7 @@ fn invalid_excluded_garp_and_peer_settings_are_rejected() {
         vec![("vrrp", tree!({ vrid: 51, peers: "anycast" }))],
         unicast(tree!(["192.0.2.9", "192.0.2.9", "224.0.0.18", "192.0.2.100", "2001:db8::9"])),
     ] {
-        text += &vip_faults(&overrides);
+        text += &faults_with_vip_keys(&overrides);
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -86,5 +86,5 @@ fn invalid_excluded_garp_and_peer_settings_are_rejected() {
     vips[0].vrrp.unicast_peers[4]: 2001:db8::9 is IPv6, but the group's adverts use IPv4; use an address of the same family as the adverts
     "#);
     // `refresh: 0s` is valid and disables periodic announcements.
-    assert_eq!(vip_faults(&[("garp", tree!({ refresh: "0s" }))]), "");
+    assert_eq!(faults_with_vip_keys(&[("garp", tree!({ refresh: "0s" }))]), "");
 }

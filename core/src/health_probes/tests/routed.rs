@@ -60,7 +60,7 @@ fn every_director_probes_routed_pools_at_the_full_rate() {
 }
 
 #[test]
-fn losing_half_of_a_pool_cuts_director_off_from_its_groups_only() {
+fn only_groups_using_pool_are_cut_off_when_half_of_it_fails_locally() {
     let (mut fleet, mut standby) = fleet_with_routed_groups(vec![tcp_check(1)]);
     let port_80_down = |port: u16| (port == 80).then_some("no route");
     standby.advance(&mut fleet, 2, ALL_HEALTHY, port_80_down);
@@ -127,7 +127,7 @@ fn failure_saved_before_restart_persists_until_check_passes() {
 }
 
 #[test]
-fn failure_seen_by_all_directors_cuts_none_off() {
+fn no_director_is_cut_off_when_all_see_the_same_failure() {
     for phase in 0..6 {
         let (mut fleet, mut standby) = fleet_with_routed_groups(vec![tcp_check(1)]);
         fleet.advance(phase * SECOND, ALL_HEALTHY);
@@ -220,5 +220,8 @@ fn uncommitted_failures_are_dropped_for_routed_only_pools() {
     }
     journal.forget_unconfirmed_failures(&fleet.state);
     let view = journal.view(&fleet.state);
-    assert_eq!(view.faults().map(|(pool, ..)| pool).collect::<Vec<_>>(), ["inner", "shared"]);
+    assert_eq!(
+        view.health_faults().map(|(pool, ..)| pool).collect::<Vec<_>>(),
+        ["inner", "shared"]
+    );
 }

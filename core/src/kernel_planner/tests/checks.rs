@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn min_healthy_keeps_unhealthy_but_not_unready_real_servers() {
+fn min_healthy_keeps_unhealthy_real_servers_only_if_their_node_is_ready() {
     #[rustfmt::skip]
     let cases = [
         // Columns: case, min_healthy, not ready, failed, expected in the table.
@@ -185,7 +185,7 @@ fn forced_up_real_server_does_not_repeat_slow_start_on_recovery() {
 }
 
 #[test]
-fn per_service_drain_affects_only_that_service_and_is_deleted_with_it() {
+fn per_service_drain_spares_other_services_and_ends_when_service_is_deleted() {
     let mut document = reference_document();
     let protocol = Protocol::Udp;
     document.services.push(Service {
@@ -240,7 +240,7 @@ fn real_server_availability_ignores_weight() {
 }
 
 #[test]
-fn pool_below_quorum_serves_and_reports_available_weight() {
+fn pool_below_quorum_keeps_serving_when_it_has_no_sorry_pool() {
     let mut document = reference_document();
     document.pools[0] = pool("web", &[real_server_at(9, 1), real_server_at(10, 2)]);
     document.pools[0].sorry = Some(Sorry { pool: None, quorum: 2, hysteresis: 0 });

@@ -8,7 +8,7 @@ use crate::service_health::Facts;
 
 const REAL_SERVER_OCTETS: [u8; 3] = [9, 10, 11];
 
-const OPERATIONS: [(&str, FleetAction); 8] = [
+const FLEET_SCENARIOS: [(&str, FleetAction); 8] = [
     ("a drain", |fleet| fleet.drain(9)),
     ("a failure", |fleet| fleet.report_health(10, Some("refused"))),
     ("a slow start", |fleet| {
@@ -135,7 +135,9 @@ fn no_feature_combination_refuses_clients_or_starves_real_servers() {
     for ((scheduler, protocol), feature_bits) in
         services.flat_map(|it| (0..8).map(move |bits| (it, bits)))
     {
-        for pair in OPERATIONS.iter().flat_map(|first| OPERATIONS.iter().map(move |it| [first, it]))
+        for pair in FLEET_SCENARIOS
+            .iter()
+            .flat_map(|first| FLEET_SCENARIOS.iter().map(move |it| [first, it]))
         {
             let case = format!(
                 "{scheduler:?}, {protocol:?}, {feature_bits:03b}, {:?}",
@@ -164,7 +166,7 @@ fn real_servers_reported_unhealthy_by_discovery_are_down() {
 }
 
 #[test]
-fn resting_weight_is_written_unless_kernel_is_known_to_have_it() {
+fn mh_weight_of_drained_server_is_rewritten_only_after_reboot_or_restart() {
     let mut fleet = fleet_with_features(Scheduler::Mh, Protocol::Tcp, 0);
     let (key, before) = fleet.virtual_service();
     fleet.drain(9);

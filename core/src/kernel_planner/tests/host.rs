@@ -110,7 +110,7 @@ fn nat_replies_are_routed_via_inside_vip() {
 }
 
 #[test]
-fn dual_role_node_serves_nat_only_with_gateway() {
+fn dual_role_node_is_nat_real_server_only_when_service_has_gateway() {
     let fleet = TestFleet::with_ready_nodes(nat_document());
     assert_eq!(fleet.table()[0], (100, vec![(3, 3), (102, 3)]));
 

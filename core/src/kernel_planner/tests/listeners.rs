@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn listen_address_is_vip_or_real_server_address_with_nat() {
+fn real_server_must_listen_on_vip_unless_service_uses_nat() {
     let mut document = reference_document();
     let udp = Listen::Port { protocol: Protocol::Udp, port: 80 };
     document.services.push(Service { listen: udp, ..Service::new("dns", "web", 80, "web") });

@@ -41,7 +41,7 @@ fn override_replaces_weight_or_health_but_not_drain_or_readiness() {
 }
 
 #[test]
-fn override_expires_when_log_entry_reaches_its_end_time() {
+fn override_is_removed_when_expiry_command_reaches_its_deadline() {
     let mut fleet = TestFleet::with_ready_nodes(reference_document());
     fleet.set_override(3, Some(Verdict::Weight(5)));
     fleet.run_command(Command::EndOverrides { unix_ms: 7_199_999 });

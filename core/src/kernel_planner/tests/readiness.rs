@@ -39,7 +39,7 @@ fn tunnel_fault_affects_only_the_tunnel_service() {
 }
 
 #[test]
-fn leaving_discovered_pool_keeps_other_services_without_new_report() {
+fn real_server_keeps_its_other_services_when_it_leaves_a_discovered_pool() {
     let mut document = reference_document();
     let dns = DnsSource {
         name: "found".into(),
@@ -72,7 +72,7 @@ fn leaving_discovered_pool_keeps_other_services_without_new_report() {
 }
 
 #[test]
-fn serving_machine_keeps_traffic_after_join_until_fault_is_reported() {
+fn unmanaged_real_server_keeps_traffic_after_joining_until_it_reports_a_fault() {
     let mut document = reference_document();
     document.pools[0] = pool("web", &[real_server_at(7, 1)]);
     let mut fleet = TestFleet::new(document.clone());

@@ -42,7 +42,7 @@ fn director_is_not_a_real_server_for_groups_it_announces() {
 }
 
 #[test]
-fn real_server_failing_while_detached_from_log_keeps_hash_position() {
+fn failed_real_server_stays_with_weight_zero_when_director_is_cut_off_from_raft() {
     let mut fleet = TestFleet::with_ready_nodes(routed_document(&["lvs-1"]));
     fleet.report_health(102, Some("refused"));
     fleet.state.detach();
@@ -83,7 +83,7 @@ fn local_health_failure_sets_weight_zero_unless_kept_by_min_healthy() {
 }
 
 #[test]
-fn route_reports_determine_announcers_and_their_seniority() {
+fn routed_group_status_and_senior_director_follow_route_reports() {
     let mut fleet = TestFleet::with_ready_nodes(routed_document(&[]));
     let mut report = |node, announcement, export| {
         let report = RouteReport {

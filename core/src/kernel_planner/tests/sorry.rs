@@ -47,7 +47,7 @@ impl TestFleet {
 }
 
 #[test]
-fn first_quorate_pool_serves_otherwise_first_pool_with_healthy_server() {
+fn active_pool_is_first_with_quorum_or_else_first_with_a_healthy_server() {
     const ALL: &[u8] = &[9, 10, 11, 20, 21, 30];
     #[rustfmt::skip]
     let cases = [
@@ -108,7 +108,7 @@ fn drained_pool_keeps_connections_while_sorry_pool_serves() {
 }
 
 #[test]
-fn hysteresis_widens_thresholds_for_leaving_and_restoring_pool() {
+fn switch_to_and_from_sorry_pool_respects_quorum_hysteresis() {
     let mut fleet = TestFleet::new(document_with_sorry_pools(2, 1));
     let spare: &[(u8, u32)] = &[(20, 1), (21, 1)];
     #[rustfmt::skip]

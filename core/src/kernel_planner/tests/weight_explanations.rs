@@ -40,7 +40,7 @@ pub(super) fn assert_explanations_match_plan(state: &State, is_holder: bool) {
     }
 }
 
-/// Returns the steps that block traffic to each real server of `web`, keyed by the last octet of its address.
+/// Returns why each real server of `web` gets no new connections, keyed by the last octet of its address.
 fn blocking_reasons(fleet: &TestFleet) -> Vec<(u8, Vec<String>)> {
     assert_explanations_match_plan(&fleet.state, false);
     let pools = explain_weights(&fleet.state, "web").unwrap();
@@ -58,7 +58,7 @@ fn blocking_reasons(fleet: &TestFleet) -> Vec<(u8, Vec<String>)> {
 }
 
 #[test]
-fn each_blocking_step_is_reported_with_its_remedy() {
+fn weight_explanation_lists_each_blocking_cause_with_its_remedy() {
     let web_1_reasons_after = |action: fn(&mut TestFleet)| {
         let mut fleet = TestFleet::with_ready_nodes(reference_document());
         action(&mut fleet);

@@ -5,7 +5,7 @@ use std::fmt;
 /// The payload and the expected reply of a UDP health check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Exchange {
-    /// A [`Pattern`] without wildcards. Default one line feed.
+    /// The bytes to send, as a [`Pattern`] without wildcards. Default one line feed.
     pub payload: String,
     /// The [`Pattern`] that the reply must start with. Empty accepts any reply, and `None` requires no reply.
     pub reply: Option<String>,
@@ -46,7 +46,6 @@ impl Pattern {
         self.0.iter().map(|[high, low]| Some((*high)? << 4 | (*low)?)).collect()
     }
 
-    /// Returns the length in bytes.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.0.len()

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::NotifyState;
 use crate::time::Mono;
 
-/// Delay after the first failure. Doubles up to the `ensure` interval.
+/// Delay before a failed notify script is retried. Doubles with each failure, up to the script's `ensure` interval.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Number of consecutive failures after which a script counts as a failing tracked item.
 const FAILURE_THRESHOLD: u32 = 3;
@@ -29,7 +29,7 @@ pub enum Trigger {
     Ensure(Duration),
 }
 
-/// Input of [`GroupScripts::step`].
+/// The state and script settings of one VIP group, as input to [`GroupScripts::step`].
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
     /// The group's state and claim number, from [`Claim::state`](super::Claim::state).
@@ -38,11 +38,11 @@ pub struct Observation<'a> {
     pub leased: bool,
     /// The group's scripts by name.
     pub scripts: &'a BTreeMap<String, Trigger>,
-    /// How long the scripts of one state may delay those of the next.
+    /// Maximum time to wait for the previous state's scripts to end before the next state's scripts start.
     pub wait: Duration,
 }
 
-/// Output of [`GroupScripts::step`].
+/// A script start or kill that [`GroupScripts::step`] requests from its caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Start a script, given the run ID, script name and state. Call [`GroupScripts::finished`] when it ends, unless it
@@ -64,16 +64,16 @@ pub struct ScriptState {
     ensure_interval: Option<Duration>,
     has_started: bool,
     /// ID and start time of the current run.
-    running: Option<(u64, Mono)>,
+    current_run: Option<(u64, Mono)>,
     consecutive_failures: u32,
     /// Start of the delay before the next run, or `None` to run without delay.
     delayed_since: Option<Mono>,
 }
 
 impl ScriptState {
-    /// Clears the state except for the penalty. Returns a kill action if an `ensure` script is running.
+    /// Clears the state except `penalty`. Returns a kill action if the script is running and has an `ensure_interval`.
     fn reset(&mut self) -> Option<Action> {
-        let kill = self.ensure_interval.and(self.running).map(|(run, _)| Action::Kill(run));
+        let kill = self.ensure_interval.and(self.current_run).map(|(run, _)| Action::Kill(run));
         *self = Self {
             penalty: self.penalty.take(),
             ensure_interval: self.ensure_interval,
@@ -82,11 +82,11 @@ impl ScriptState {
         kill
     }
 
-    /// Returns when an `ensure` script runs next. Without a lease a success is not repeated, because both halves of a
-    /// split pair would compete for the address.
+    /// Returns when a script with an `ensure_interval` runs next. Without a lease it is not rerun after a success,
+    /// because both directors of a partitioned pair would compete for the address.
     fn next_run_at(&self, leased: bool) -> Option<Mono> {
         let interval =
-            self.ensure_interval.filter(|_| self.has_started && self.running.is_none())?;
+            self.ensure_interval.filter(|_| self.has_started && self.current_run.is_none())?;
         let delay = match self.consecutive_failures {
             0 => leased.then_some(interval)?,
             failures => interval.min(INITIAL_RETRY_DELAY * (1 << (failures - 1).min(16))),
@@ -102,7 +102,7 @@ pub struct GroupScripts {
     /// Whether the addresses were released after the last MASTER notification.
     released_since_master: bool,
     has_lease: bool,
-    waits_until: Option<Mono>,
+    previous_scripts_deadline: Option<Mono>,
     last_run_id: u64,
     scripts: BTreeMap<String, ScriptState>,
 }
@@ -111,7 +111,7 @@ impl GroupScripts {
     /// Returns the scripts to start or kill. Call when the observation changes, after [`Self::finished`], and at
     /// [`Self::deadline`].
     pub fn step(&mut self, now: Mono, observation: Observation<'_>) -> Vec<Action> {
-        let mut actions = self.sync_scripts(observation.scripts);
+        let mut actions = self.sync_configured_scripts(observation.scripts);
         let is_master =
             |state: Option<(NotifyState, u64)>| matches!(state, Some((NotifyState::Master, _)));
         self.released_since_master |= is_master(self.notified_state)
@@ -130,10 +130,12 @@ impl GroupScripts {
         let busy_until = self
             .scripts
             .values()
-            .filter_map(|it| Some(it.running?.1.after(observation.wait)))
+            .filter_map(|it| Some(it.current_run?.1.after(observation.wait)))
             .max();
-        self.waits_until = busy_until.filter(|until| changed && now < *until);
-        let Some((part, _)) = observation.state.filter(|_| self.waits_until.is_none()) else {
+        self.previous_scripts_deadline = busy_until.filter(|until| changed && now < *until);
+        let Some((part, _)) =
+            observation.state.filter(|_| self.previous_scripts_deadline.is_none())
+        else {
             return actions;
         };
         if changed {
@@ -150,7 +152,7 @@ impl GroupScripts {
                     || script.next_run_at(observation.leased).is_some_and(|at| at <= now))
             {
                 self.last_run_id += 1;
-                (script.has_started, script.running, script.delayed_since) =
+                (script.has_started, script.current_run, script.delayed_since) =
                     (true, Some((self.last_run_id, now)), Some(now));
                 actions.push(Action::Start(self.last_run_id, name.clone(), part));
             }
@@ -158,7 +160,7 @@ impl GroupScripts {
         actions
     }
 
-    fn sync_scripts(&mut self, scripts: &BTreeMap<String, Trigger>) -> Vec<Action> {
+    fn sync_configured_scripts(&mut self, scripts: &BTreeMap<String, Trigger>) -> Vec<Action> {
         let removed = self.scripts.extract_if(.., |name, _| !scripts.contains_key(name));
         let kills = removed.filter_map(|(_, mut script)| script.reset()).collect();
         for (name, trigger) in scripts {
@@ -175,11 +177,11 @@ impl GroupScripts {
     pub fn finished(&mut self, now: Mono, run: u64, result: Result<(), String>) {
         let mut scripts = self.scripts.values_mut();
         let Some(script) =
-            scripts.find(|it| it.running.is_some_and(|(running_id, _)| running_id == run))
+            scripts.find(|it| it.current_run.is_some_and(|(running_id, _)| running_id == run))
         else {
             return;
         };
-        (script.running, script.failure) = (None, result.err());
+        (script.current_run, script.failure) = (None, result.err());
         let Some(error) = &script.failure else {
             (script.succeeded, script.consecutive_failures, script.penalty) = (true, 0, None);
             return;
@@ -197,7 +199,12 @@ impl GroupScripts {
         let deadlines = |it: &ScriptState| {
             [it.next_run_at(self.has_lease), it.penalty.as_ref().map(|(_, until)| *until)]
         };
-        self.scripts.values().flat_map(deadlines).chain([self.waits_until]).flatten().min()
+        self.scripts
+            .values()
+            .flat_map(deadlines)
+            .chain([self.previous_scripts_deadline])
+            .flatten()
+            .min()
     }
 
     /// Returns the state of each script by name.
@@ -210,6 +217,6 @@ impl GroupScripts {
     #[must_use]
     pub fn is_over(&self) -> bool {
         matches!(self.notified_state, Some((NotifyState::Deleted, _)))
-            && self.scripts.values().all(|it| it.running.is_none())
+            && self.scripts.values().all(|it| it.current_run.is_none())
     }
 }

@@ -55,7 +55,7 @@ mod tests {
     use crate::model::Protocol;
 
     #[test]
-    fn quorum_changes_are_notified_once_in_keepalived_format_down_first() {
+    fn each_quorum_change_is_notified_once_with_down_before_up() {
         let tcp_service = |address: &str, port| {
             let address: IpAddr = address.parse().unwrap();
             ServiceKey::Address { protocol: Protocol::Tcp, address, port }

@@ -60,7 +60,7 @@ mod tests {
     use crate::model::Protocol;
 
     #[test]
-    fn real_server_changes_are_notified_down_first() {
+    fn real_server_changes_are_notified_with_down_before_up() {
         let web = ServiceKey::Address {
             protocol: Protocol::Tcp,
             address: [192, 0, 2, 1].into(),

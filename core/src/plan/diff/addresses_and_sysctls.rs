@@ -18,9 +18,10 @@ use crate::plan::observed_kernel_state::{Observed, Owned};
 pub struct HostDiff {
     /// Sysctl writes that set the desired values.
     pub raises: Vec<Op>,
-    /// Address additions. They run only after `raises` has succeeded, or the machine would answer ARP for a VIP that it
-    /// does not hold.
+    /// Operations that add VIPs to `lo`. They run only after the ARP sysctls are set (`raises`), or the machine would
+    /// answer ARP for a VIP that it does not hold.
     pub additions: Vec<Op>,
+    /// Operations that remove owned addresses.
     pub removals: Vec<Op>,
     /// Sysctl writes that restore original values. They run only after `removals` has succeeded, so that ARP stays
     /// suppressed while a VIP is on `lo`.
@@ -71,11 +72,11 @@ pub fn diff(
     let mut needed: BTreeMap<IpAddr, &str> = BTreeMap::new();
     needed.extend(director.addresses.iter().map(|vip| (*vip, "this director may hold")));
     needed.extend(real_server.addresses.iter().map(|vip| (*vip, "this real server serves")));
-    add_addresses(&mut out, observed, &needed, &desired, owned, source);
+    plan_vip_additions(&mut out, observed, &needed, &desired, owned, source);
     for address in &observed.addresses {
         let is_needed = address.interface == LOOPBACK && needed.contains_key(&address.address);
         if address.interface == LOOPBACK && !is_needed && is_owned(address, owned) {
-            remove_address(&mut out, address, source);
+            plan_address_removal(&mut out, address, source);
         }
     }
     let non_loopback = owned.addresses.iter().filter(|(interface, _)| interface != LOOPBACK);
@@ -93,7 +94,7 @@ pub fn teardown(observed: &Observed, owned: &Owned, source: &str) -> HostDiff {
     let mut out = HostDiff::default();
     diff_sysctls(&mut out, observed, &BTreeMap::new(), owned, source);
     for address in observed.addresses.iter().filter(|address| is_owned(address, owned)) {
-        remove_address(&mut out, address, source);
+        plan_address_removal(&mut out, address, source);
     }
     out
 }
@@ -128,7 +129,7 @@ pub fn director_fault(observed: &Observed, settings: &DirectorSettings) -> Optio
     })
 }
 
-/// The part of [`director_fault`] that affects only `vip`.
+/// Returns why a director in responder mode cannot hold `vip` in particular, or `None` if it can.
 #[must_use]
 pub fn address_fault(
     observed: &Observed,
@@ -139,7 +140,7 @@ pub fn address_fault(
         .then(|| format!("VIP {vip} not on {LOOPBACK}"))
 }
 
-/// The part of [`director_fault`] that affects the whole director.
+/// Returns why kernel ARP replies are not suppressed on a director in responder mode, or `None` if they are.
 #[must_use]
 pub fn arp_fault(observed: &Observed, settings: &DirectorSettings) -> Option<String> {
     if settings.addresses.is_empty() {
@@ -230,7 +231,7 @@ fn order_sync_sysctls(ops: &mut [Op], observed: &Observed) {
     }
 }
 
-fn add_addresses(
+fn plan_vip_additions(
     out: &mut HostDiff,
     observed: &Observed,
     needed: &BTreeMap<IpAddr, &str>,
@@ -263,7 +264,7 @@ fn add_addresses(
     }
 }
 
-fn remove_address(out: &mut HostDiff, address: &Address, source: &str) {
+fn plan_address_removal(out: &mut HostDiff, address: &Address, source: &str) {
     out.record_addresses.insert((address.interface.clone(), address.address));
     out.removals.push(Op {
         action: HostAction::RemoveAddress {
@@ -277,17 +278,17 @@ fn remove_address(out: &mut HostDiff, address: &Address, source: &str) {
 
 /// Whether lvsmesh created the address: it is a host address that is marked or in the ownership record.
 fn is_owned(address: &Address, owned: &Owned) -> bool {
-    is_host_address(address)
+    has_host_prefix(address)
         && (address.marked
             || owned.addresses.contains(&(address.interface.clone(), address.address)))
 }
 
 fn is_on_loopback(observed: &Observed, vip: IpAddr) -> bool {
     observed.addresses.iter().any(|address| {
-        address.interface == LOOPBACK && address.address == vip && is_host_address(address)
+        address.interface == LOOPBACK && address.address == vip && has_host_prefix(address)
     })
 }
 
-fn is_host_address(address: &Address) -> bool {
+fn has_host_prefix(address: &Address) -> bool {
     address.prefix == if address.address.is_ipv4() { 32 } else { 128 }
 }

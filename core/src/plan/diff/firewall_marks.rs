@@ -7,7 +7,7 @@ use crate::plan::firewall_marks::{Marks, ObservedMarks, TABLE};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct MarksDiff {
-    /// At most one operation.
+    /// The operation, if any, that replaces or deletes the nftables table.
     pub ops: Vec<Op>,
     /// Whether to record the table as owned before the operation.
     pub record: bool,

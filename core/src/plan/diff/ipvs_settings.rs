@@ -15,6 +15,7 @@ pub struct GlobalsDiff {
     pub timeouts: Vec<Op>,
     /// Operations that stop sync daemons. They run before `starts`.
     pub stops: Vec<Op>,
+    /// Operations that start sync daemons.
     pub starts: Vec<Op>,
     /// Timeouts to record as owned before the first operation.
     pub record_timeouts: BTreeMap<Timeout, SettingChange>,

@@ -18,6 +18,7 @@ pub struct TableDiff {
     pub additions: Vec<Op>,
     /// Operations that set real servers to weight 0 or remove them.
     pub reductions: Vec<Op>,
+    /// Operations that remove whole services.
     pub removals: Vec<Op>,
     /// Services to record as owned before the first operation.
     pub record: BTreeSet<ServiceKey>,
@@ -124,7 +125,7 @@ fn diff_service(
             };
             ops.push(Op {
                 action: TableAction::SetService(key, desired.spec.clone()).into(),
-                reason: spec_difference(&observed.spec, &desired.spec),
+                reason: describe_spec_difference(&observed.spec, &desired.spec),
             });
         }
         Some(_) => {}
@@ -143,7 +144,7 @@ fn diff_service(
                     if destination.weight > 0 { &mut out.additions } else { &mut out.reductions };
                 ops.push(Op {
                     action: TableAction::SetDestination(key, address, destination).into(),
-                    reason: destination_difference(observed, destination),
+                    reason: describe_destination_difference(observed, destination),
                 });
             }
             Some(_) => {}
@@ -166,38 +167,50 @@ fn only_disables_fallback(observed: &ServiceSpec, desired: &ServiceSpec) -> bool
         && ServiceSpec { flags, ..observed.clone() } == *desired
 }
 
-fn spec_difference(observed: &ServiceSpec, desired: &ServiceSpec) -> String {
+fn describe_spec_difference(observed: &ServiceSpec, desired: &ServiceSpec) -> String {
     let mut differences = Differences::default();
-    differences.compare("scheduler", &observed.scheduler, &desired.scheduler);
-    differences.compare(
+    differences.compare_field("scheduler", &observed.scheduler, &desired.scheduler);
+    differences.compare_field(
         "flags",
         &format!("{:#x}", observed.flags),
         &format!("{:#x}", desired.flags),
     );
-    differences.compare(
+    differences.compare_field(
         "timeout",
         &format!("{} s", observed.timeout),
         &format!("{} s", desired.timeout),
     );
-    differences.compare(
+    differences.compare_field(
         "netmask",
         &format!("{:#x}", observed.netmask),
         &format!("{:#x}", desired.netmask),
     );
-    differences.compare("engine", engine_name(observed), engine_name(desired));
+    differences.compare_field(
+        "engine",
+        persistence_engine_name(observed),
+        persistence_engine_name(desired),
+    );
     differences.0.join("; ")
 }
 
-fn engine_name(spec: &ServiceSpec) -> &str {
+fn persistence_engine_name(spec: &ServiceSpec) -> &str {
     spec.engine.as_deref().unwrap_or("none")
 }
 
-fn destination_difference(observed: Destination, desired: Destination) -> String {
+fn describe_destination_difference(observed: Destination, desired: Destination) -> String {
     let mut differences = Differences::default();
-    differences.compare("weight", &observed.weight.to_string(), &desired.weight.to_string());
-    differences.compare("method", &observed.method.to_string(), &desired.method.to_string());
-    differences.compare("upper threshold", &observed.upper.to_string(), &desired.upper.to_string());
-    differences.compare("lower threshold", &observed.lower.to_string(), &desired.lower.to_string());
+    differences.compare_field("weight", &observed.weight.to_string(), &desired.weight.to_string());
+    differences.compare_field("method", &observed.method.to_string(), &desired.method.to_string());
+    differences.compare_field(
+        "upper threshold",
+        &observed.upper.to_string(),
+        &desired.upper.to_string(),
+    );
+    differences.compare_field(
+        "lower threshold",
+        &observed.lower.to_string(),
+        &desired.lower.to_string(),
+    );
     differences.0.join("; ")
 }
 
@@ -205,7 +218,7 @@ fn destination_difference(observed: Destination, desired: Destination) -> String
 struct Differences(Vec<String>);
 
 impl Differences {
-    fn compare(&mut self, field: &str, observed: &str, desired: &str) {
+    fn compare_field(&mut self, field: &str, observed: &str, desired: &str) {
         if observed != desired {
             self.0.push(format!("{field} is {observed}, should be {desired}"));
         }

@@ -96,7 +96,9 @@ pub fn assemble(
 /// Splits operations into batches in which no operation [`blocks`] another. The operations of a batch can be pipelined,
 /// but each batch must wait for the previous batch.
 pub fn batches(ops: &[Op]) -> impl Iterator<Item = &[Op]> {
-    ops.chunk_by(|previous, next| stage(&previous.action) == stage(&next.action))
+    ops.chunk_by(|previous, next| {
+        execution_stage(&previous.action) == execution_stage(&next.action)
+    })
 }
 
 /// The batch that an action belongs to. No action [`blocks`] another action of the same stage.
@@ -106,14 +108,14 @@ enum Stage {
     Timeouts,
     StopDaemons,
     StartDaemons,
-    Services,
-    Additions,
+    ServiceUpdates,
+    DestinationAdditions,
     Marks,
-    Reductions,
-    Removals,
+    DestinationDrainsAndRemovals,
+    ServiceRemovals,
     AddAddresses,
     RemoveAddresses,
-    Ports,
+    GuePorts,
     TunnelRemovals,
     TunnelAdditions,
     Rules,
@@ -121,14 +123,18 @@ enum Stage {
     RouteAdditions,
 }
 
-const fn stage(action: &Action) -> Stage {
+const fn execution_stage(action: &Action) -> Stage {
     match action {
         Action::Table(action) => match action {
-            TableAction::AddService(..) | TableAction::SetService(..) => Stage::Services,
-            TableAction::SetDestination(_, _, Destination { weight: 0, .. }) => Stage::Reductions,
-            TableAction::AddDestination(..) | TableAction::SetDestination(..) => Stage::Additions,
-            TableAction::RemoveDestination(..) => Stage::Reductions,
-            TableAction::RemoveService(_) => Stage::Removals,
+            TableAction::AddService(..) | TableAction::SetService(..) => Stage::ServiceUpdates,
+            TableAction::SetDestination(_, _, Destination { weight: 0, .. }) => {
+                Stage::DestinationDrainsAndRemovals
+            }
+            TableAction::AddDestination(..) | TableAction::SetDestination(..) => {
+                Stage::DestinationAdditions
+            }
+            TableAction::RemoveDestination(..) => Stage::DestinationDrainsAndRemovals,
+            TableAction::RemoveService(_) => Stage::ServiceRemovals,
         },
         Action::Globals(action) => match action {
             GlobalsAction::SetTimeout { .. } => Stage::Timeouts,
@@ -141,7 +147,7 @@ const fn stage(action: &Action) -> Stage {
             HostAction::RemoveAddress { .. } => Stage::RemoveAddresses,
         },
         Action::Path(action) => match action {
-            PathAction::AddPort(_) | PathAction::RemovePort(_) => Stage::Ports,
+            PathAction::AddPort(_) | PathAction::RemovePort(_) => Stage::GuePorts,
             PathAction::RemoveTunnel(_) => Stage::TunnelRemovals,
             PathAction::AddTunnel(_) | PathAction::RaiseTunnel(_) => Stage::TunnelAdditions,
             PathAction::AddRule(_) | PathAction::RemoveRule(_) => Stage::Rules,
@@ -152,12 +158,12 @@ const fn stage(action: &Action) -> Stage {
     }
 }
 
-/// The actions that have failed in this round, indexed so that a lookup takes no longer with more services.
+/// The actions that have failed in this reconcile round, indexed by service for fast lookup.
 #[derive(Debug, Default)]
 pub struct Failed<'a> {
     /// Failed actions that can block only actions on the same service.
     by_service: BTreeMap<ServiceKey, Vec<&'a Action>>,
-    others: Vec<&'a Action>,
+    cross_service: Vec<&'a Action>,
 }
 
 impl<'a> Failed<'a> {
@@ -165,7 +171,7 @@ impl<'a> Failed<'a> {
     pub fn record(&mut self, action: &'a Action) {
         match dependency_scope(action) {
             Some(key) => self.by_service.entry(*key).or_default().push(action),
-            None => self.others.push(action),
+            None => self.cross_service.push(action),
         }
     }
 
@@ -174,7 +180,7 @@ impl<'a> Failed<'a> {
     pub fn cause(&self, next: &Action) -> Option<&'a Action> {
         let same_service = dependency_scope(next).and_then(|key| self.by_service.get(key));
         let same_service = same_service.into_iter().flatten();
-        same_service.chain(&self.others).copied().find(|failed| blocks(failed, next))
+        same_service.chain(&self.cross_service).copied().find(|failed| blocks(failed, next))
     }
 }
 
@@ -200,12 +206,15 @@ fn dependency_scope(action: &Action) -> Option<&ServiceKey> {
 pub fn blocks(failed: &Action, next: &Action) -> bool {
     match failed {
         Action::Table(failed) => match failed {
-            TableAction::AddService(service, _) => destination_service(next) == Some(service),
+            TableAction::AddService(service, _) => {
+                service_of_destination_action(next) == Some(service)
+            }
             // A failed drain is not a replacement for another real server, so it blocks nothing.
             TableAction::SetDestination(_, _, Destination { weight: 0, .. }) => false,
             // Old real servers stay until their replacements are in the table.
             TableAction::AddDestination(service, ..) | TableAction::SetDestination(service, ..) => {
-                drains_or_removes(next) && destination_service(next) == Some(service)
+                drains_or_removes_real_server(next)
+                    && service_of_destination_action(next) == Some(service)
             }
             // Forwarding a VIP that is also on the local `lo` makes packets loop.
             TableAction::RemoveService(ServiceKey::Address { address: served, .. }) => {
@@ -236,7 +245,9 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
         },
         Action::Path(failed) => match (failed, next) {
             // A missing device cannot be configured, and a device cannot be created while the old one exists.
-            (PathAction::AddTunnel(tunnel), Action::Host(next)) => needs_link(next, &tunnel.name()),
+            (PathAction::AddTunnel(tunnel), Action::Host(next)) => {
+                needs_interface(next, &tunnel.name())
+            }
             (PathAction::RemoveTunnel(name), Action::Path(PathAction::AddTunnel(tunnel))) => {
                 tunnel.name() == *name
             }
@@ -250,8 +261,7 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
     }
 }
 
-/// Whether the action needs the network device `link`.
-fn needs_link(action: &HostAction, link: &str) -> bool {
+fn needs_interface(action: &HostAction, link: &str) -> bool {
     match action {
         HostAction::AddAddress { interface, .. } | HostAction::RemoveAddress { interface, .. } => {
             interface == link
@@ -260,8 +270,7 @@ fn needs_link(action: &HostAction, link: &str) -> bool {
     }
 }
 
-/// Returns the affected service if the action changes a destination.
-const fn destination_service(action: &Action) -> Option<&ServiceKey> {
+const fn service_of_destination_action(action: &Action) -> Option<&ServiceKey> {
     match action {
         Action::Table(
             TableAction::AddDestination(key, ..)
@@ -276,8 +285,7 @@ const fn destination_service(action: &Action) -> Option<&ServiceKey> {
     }
 }
 
-/// Whether the action drains or removes a real server.
-const fn drains_or_removes(action: &Action) -> bool {
+const fn drains_or_removes_real_server(action: &Action) -> bool {
     matches!(
         action,
         Action::Table(

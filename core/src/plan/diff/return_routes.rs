@@ -12,10 +12,10 @@ use crate::plan::observed_kernel_state::Observed;
 fn needs_return_route(observed: &Observed, desired: &Paths, ipv6: bool, table: u32) -> bool {
     let route =
         desired.routes.iter().find(|route| (route.table, route.gateway.is_ipv6()) == (table, ipv6));
-    route.is_some_and(|route| !is_local(observed, route.gateway))
+    route.is_some_and(|route| !is_local_address(observed, route.gateway))
 }
 
-fn is_local(observed: &Observed, address: IpAddr) -> bool {
+fn is_local_address(observed: &Observed, address: IpAddr) -> bool {
     observed.addresses.iter().any(|local| local.address == address)
 }
 
@@ -27,8 +27,9 @@ pub(super) fn diff(
     source: &str,
 ) {
     let observed_paths = &observed.paths;
-    let is_route_needed =
-        |route: &Route| desired.routes.contains(route) && !is_local(observed, route.gateway);
+    let is_route_needed = |route: &Route| {
+        desired.routes.contains(route) && !is_local_address(observed, route.gateway)
+    };
     let is_rule_needed = |rule: &Rule| {
         desired.rules.contains(rule)
             && needs_return_route(observed, desired, rule.source.is_ipv6(), rule.table)

@@ -45,7 +45,7 @@ pub(super) fn diff_gue_ports(
     }
 }
 
-pub(super) fn diff_devices(
+pub(super) fn diff_tunnel_devices(
     out: &mut PathDiff,
     observed: &Observed,
     desired: &Paths,

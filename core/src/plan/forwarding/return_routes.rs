@@ -34,7 +34,7 @@ pub struct Rule {
 pub struct Route {
     /// The routing table, within [`TABLES`]. IPv4 and IPv6 tables are separate.
     pub table: u32,
-    /// The inside VIP.
+    /// The next hop: the director's VIP on the real servers' network.
     pub gateway: IpAddr,
 }
 

@@ -108,18 +108,18 @@ impl Holder {
     }
 
     fn down_servers(&self) -> Vec<SocketAddr> {
-        self.view.faults().map(|(_, address, _)| address).collect()
+        self.view.health_faults().map(|(_, address, _)| address).collect()
     }
 
     /// Returns the number of events not yet sent by mail.
-    fn unsent_count(&self) -> u64 {
+    fn unsent_event_count(&self) -> u64 {
         let reported = self.view.events().reported_state();
         reported.last - reported.told["mail"].done
     }
 }
 
 #[test]
-fn view_is_stable_while_log_catches_up() {
+fn local_view_stays_the_same_while_journal_commands_are_committed() {
     let mut holder = Holder::new();
     for command in
         [down_command(3), up_command(3), drain_command(5), down_command(4), down_command(3)]
@@ -142,13 +142,13 @@ fn view_is_stable_while_log_catches_up() {
 }
 
 #[test]
-fn event_committed_ahead_of_journal_is_not_marked_sent() {
+fn events_count_as_unsent_when_log_reuses_number_of_locally_sent_event() {
     let mut holder = Holder::new();
     holder.push(down_command(3));
     holder.mark_events_sent();
-    assert_eq!(holder.unsent_count(), 0);
+    assert_eq!(holder.unsent_event_count(), 0);
     holder.commit(9, down_command(4));
-    assert_eq!(holder.unsent_count(), 2);
+    assert_eq!(holder.unsent_event_count(), 2);
 }
 
 #[test]
@@ -160,19 +160,19 @@ fn compaction_keeps_net_effect_and_all_drains() {
         holder.push(health_command(3, flap % 2 == 1));
         holder.mark_events_sent();
         assert!(
-            holder.journal.pending.len() <= MAX_COMMANDS && holder.unsent_count() == 0,
+            holder.journal.pending.len() <= MAX_COMMANDS && holder.unsent_event_count() == 0,
             "{flap}"
         );
     }
     assert_eq!(holder.journal.view(&holder.replicated), holder.view);
     assert_eq!(
-        holder.journal.net_effect(&holder.replicated, &holder.view),
+        holder.journal.net_effect_commands(&holder.replicated, &holder.view),
         [drain_command(5), down_command(4)]
     );
 
     holder.journal.forget_observations();
     let view = holder.journal.view(&holder.replicated);
-    assert_eq!((view.faults().count(), view.drains().count()), (0, 1));
+    assert_eq!((view.health_faults().count(), view.drains().count()), (0, 1));
 }
 
 fn audited(author: &str, command: Command) -> Command {
@@ -190,7 +190,7 @@ fn count_events(state: &State, kind: Kind) -> usize {
 /// The last octet of a real server's address, and whether to change its override instead of its drain.
 type Target = (u8, bool);
 
-fn set_command((last, overrides): Target, on: bool) -> Command {
+fn drain_or_override_command((last, overrides): Target, on: bool) -> Command {
     let (places, (author, message)) = (vec![Place::at(server_addr(last))], Default::default());
     let down = Override { verdict: Verdict::Down, author, message, unix_ms: 1, end_ms: None };
     match (overrides, on) {
@@ -200,7 +200,7 @@ fn set_command((last, overrides): Target, on: bool) -> Command {
     }
 }
 
-fn is_set(state: &State, (last, overrides): Target) -> bool {
+fn is_drained_or_overridden(state: &State, (last, overrides): Target) -> bool {
     let place = Place::at(server_addr(last));
     if overrides {
         state.overrides().any(|it| *it.0 == place)
@@ -223,7 +223,7 @@ fn single_merge_commits_whole_journal() {
 }
 
 #[test]
-fn merge_drops_revoked_authors_changes_and_reports_no_intermediate_state() {
+fn merge_applies_only_net_effect_of_changes_whose_author_is_not_revoked() {
     let mut holder = Holder::new();
     let mut keys = JoinTokens::default();
     keys.record_key(NodeId(1), [1; 32]);
@@ -254,7 +254,10 @@ fn merge_drops_revoked_authors_changes_and_reports_no_intermediate_state() {
     holder.commit(8, Command::RevokeOperator { which: "bob".into() });
     holder.commit(9, Command::Merge(holder.journal.merge()));
     let state = &holder.replicated;
-    assert_eq!([3, 4, 5].map(|last| is_set(state, (last, false))), [true, false, false]);
+    assert_eq!(
+        [3, 4, 5].map(|last| is_drained_or_overridden(state, (last, false))),
+        [true, false, false]
+    );
     assert_eq!(
         (count_events(state, Kind::LocalChangeDropped), count_events(state, Kind::PoolShort)),
         (2, 0)
@@ -262,7 +265,7 @@ fn merge_drops_revoked_authors_changes_and_reports_no_intermediate_state() {
 }
 
 #[test]
-fn change_older_than_evicted_targets_is_dropped() {
+fn local_drain_is_dropped_when_record_of_conflicting_change_was_evicted() {
     let mut holder = Holder::new();
     holder.push(drain_command(3));
     holder.commit(8, undrain_command(3));
@@ -273,10 +276,10 @@ fn change_older_than_evicted_targets_is_dropped() {
 }
 
 proptest! {
-    /// Kernels follow `log` and the holder's view. The model has, for each target, the committed value and the
-    /// local values that no commit has superseded.
+    /// Kernels are programmed from `log` and from the holder's local view. For each target, the test's model stores the
+    /// committed value and the local values that no commit has superseded.
     #[test]
-    fn committed_changes_win_and_only_net_effects_reach_a_kernel(
+    fn kernels_get_only_net_effect_of_local_changes_that_no_commit_superseded(
         steps in prop::collection::vec((0..8_u8, (3..6_u8, any::<bool>()), any::<bool>()), 0..80),
     ) {
         let mut holder = Holder::new();
@@ -290,10 +293,10 @@ proptest! {
             match action {
                 0..=2 => {
                     local.push((holder.journal.next_number(), target, (!unseen.contains(&target)).then_some(on)));
-                    holder.push(set_command(target, on));
+                    holder.push(drain_or_override_command(target, on));
                 }
                 3 | 4 => {
-                    log.apply(log.applied() + 1, set_command(target, on));
+                    log.apply(log.applied() + 1, drain_or_override_command(target, on));
                     committed.insert(target, on);
                     unseen.push(target);
                     local.iter_mut().filter(|it| it.1 == target).for_each(|it| it.2 = None);
@@ -316,10 +319,10 @@ proptest! {
             }
             for target in (3..6).flat_map(|last| [(last, false), (last, true)]) {
                 let expected = committed.get(&target) == Some(&true);
-                prop_assert_eq!(is_set(&log, target), expected);
+                prop_assert_eq!(is_drained_or_overridden(&log, target), expected);
                 if !unseen.contains(&target) {
                     let own = local.iter().rfind(|it| it.1 == target).and_then(|it| it.2);
-                    prop_assert_eq!(is_set(&holder.view, target), own.unwrap_or(expected));
+                    prop_assert_eq!(is_drained_or_overridden(&holder.view, target), own.unwrap_or(expected));
                 }
             }
         }

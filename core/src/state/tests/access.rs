@@ -4,7 +4,7 @@ use super::*;
 use crate::command::Enrol;
 
 #[test]
-fn single_use_token_admits_one_node_and_removal_drops_its_key() {
+fn single_use_token_admits_one_node_whose_key_is_kept_until_removal() {
     let token = Token {
         id: "abcd".into(),
         hash: [7; 32],
@@ -54,21 +54,28 @@ fn request_with_id_is_executed_once() {
             what: String::new(),
             request: request.into(),
         },
-        command: Some(Box::new(apply(document(servers), None))),
+        command: Some(Box::new(apply_document_command(document(servers), None))),
     };
     let mut fleet = Fixture::new();
     let applied = |revision| Outcome::Applied { revision };
-    assert_eq!(fleet.run(request_command("ada", "x", &[3])), applied(1));
-    assert_eq!(fleet.run(request_command("bob", "x", &[4])), applied(2), "another one's");
+    assert_eq!(fleet.apply_command(request_command("ada", "x", &[3])), applied(1));
+    assert_eq!(fleet.apply_command(request_command("bob", "x", &[4])), applied(2), "another one's");
     // Without the request ID, this retry would undo the intervening change.
-    assert_eq!(fleet.run(request_command("ada", "x", &[3])), applied(1));
+    assert_eq!(fleet.apply_command(request_command("ada", "x", &[3])), applied(1));
     assert_eq!(**fleet.state.document(), document(&[4]));
     fleet.state = State::from_parts(fleet.state.parts()).unwrap();
-    assert_eq!(fleet.run(request_command("ada", "x", &[3])), applied(1), "snapshots know it");
-    assert_eq!(fleet.run(request_command("ada", "", &[3])), applied(3));
-    assert_eq!(fleet.run(request_command("ada", "", &[3])), Outcome::Unchanged { revision: 3 });
+    assert_eq!(
+        fleet.apply_command(request_command("ada", "x", &[3])),
+        applied(1),
+        "snapshots know it"
+    );
+    assert_eq!(fleet.apply_command(request_command("ada", "", &[3])), applied(3));
+    assert_eq!(
+        fleet.apply_command(request_command("ada", "", &[3])),
+        Outcome::Unchanged { revision: 3 }
+    );
     for name in 0..300 {
-        fleet.run(request_command("ada", &name.to_string(), &[3]));
+        fleet.apply_command(request_command("ada", &name.to_string(), &[3]));
     }
     assert_eq!(fleet.state.idempotency_cache().all().len(), 256);
 }
@@ -88,13 +95,13 @@ fn only_successful_requests_are_audited() {
     };
     let mut fleet = Fixture::new();
     let remove_unknown = Command::Remove { name: "z".into(), vacates: true };
-    let outcome = fleet.run(audited("node remove z", Some(remove_unknown)));
+    let outcome = fleet.apply_command(audited("node remove z", Some(remove_unknown)));
     assert!(matches!(outcome, Outcome::Rejected(Rejection::UnknownNode { .. })), "{outcome:?}");
-    fleet.run(audited("failover to a", None));
-    fleet.run(apply(document(&[3]), None));
-    let again = || audited("", Some(apply(document(&[4]), None)));
-    assert_eq!(fleet.run(again()), Outcome::Applied { revision: 2 });
-    assert_eq!(fleet.run(again()), Outcome::Unchanged { revision: 2 });
+    fleet.apply_command(audited("failover to a", None));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    let again = || audited("", Some(apply_document_command(document(&[4]), None)));
+    assert_eq!(fleet.apply_command(again()), Outcome::Applied { revision: 2 });
+    assert_eq!(fleet.apply_command(again()), Outcome::Unchanged { revision: 2 });
 
     let state = fleet.state;
     let records: Vec<_> = state.audit_log().all().collect();
@@ -128,22 +135,22 @@ fn operator_certificates_are_dropped_when_their_ca_is_retired() {
         author: String::new(),
         unix_ms: 0,
     };
-    fleet.run(operator("ada", 1));
-    fleet.run(Command::Authority(begin));
-    fleet.run(operator("bob", 2));
-    fleet.run(Command::Authority(RotationStep::Sign([2; 20])));
-    fleet.run(operator("eve", 3));
+    fleet.apply_command(operator("ada", 1));
+    fleet.apply_command(Command::Authority(begin));
+    fleet.apply_command(operator("bob", 2));
+    fleet.apply_command(Command::Authority(RotationStep::Sign([2; 20])));
+    fleet.apply_command(operator("eve", 3));
     let names = |fleet: &Fixture| -> Vec<(String, bool)> {
         fleet.state.operators().all().map(|entry| (entry.name.clone(), entry.outgoing)).collect()
     };
     let all = [("ada".into(), true), ("bob".into(), true), ("eve".into(), false)];
     assert_eq!(names(&fleet), all);
-    fleet.run(Command::Authority(RotationStep::Finish([2; 20])));
+    fleet.apply_command(Command::Authority(RotationStep::Finish([2; 20])));
     assert_eq!(names(&fleet), all[2..]);
 }
 
 #[test]
-fn expired_and_used_tokens_are_evicted_from_cluster_version_5() {
+fn expired_or_used_tokens_make_room_for_new_ones_when_cluster_version_is_5() {
     for (version, uses, end_ms, accepted) in
         [(5, 1, 9, true), (5, 0, 99, true), (5, 1, 99, false), (4, 1, 9, false)]
     {

@@ -30,7 +30,7 @@ fn confirmed() -> ConfirmationUpdate {
 
 impl Fixture {
     fn run_tentative(&mut self, next: &Document, within_ms: u64) -> Outcome {
-        self.run(tentative_command(&self.state, next, within_ms))
+        self.apply_command(tentative_command(&self.state, next, within_ms))
     }
 
     fn confirmation_events(&self) -> Vec<String> {
@@ -45,18 +45,21 @@ impl Fixture {
 #[test]
 fn unconfirmed_change_is_rolled_back_and_recorded_in_history() {
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
     assert_eq!(fleet.run_tentative(&document(&[4]), 300_000), Outcome::Applied { revision: 2 });
     let pending = fleet.state.pending_change().unwrap();
     assert_eq!((pending.back_to, pending.left_ms, pending.index), (1, 300_000, fleet.index));
-    fleet.run(update_command(2, ConfirmationUpdate::Left(200_000)));
+    fleet.apply_command(update_command(2, ConfirmationUpdate::Left(200_000)));
     let pending = fleet.state.pending_change().unwrap();
     assert_eq!(
         (pending.within_ms, pending.left_ms, pending.index),
         (300_000, 200_000, fleet.index)
     );
 
-    assert_eq!(fleet.run(update_command(2, timed_out())), Outcome::Applied { revision: 3 });
+    assert_eq!(
+        fleet.apply_command(update_command(2, timed_out())),
+        Outcome::Applied { revision: 3 }
+    );
     assert_eq!(**fleet.state.document(), document(&[3]));
     assert!(fleet.state.pending_change().is_none());
     let last = fleet.state.history().summaries().next_back().unwrap();
@@ -70,7 +73,7 @@ fn unconfirmed_change_is_rolled_back_and_recorded_in_history() {
         ]
     );
     // Two consecutive leaders may both propose the rollback.
-    let late = fleet.run(update_command(2, timed_out()));
+    let late = fleet.apply_command(update_command(2, timed_out()));
     assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }));
 }
 
@@ -78,9 +81,17 @@ fn unconfirmed_change_is_rolled_back_and_recorded_in_history() {
 fn confirmation_or_later_change_clears_pending_change() {
     type End = fn(&mut Fixture) -> Outcome;
     let endings: [(&str, End, u64); 4] = [
-        ("confirmed", |fleet| fleet.run(update_command(2, confirmed())), 2),
-        ("another change", |fleet| fleet.run(apply(document(&[5]), None)), 3),
-        ("the same document", |fleet| fleet.run(apply(document(&[4]), None)), 2),
+        ("confirmed", |fleet| fleet.apply_command(update_command(2, confirmed())), 2),
+        (
+            "another change",
+            |fleet| fleet.apply_command(apply_document_command(document(&[5]), None)),
+            3,
+        ),
+        (
+            "the same document",
+            |fleet| fleet.apply_command(apply_document_command(document(&[4]), None)),
+            2,
+        ),
         (
             "an amendment",
             |fleet| {
@@ -88,14 +99,14 @@ fn confirmation_or_later_change_clears_pending_change() {
                 else {
                     unreachable!()
                 };
-                fleet.run(Command::Amend(change.amend))
+                fleet.apply_command(Command::Amend(change.amend))
             },
             3,
         ),
     ];
     for (case, end, revision) in endings {
         let mut fleet = Fixture::new();
-        fleet.run(apply(document(&[3]), None));
+        fleet.apply_command(apply_document_command(document(&[3]), None));
         fleet.run_tentative(&document(&[4]), 300_000);
         assert!(!matches!(end(&mut fleet), Outcome::Rejected(_)), "{case}");
         assert!(fleet.state.pending_change().is_none(), "{case}");
@@ -104,7 +115,7 @@ fn confirmation_or_later_change_clears_pending_change() {
             ["revision 2 was confirmed by operator/ann"],
             "{case}"
         );
-        let late = fleet.run(update_command(2, timed_out()));
+        let late = fleet.apply_command(update_command(2, timed_out()));
         assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }), "{case}");
         assert_eq!(fleet.state.revision(), revision, "{case}");
     }
@@ -113,12 +124,12 @@ fn confirmation_or_later_change_clears_pending_change() {
 #[test]
 fn second_tentative_change_restarts_timer_and_keeps_rollback_target() {
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
     fleet.run_tentative(&document(&[4]), 300_000);
     // A rejected change does not confirm the pending one.
-    let stale = fleet.run(apply(document(&[9]), Some(1)));
+    let stale = fleet.apply_command(apply_document_command(document(&[9]), Some(1)));
     assert!(matches!(stale, Outcome::Rejected(Rejection::Stale { .. })));
-    fleet.run(update_command(2, ConfirmationUpdate::Left(1000)));
+    fleet.apply_command(update_command(2, ConfirmationUpdate::Left(1000)));
     assert_eq!(fleet.run_tentative(&document(&[5]), 60_000), Outcome::Applied { revision: 3 });
     assert_eq!(fleet.run_tentative(&document(&[5]), 90_000), Outcome::Unchanged { revision: 3 });
     let pending = fleet.state.pending_change().unwrap();
@@ -133,14 +144,17 @@ fn second_tentative_change_restarts_timer_and_keeps_rollback_target() {
 }
 
 #[test]
-fn first_document_can_roll_back_and_unchanged_document_is_not_pending() {
+fn tentative_change_can_roll_back_when_it_is_first_but_not_when_it_is_a_noop() {
     let mut fleet = Fixture::new();
     assert_eq!(fleet.run_tentative(&document(&[3]), 1000), Outcome::Applied { revision: 1 });
-    assert_eq!(fleet.run(update_command(1, timed_out())), Outcome::Applied { revision: 2 });
+    assert_eq!(
+        fleet.apply_command(update_command(1, timed_out())),
+        Outcome::Applied { revision: 2 }
+    );
     assert_eq!(fleet.state.document().fleet.name, "blue");
     assert!(fleet.state.document().services.is_empty());
 
-    fleet.run(apply(document(&[3]), None));
+    fleet.apply_command(apply_document_command(document(&[3]), None));
     assert_eq!(fleet.run_tentative(&document(&[3]), 1000), Outcome::Unchanged { revision: 3 });
     assert!(fleet.state.pending_change().is_none());
 }

@@ -19,11 +19,11 @@ impl Fixture {
     }
 }
 
-fn holds(node: NodeId, reason: &str) -> Fact {
+fn holder_fact(node: NodeId, reason: &str) -> Fact {
     Fact::Holds { node, why: reason.into() }
 }
 
-fn server_up(last_octet: u8) -> Command {
+fn server_up_command(last_octet: u8) -> Command {
     let real_server = server(last_octet).socket_addr();
     Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault: None }])
 }
@@ -36,13 +36,13 @@ fn add_sorry_pool(document: &mut Document) {
 #[test]
 fn each_state_change_emits_one_event() {
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3, 4]), None));
+    fleet.apply_command(apply_document_command(document(&[3, 4]), None));
     assert_eq!(
-        fleet.apply_and_collect_events(1, server_down(3)),
+        fleet.apply_and_collect_events(1, server_down_command(3)),
         [""; 0],
         "older members would not remember it"
     );
-    fleet.run(server_up(3));
+    fleet.apply_command(server_up_command(3));
 
     let ready = |fault: Option<&str>| {
         Command::Ready(Readiness {
@@ -68,23 +68,23 @@ fn each_state_change_emits_one_event() {
     #[rustfmt::skip]
     let steps: [(Command, &[&str]); 16] = [
         (Command::Seen(vec![]),     &[]),
-        (server_down(3),                   &[refused]),
-        (server_down(3),                   &[]),
+        (server_down_command(3),                   &[refused]),
+        (server_down_command(3),                   &[]),
         (drain(true),               &["real server 10.0.0.4 is drained by operator/ann: disk",
                                       "pool web is below its quorum: no real server accepts new connections"]),
         (drain(true),               &[]),
-        (server_up(3),                     &["real server 10.0.0.3:80 of pool web is up", "pool web has recovered"]),
-        (server_up(3),                     &[]),
+        (server_up_command(3),                     &["real server 10.0.0.3:80 of pool web is up", "pool web has recovered"]),
+        (server_up_command(3),                     &[]),
         (drain(false),              &["real server 10.0.0.4 is no longer drained"]),
         (ready(None),               &[]),
         (ready(Some("no lo")),      &["b is not ready as a real server: no lo"]),
         (ready(Some("still none")), &[]),
         (ready(None),               &["b is ready as a real server again"]),
-        (apply(sorry, None),        &[]),
-        (server_down(4),                   &["real server 10.0.0.4:80 of pool web is down: connection refused"]),
-        (server_down(3),                   &[refused, "pool web is below its quorum: no real server accepts new connections; using sorry pool spare"]),
+        (apply_document_command(sorry, None),        &[]),
+        (server_down_command(4),                   &["real server 10.0.0.4:80 of pool web is down: connection refused"]),
+        (server_down_command(3),                   &[refused, "pool web is below its quorum: no real server accepts new connections; using sorry pool spare"]),
         // A new, empty pool is still being set up and emits no event.
-        (apply(document(&[]), None), &[]),
+        (apply_document_command(document(&[]), None), &[]),
     ];
     for (step, (command, expected)) in steps.into_iter().enumerate() {
         assert_eq!(fleet.apply_and_collect_events(9, command), expected, "step {step}");
@@ -104,16 +104,16 @@ fn leader_observations_emit_events_only_on_change() {
     let steps: [(u64, Vec<Fact>, &[&str]); 21] = [
         // ms       facts                                   events
         (1,         vec![unheld()],                         &[]),
-        (1,         vec![holds(A, "")],                     &["a holds the VIPs"]),
-        (1,         vec![holds(A, "")],                     &[]),
-        (2,         vec![holds(B, "a is unreachable")],    &["the VIPs moved from a to b: a is unreachable"]),
+        (1,         vec![holder_fact(A, "")],                     &["a holds the VIPs"]),
+        (1,         vec![holder_fact(A, "")],                     &[]),
+        (2,         vec![holder_fact(B, "a is unreachable")],    &["the VIPs moved from a to b: a is unreachable"]),
         (3,         vec![unheld()],                         &["no director holds the VIPs: no carrier"]),
         (3,         vec![unheld()],                         &[]),
-        (4,         vec![holds(B, "")],                     &["b holds the VIPs again"]),
+        (4,         vec![holder_fact(B, "")],                     &["b holds the VIPs again"]),
         (5,         vec![yields()],                         &[]),
-        (6,         vec![holds(A, "b is gone")],            &["the VIPs moved from b to a: requested by operator/ann"]),
+        (6,         vec![holder_fact(A, "b is gone")],            &["the VIPs moved from b to a: requested by operator/ann"]),
         (7,         vec![yields()],                         &[]),
-        (90_000,    vec![holds(B, "a is gone")],            &["the VIPs moved from a to b: a is gone"]),
+        (90_000,    vec![holder_fact(B, "a is gone")],            &["the VIPs moved from a to b: a is gone"]),
         (90_001,    vec![Fact::Silent(A), Fact::Silent(A)], &["node a is unreachable"]),
         (90_002,    vec![Fact::Answers(A), Fact::Answers(B)], &["node a is reachable again"]),
         (90_003,    vec![repaired(7, 1, "x"), repaired(7, 1, "x")], &["b: reverted external kernel changes: x"]),
@@ -121,7 +121,7 @@ fn leader_observations_emit_events_only_on_change() {
         (90_005,    vec![repaired(8, 1, "z")],              &["b: reverted external kernel changes: z"]),
         (90_006,    vec![ends(9), ends(9)],                 &["b: tls.cert expires in 9 days"]),
         (90_007,    vec![regained(), regained()],           &["quorum was lost for 90s, from 2000-02-29T00:00:00Z"]),
-        (90_008,    vec![Fact::Silent(NodeId(7)), holds(NodeId(7), "")], &[]),
+        (90_008,    vec![Fact::Silent(NodeId(7)), holder_fact(NodeId(7), "")], &[]),
         (90_009,    vec![differs(), differs()],             &["director b reaches more"]),
         (90_010,    vec![Fact::Agrees(A), Fact::Agrees(B)], &["director b reaches the same real servers as the leader again"]),
     ];
@@ -134,7 +134,7 @@ fn leader_observations_emit_events_only_on_change() {
         );
     }
     fleet.apply_and_collect_events(90_011, Command::Seen(vec![Fact::Silent(A)]));
-    fleet.run(Command::Remove { name: "a".into(), vacates: true });
+    fleet.apply_command(Command::Remove { name: "a".into(), vacates: true });
     assert_eq!(fleet.state.events().reported_state().silent, [], "nobody waits for it");
 }
 

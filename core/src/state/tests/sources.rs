@@ -9,17 +9,17 @@ fn pool_switched_to_discovery_keeps_listed_servers_until_first_result() {
         let mut listed = document(&[]);
         listed.pools[0].source =
             PoolSource::Listed(vec![RealServer { upper_threshold: 9, ..server(4) }, server(3)]);
-        fleet.run(apply(listed, None));
-        fleet.run(server_down(4));
+        fleet.apply_command(apply_document_command(listed, None));
+        fleet.apply_command(server_down_command(4));
         if all_upgraded {
-            fleet.run(Command::Seen(Vec::new()));
+            fleet.apply_command(Command::Seen(Vec::new()));
         }
         let mut with_dns = document(&[]);
         with_dns.pools[0].source = dns_source("web.example");
-        fleet.run(apply(with_dns.clone(), None));
+        fleet.apply_command(apply_document_command(with_dns.clone(), None));
         assert_eq!(fleet.state.real_servers(&with_dns.pools[0]), kept);
         assert_eq!(fleet.is_down(4), all_upgraded, "what its check found stands");
-        fleet.run(discovery_result(&[5], SourceStatus::Synced));
+        fleet.apply_command(discovery_result(&[5], SourceStatus::Synced));
         assert_eq!(fleet.state.real_servers(&with_dns.pools[0]), [server(5)]);
     }
 }

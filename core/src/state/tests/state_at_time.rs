@@ -21,7 +21,10 @@ fn summarize(state: &State, holder: Option<String>, unreachable: BTreeSet<String
     StateSummary {
         holder,
         unreachable,
-        faults: state.faults().map(|(_, address, fault)| (address, fault.to_string())).collect(),
+        faults: state
+            .health_faults()
+            .map(|(_, address, fault)| (address, fault.to_string()))
+            .collect(),
         drains: state.drains().map(|(place, drain)| (place.clone(), drain.to_string())).collect(),
         revision: state.revision(),
     }
@@ -54,9 +57,9 @@ fn as_of_reconstructs_every_recorded_state() {
     let holds = |id| Fact::Holds { node: NodeId(id), why: String::new() };
     let unheld = || Fact::Unheld { why: "no carrier".into() };
     let mut fleet = Fixture::new();
-    fleet.run(apply(document(&[3, 4, 5]), None));
+    fleet.apply_command(apply_document_command(document(&[3, 4, 5]), None));
     // Raises the cluster version, which enables the event log.
-    fleet.run(Command::Seen(vec![]));
+    fleet.apply_command(Command::Seen(vec![]));
     let steps = [
         facts(&[holds(1)]),
         health(3, Some("refused: by peer")),
@@ -71,7 +74,7 @@ fn as_of_reconstructs_every_recorded_state() {
         health(3, None),
         drain(4, None),
         facts(&[holds(1), Fact::Silent(NodeId(2))]),
-        apply(document(&[3, 4]), None),
+        apply_document_command(document(&[3, 4]), None),
     ];
     let mut recorded = Vec::new();
     for (step, command) in steps.into_iter().enumerate() {

@@ -314,7 +314,7 @@ fn contest_is_won_when_adverts_or_probe_replies_stop() {
 }
 
 #[test]
-fn contest_timeout_yields_and_reports_the_foreign_master() {
+fn holder_yields_and_reports_foreign_master_when_the_contest_times_out() {
     let mut machine = machine_after(Policy::Contest, &[advert(9, 50), ACQUIRED]);
     for second in 1..=3 {
         let now = T0.after(second * SECOND);
@@ -348,7 +348,8 @@ fn late_foreign_adverts_do_not_restart_the_contest_timeout() {
 fn higher_ipv6_address_wins_at_equal_priority() {
     let address = |last: u16| IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, last]);
     for (last, effect) in [(9, Effect::Reassert), (0x11, Effect::Silence)] {
-        let mut machine = Coexist { source: address(0x10), ..standby_machine(Policy::Yield) };
+        let mut machine =
+            Coexist { advert_source: address(0x10), ..standby_machine(Policy::Yield) };
         assert_eq!(machine.step(T0, ACQUIRED), Some(Effect::Claim));
         let foreign = Foreign {
             priority: LOCAL_PRIORITY,
@@ -361,7 +362,7 @@ fn higher_ipv6_address_wins_at_equal_priority() {
 }
 
 #[test]
-fn master_down_timeout_or_priority_zero_advert_ends_yielding() {
+fn yielding_ends_when_foreign_master_times_out_or_sends_priority_zero() {
     // (256 - 100) / 256 of a second.
     let skew = Duration::from_micros(609_375);
     let master_down = 3 * SECOND + skew;
@@ -418,7 +419,7 @@ fn reconfigured_machine_inherits_the_foreign_master() {
 }
 
 #[test]
-fn change_from_contest_to_yield_hands_back_or_reclaims_after_timeout() {
+fn holder_offers_addresses_back_when_policy_changes_from_contest_to_yield() {
     let taken = machine_after(Policy::Contest, &[ACQUIRED]);
     let give_back = || {
         let mut new = fresh_machine(Policy::Yield, 1);
@@ -505,7 +506,7 @@ fn advert_is_repeated_while_a_member_answers_probes() {
 }
 
 #[test]
-fn unleased_member_is_contested_under_either_policy() {
+fn member_holding_without_a_lease_is_contested_even_under_yield_policy() {
     for policy in [Policy::Yield, Policy::Contest] {
         let mut machine = machine_after(policy, &[member_advert(9, 99)]);
         assert_eq!(machine.step(T0, ACQUIRED_NOT_ALONE), PROBE_AND_ADVERT, "{policy:?}");

@@ -1,6 +1,6 @@
 //! The takeover policy of one VIP group, derived from a node's view of the fleet.
 
-/// Whether an unserved group may be taken over, and kept, although there is a leader.
+/// Whether a director may take over and keep an unserved VIP group without a lease, although a Raft leader exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Takeover {
     /// Never. The group is released before a heartbeat is acknowledged.
@@ -15,13 +15,13 @@ pub enum Takeover {
 /// Conditions under which a director may take over a group without a lease. The default is the most restrictive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TakeoverPolicy {
-    /// The arbiters are only default gateways. A holder does not need them, and a standby can use other evidence.
+    /// Whether the only arbiter is the default gateway, so that holding and taking over do not require its replies.
     pub gateway_optional: bool,
     /// There are two voters, so no election follows the holder's death.
     pub pair: bool,
     /// The group has no address to probe, so only missing adverts show that the holder is gone.
     pub addressless: bool,
-    /// An unfit member that advertises a priority below this value is preempted.
+    /// A faulty member that advertises a priority below this value is preempted.
     pub preempts_below: u8,
     /// Whether a takeover is allowed while there is a leader.
     pub takeover: Takeover,

@@ -4,7 +4,7 @@ use super::*;
 
 const T0: Mono = Mono(1_000_000_000);
 
-fn at(ms: u64) -> Mono {
+fn at_ms(ms: u64) -> Mono {
     T0.after(Duration::from_millis(ms))
 }
 
@@ -36,7 +36,7 @@ const PROBE: Option<Effect> = Some(Effect::Ask { addresses: true });
 /// time in ms.
 fn run_timers(machine: &mut Fallback, until: u64) -> Option<(u64, Effect)> {
     loop {
-        let now = machine.deadline().filter(|now| *now <= at(until))?;
+        let now = machine.deadline().filter(|now| *now <= at_ms(until))?;
         match machine.step(now, Input::Timer) {
             PROBE => assert_eq!(machine.step(now, Input::Ready), None),
             Some(effect) => {
@@ -47,11 +47,11 @@ fn run_timers(machine: &mut Fallback, until: u64) -> Option<(u64, Effect)> {
     }
 }
 
-/// Returns a holder whose lease expired at `at(0)`.
+/// Returns a holder whose lease expired at time 0.
 fn sticky_holder(config: FallbackConfig) -> Fallback {
     let mut machine = eligible_machine(config);
-    machine.record_poll(at(0));
-    assert_eq!(machine.step(at(0), Input::Expired), Some(Effect::Claim));
+    machine.record_poll(at_ms(0));
+    assert_eq!(machine.step(at_ms(0), Input::Expired), Some(Effect::Claim));
     machine
 }
 
@@ -83,20 +83,20 @@ fn holder_keeps_group_after_lease_expiry_unless_strict_or_ineligible() {
         [(Policy::Strict, false), (Policy::Sticky, true), (Policy::Vrrp, true)]
     {
         let mut machine = eligible_machine(sample_config(policy));
-        let effect = machine.step(at(0), Input::Expired);
+        let effect = machine.step(at_ms(0), Input::Expired);
         assert_eq!(effect.is_some(), keeps_group, "{policy:?}");
         assert_eq!(machine.is_master(), keeps_group, "{policy:?}");
-        assert!(!machine.may_emit(at(0)), "{policy:?}: not before it has listened");
-        machine.record_poll(at(0));
-        assert_eq!(machine.may_emit(at(0)), keeps_group, "{policy:?}");
+        assert!(!machine.may_emit(at_ms(0)), "{policy:?}: not before it has listened");
+        machine.record_poll(at_ms(0));
+        assert_eq!(machine.may_emit(at_ms(0)), keeps_group, "{policy:?}");
     }
     let mut ineligible = Fallback::new(sample_config(Policy::Vrrp), T0);
-    assert_eq!(ineligible.step(at(0), Input::Expired), None);
+    assert_eq!(ineligible.step(at_ms(0), Input::Expired), None);
     assert!(!ineligible.is_master());
 }
 
 #[test]
-fn takeover_after_three_probes_is_within_master_down_interval() {
+fn standby_takes_over_within_master_down_interval_after_three_probes() {
     // Two advert intervals, plus 600 ms for probe replies.
     let mut first = eligible_machine(sample_config(Policy::Vrrp));
     assert_eq!(run_timers(&mut first, 60_000), Some((2600, Effect::Claim)));
@@ -138,22 +138,22 @@ fn takeover_after_three_probes_is_within_master_down_interval() {
 }
 
 #[test]
-fn sign_of_holder_or_quorum_restarts_the_takeover_wait() {
+fn takeover_timer_restarts_when_a_holder_or_quorum_is_seen() {
     let advert = Input::Heard { priority: 1, source: ip(9) };
     for input in [advert, Input::Sighted, Input::Asked] {
         let mut machine = eligible_machine(sample_config(Policy::Vrrp));
-        assert_eq!(machine.step(at(3000), input), None);
+        assert_eq!(machine.step(at_ms(3000), input), None);
         assert_eq!(run_timers(&mut machine, 60_000), Some((5600, Effect::Claim)), "{input:?}");
 
         let mut machine = eligible_machine(sample_config(Policy::Vrrp));
-        assert_eq!(machine.step(at(3300), Input::Timer), PROBE);
-        assert_eq!(machine.step(at(3310), input), None);
+        assert_eq!(machine.step(at_ms(3300), Input::Timer), PROBE);
+        assert_eq!(machine.step(at_ms(3310), input), None);
         assert_eq!(machine.state(), State::Idle, "{input:?}");
         assert_eq!(run_timers(&mut machine, 60_000), Some((5910, Effect::Claim)), "{input:?}");
     }
     let mut machine = eligible_machine(sample_config(Policy::Vrrp));
-    assert_eq!(machine.step(at(3300), Input::Timer), PROBE);
-    assert_eq!(machine.step(at(3310), Input::Contact), None);
+    assert_eq!(machine.step(at_ms(3300), Input::Timer), PROBE);
+    assert_eq!(machine.step(at_ms(3310), Input::Contact), None);
     assert_eq!(
         run_timers(&mut machine, 60_000),
         Some((5910, Effect::Claim)),
@@ -190,19 +190,19 @@ fn unleased_holder_releases_on_heartbeat_higher_advert_or_fault() {
     ];
     for (description, input, effect) in cases {
         let mut machine = sticky_holder(sample_config(Policy::Vrrp));
-        assert_eq!(machine.step(at(10), input), effect, "{description}");
+        assert_eq!(machine.step(at_ms(10), input), effect, "{description}");
         let holds = !matches!(effect, Some(Effect::Silence)) && input != Input::Lease;
         assert_eq!(machine.is_master(), holds, "{description}");
-        assert_eq!(machine.may_emit(at(11)), holds, "{description}");
+        assert_eq!(machine.may_emit(at_ms(11)), holds, "{description}");
     }
 }
 
 #[test]
 fn second_conflict_within_defend_interval_releases_the_group() {
     let mut machine = sticky_holder(sample_config(Policy::Sticky));
-    assert_eq!(machine.step(at(10), Input::Sighted), Some(Effect::Reassert));
-    assert_eq!(machine.step(at(10_011), Input::Sighted), Some(Effect::Reassert), "long after");
-    assert_eq!(machine.step(at(10_020), Input::Sighted), Some(Effect::Silence));
+    assert_eq!(machine.step(at_ms(10), Input::Sighted), Some(Effect::Reassert));
+    assert_eq!(machine.step(at_ms(10_011), Input::Sighted), Some(Effect::Reassert), "long after");
+    assert_eq!(machine.step(at_ms(10_020), Input::Sighted), Some(Effect::Silence));
     assert_eq!(run_timers(&mut machine, 600_000), None, "sticky takes nothing back");
 }
 
@@ -217,33 +217,33 @@ fn arbiter_replies_are_required_to_claim_and_to_keep_the_group() {
     );
 
     let mut machine = eligible_machine(with_arbiters);
-    assert_eq!(machine.step(at(3300), Input::Timer), PROBE);
-    assert_eq!(machine.step(at(3301), Input::Arbiter), None);
+    assert_eq!(machine.step(at_ms(3300), Input::Timer), PROBE);
+    assert_eq!(machine.step(at_ms(3301), Input::Arbiter), None);
     let claim = Some(Effect::Claim);
-    assert_eq!(machine.step(at(3500), Input::Timer), PROBE);
-    assert_eq!(machine.step(at(3500), Input::Ready), None);
-    assert_eq!(machine.step(at(3700), Input::Timer), PROBE);
-    assert_eq!(machine.step(at(3900), Input::Timer), claim);
+    assert_eq!(machine.step(at_ms(3500), Input::Timer), PROBE);
+    assert_eq!(machine.step(at_ms(3500), Input::Ready), None);
+    assert_eq!(machine.step(at_ms(3700), Input::Timer), PROBE);
+    assert_eq!(machine.step(at_ms(3900), Input::Timer), claim);
     let arbiter_probe = Some(Effect::Ask { addresses: false });
-    assert_eq!(machine.step(at(3900), Input::Timer), arbiter_probe);
-    assert_eq!(machine.step(at(4300), Input::Arbiter), None);
+    assert_eq!(machine.step(at_ms(3900), Input::Timer), arbiter_probe);
+    assert_eq!(machine.step(at_ms(4300), Input::Arbiter), None);
     for ms in [4400, 4900, 5400] {
-        assert_eq!(machine.step(at(ms), Input::Timer), arbiter_probe, "{ms}");
+        assert_eq!(machine.step(at_ms(ms), Input::Timer), arbiter_probe, "{ms}");
     }
-    assert_eq!(machine.step(at(5900), Input::Timer), Some(Effect::Silence));
+    assert_eq!(machine.step(at_ms(5900), Input::Timer), Some(Effect::Silence));
 
     let mut holder = sticky_holder(with_arbiters);
-    assert_eq!(holder.step(at(0), Input::Timer), arbiter_probe, "asked at once");
-    assert_eq!(holder.step(at(1700), Input::Timer), Some(Effect::Silence));
+    assert_eq!(holder.step(at_ms(0), Input::Timer), arbiter_probe, "asked at once");
+    assert_eq!(holder.step(at_ms(1700), Input::Timer), Some(Effect::Silence));
 }
 
 #[test]
-fn stalled_holder_must_poll_the_segment_before_emitting() {
+fn stalled_holder_may_not_send_until_it_has_read_received_packets() {
     let mut machine = sticky_holder(sample_config(Policy::Sticky));
-    assert!(machine.may_emit(at(49)));
-    assert!(!machine.may_emit(at(50)));
-    machine.record_poll(at(5000));
-    assert!(machine.may_emit(at(5001)));
+    assert!(machine.may_emit(at_ms(49)));
+    assert!(!machine.may_emit(at_ms(50)));
+    machine.record_poll(at_ms(5000));
+    assert!(machine.may_emit(at_ms(5001)));
 }
 
 #[test]
@@ -253,8 +253,8 @@ fn adverts_and_address_claims_update_holder_seen_at() {
         [(advert, true), (Input::Sighted, true), (Input::Arbiter, false), (Input::Contact, false)]
     {
         let mut machine = eligible_machine(sample_config(Policy::Sticky));
-        assert_eq!(machine.step(at(7), input), None);
-        assert_eq!(machine.holder_seen_at() >= at(7), updates, "{input:?}");
+        assert_eq!(machine.step(at_ms(7), input), None);
+        assert_eq!(machine.holder_seen_at() >= at_ms(7), updates, "{input:?}");
     }
 }
 
@@ -262,13 +262,16 @@ fn adverts_and_address_claims_update_holder_seen_at() {
 fn reconfiguration_releases_group_if_new_policy_forbids_holding() {
     let mut taken = eligible_machine(sample_config(Policy::Vrrp));
     assert!(run_timers(&mut taken, 60_000).is_some());
-    assert_eq!(taken.reconfigure(at(5000), sample_config(Policy::Vrrp)), None, "the same");
+    assert_eq!(taken.reconfigure(at_ms(5000), sample_config(Policy::Vrrp)), None, "the same");
     let other = FallbackConfig { priority: 150, ..sample_config(Policy::Vrrp) };
-    assert_eq!(taken.reconfigure(at(5000), other), Some(Effect::Claim), "to be said anew");
-    assert_eq!(taken.reconfigure(at(5000), sample_config(Policy::Sticky)), Some(Effect::Silence));
+    assert_eq!(taken.reconfigure(at_ms(5000), other), Some(Effect::Claim), "to be said anew");
+    assert_eq!(
+        taken.reconfigure(at_ms(5000), sample_config(Policy::Sticky)),
+        Some(Effect::Silence)
+    );
     let mut held = sticky_holder(sample_config(Policy::Vrrp));
-    assert_eq!(held.reconfigure(at(1), sample_config(Policy::Sticky)), Some(Effect::Claim));
-    assert_eq!(held.reconfigure(at(1), sample_config(Policy::Strict)), Some(Effect::Silence));
+    assert_eq!(held.reconfigure(at_ms(1), sample_config(Policy::Sticky)), Some(Effect::Claim));
+    assert_eq!(held.reconfigure(at_ms(1), sample_config(Policy::Strict)), Some(Effect::Silence));
 }
 
 fn any_input() -> impl Strategy<Value = Input> {
@@ -375,15 +378,15 @@ const ADVERT: Input =
     Input::Heard { priority: 200, source: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) };
 
 #[test]
-fn pair_fails_over_early_only_if_silent_holder_had_answered_probes() {
+fn pair_fails_over_early_only_if_the_holder_used_to_answer_probes() {
     let claim_time_ms = |holder_replies: bool, later_input: Option<Input>| {
         let mut machine = pair_standby(false, Takeover::Forbidden);
         for ms in (0..=1000).step_by(25) {
-            if machine.step(at(ms), Input::Asked) == PROBE && holder_replies {
-                assert_eq!(machine.step(at(ms), Input::Sighted), None);
+            if machine.step(at_ms(ms), Input::Asked) == PROBE && holder_replies {
+                assert_eq!(machine.step(at_ms(ms), Input::Sighted), None);
             }
         }
-        assert_eq!(later_input.and_then(|input| machine.step(at(1160), input)), None);
+        assert_eq!(later_input.and_then(|input| machine.step(at_ms(1160), input)), None);
         run_timers(&mut machine, 60_000).unwrap().0
     };
     assert_eq!(claim_time_ms(true, None), 1350);
@@ -393,24 +396,24 @@ fn pair_fails_over_early_only_if_silent_holder_had_answered_probes() {
 }
 
 #[test]
-fn with_silent_gateway_standby_needs_recent_frames_but_holder_does_not() {
+fn takeover_needs_recently_received_frames_when_gateway_does_not_answer() {
     for (received, claims) in [(900, false), (1100, true)] {
         let mut machine = pair_standby(true, Takeover::Allowed);
-        assert_eq!(machine.step(at(0), ADVERT), None);
-        assert_eq!(machine.step(at(1500), Input::Received(at(received))), None);
+        assert_eq!(machine.step(at_ms(0), ADVERT), None);
+        assert_eq!(machine.step(at_ms(1500), Input::Received(at_ms(received))), None);
         assert_eq!(run_timers(&mut machine, 60_000).is_some(), claims);
         assert_eq!((run_timers(&mut machine, 60_000), machine.is_master()), (None, claims));
     }
 }
 
 #[test]
-fn a_network_that_never_carried_adverts_does_not_override_the_lease() {
+fn standby_does_not_override_the_leader_when_it_never_received_adverts() {
     for advert_received in [false, true] {
         let mut machine = pair_standby(true, Takeover::IfAdvertsStop);
-        assert_eq!(advert_received.then(|| machine.step(at(0), ADVERT)).flatten(), None);
+        assert_eq!(advert_received.then(|| machine.step(at_ms(0), ADVERT)).flatten(), None);
         for ms in (0..10_000).step_by(25) {
             for input in [Input::Asked, Input::Timer, Input::Arbiter, Input::Ready] {
-                let _effect = machine.step(at(ms), input);
+                let _effect = machine.step(at_ms(ms), input);
             }
         }
         assert_eq!(machine.is_master(), advert_received);
@@ -418,15 +421,18 @@ fn a_network_that_never_carried_adverts_does_not_override_the_lease() {
 }
 
 #[test]
-fn a_standby_preempts_only_with_its_table_ready_and_claims_only_after_the_release() {
+fn preempting_standby_claims_only_after_the_holder_releases() {
     for releases in [false, true] {
         let mut machine = pair_standby(false, Takeover::Forbidden);
-        assert_eq!(machine.step(at(0), Input::HeardUnfit { priority: 12, source: ip(9) }), PROBE);
-        assert_eq!(machine.step(at(20), Input::Timer), PROBE);
-        assert_eq!(machine.step(at(30), Input::Ready), None);
+        assert_eq!(
+            machine.step(at_ms(0), Input::HeardUnfit { priority: 12, source: ip(9) }),
+            PROBE
+        );
+        assert_eq!(machine.step(at_ms(20), Input::Timer), PROBE);
+        assert_eq!(machine.step(at_ms(30), Input::Ready), None);
         for ms in (40..2000).step_by(20) {
-            if machine.step(at(ms), Input::Timer) == Some(Effect::Preempt) && !releases {
-                assert_eq!(machine.step(at(ms), Input::Sighted), None);
+            if machine.step(at_ms(ms), Input::Timer) == Some(Effect::Preempt) && !releases {
+                assert_eq!(machine.step(at_ms(ms), Input::Sighted), None);
             }
         }
         assert_eq!(
@@ -444,7 +450,7 @@ fn a_group_without_addresses_is_taken_only_after_three_missed_adverts() {
         Input::Asked,
         ADVERT,
     ] {
-        assert_eq!(machine.step(at(0), input), None);
+        assert_eq!(machine.step(at_ms(0), input), None);
     }
     assert_eq!(run_timers(&mut machine, 60_000).unwrap().0, 3600);
 }

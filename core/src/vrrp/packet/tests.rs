@@ -134,7 +134,7 @@ fn advert_from_holo_is_decoded() {
 }
 
 #[test]
-fn v3_plain_and_legacy_unicast_checksums_are_accepted_and_reported() {
+fn v3_advert_is_accepted_with_plain_or_legacy_unicast_checksum() {
     let v3 = sample_advert(VrrpVersion::V3, 100, &[VIP]);
     let plain = v3.encode(SOURCE, GROUP, Checksum::Plain);
     assert_eq!(Advert::decode(&plain, SOURCE, GROUP).unwrap().checksum, Checksum::Plain);

@@ -46,16 +46,20 @@ impl NodeInput {
 /// The result of applying a [`NodeInput`] to a lease state machine.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
-    pub(super) next_machine: u16,
+    pub(super) next_machine_index: u16,
     /// Unused slots are `Packet::NONE`, at the end.
-    pub(super) sent: [Packet; 6],
-    pub(super) gate_passed: bool,
+    pub(super) sent_packets: [Packet; 6],
+    pub(super) vote_was_allowed: bool,
     pub(super) step_down_term: Option<u8>,
 }
 
 impl Outcome {
-    const EMPTY: Self =
-        Self { next_machine: 0, sent: [Packet::NONE; 6], gate_passed: false, step_down_term: None };
+    const EMPTY: Self = Self {
+        next_machine_index: 0,
+        sent_packets: [Packet::NONE; 6],
+        vote_was_allowed: false,
+        step_down_term: None,
+    };
 }
 
 /// Cached properties of an interned lease state machine.
@@ -67,12 +71,17 @@ pub(super) struct MachineSummary {
     pub(super) last_hold_seq: u64,
     pub(super) tenure_term: Option<u8>,
     /// The node that has this voter's promise, and the sequence number of the acknowledged HOLD.
-    pub(super) promised: Option<(usize, u64)>,
+    pub(super) promised_node_and_seq: Option<(usize, u64)>,
 }
 
 impl Model {
     /// Returns the memoized result of applying `input` to an interned state machine.
-    pub(super) fn outcome(&mut self, node: usize, machine: u16, input: NodeInput) -> Outcome {
+    pub(super) fn cached_outcome(
+        &mut self,
+        node: usize,
+        machine: u16,
+        input: NodeInput,
+    ) -> Outcome {
         let key = u64::from(machine) << 32 | input.cache_key();
         if let Some(outcome) = self.outcome_cache.get(&key) {
             return *outcome;
@@ -85,10 +94,10 @@ impl Model {
     pub(super) fn compute_outcome(
         &mut self,
         node: usize,
-        next_machine: u16,
+        next_machine_index: u16,
         node_input: NodeInput,
     ) -> Outcome {
-        let mut lease = self.machines[usize::from(next_machine)].clone();
+        let mut lease = self.state_machines[usize::from(next_machine_index)].clone();
         let mut out = Effects::new();
         let input = match node_input {
             NodeInput::Tick => {
@@ -113,10 +122,16 @@ impl Model {
             NodeInput::HandOver => {
                 Input::Abdicate { successor: Some(node_id((node + 1) % DIRECTORS)) }
             }
-            NodeInput::SwitchDurations { use_alternate } => Input::Ask(self.span(use_alternate)),
+            NodeInput::SwitchDurations { use_alternate } => {
+                Input::Ask(self.requested_durations(use_alternate))
+            }
             NodeInput::RaftView { term, leads } => {
                 let leader = Some(node_id(node)).filter(|_| leads);
-                Input::Raft(RaftView { term: term.into(), leader, settled: self.scope.claims_vips })
+                Input::Raft(RaftView {
+                    term: term.into(),
+                    leader,
+                    settled: self.scope.leader_claims_vips,
+                })
             }
             NodeInput::Gate { candidate, term } => Input::Gate(GateRequest {
                 ticket: 0,
@@ -130,18 +145,18 @@ impl Model {
             },
         };
         lease.step(Mono(BASE_TIME), input, &mut out);
-        let mut outcome = Outcome { next_machine, ..Outcome::EMPTY };
+        let mut outcome = Outcome { next_machine_index, ..Outcome::EMPTY };
         let mut prepared_epoch = None;
         let mut sent_count = 0;
         for effect in &out {
             match *effect {
                 Effect::Send { to, message } => {
                     if let Some(packet) = self.to_packet(node, to, message) {
-                        outcome.sent[sent_count] = packet;
+                        outcome.sent_packets[sent_count] = packet;
                         sent_count += 1;
                     }
                 }
-                Effect::Pass(_) => outcome.gate_passed = true,
+                Effect::Pass(_) => outcome.vote_was_allowed = true,
                 Effect::StepDown { term } => {
                     outcome.step_down_term = Some(u8::try_from(term).unwrap());
                 }
@@ -157,7 +172,7 @@ impl Model {
                 | Effect::Release { .. } => {}
             }
         }
-        if matches!(node_input, NodeInput::Gate { .. }) && !outcome.gate_passed {
+        if matches!(node_input, NodeInput::Gate { .. }) && !outcome.vote_was_allowed {
             // Keep the previous machine: a deferred request is modelled as still in flight.
             return outcome;
         }
@@ -165,21 +180,21 @@ impl Model {
             // This step can only claim, and sends nothing: the previous step has already sent the heartbeat.
             lease.step(Mono(BASE_TIME), Input::TableReady { epoch }, &mut out);
         }
-        outcome.next_machine = self.intern(lease);
+        outcome.next_machine_index = self.intern(lease);
         outcome
     }
 
     pub(super) fn outcome_without_effects(&mut self, lease: Lease) -> Outcome {
-        let next_machine = self.intern(lease);
-        Outcome { next_machine, ..Outcome::EMPTY }
+        let next_machine_index = self.intern(lease);
+        Outcome { next_machine_index, ..Outcome::EMPTY }
     }
 
     pub(super) fn start_machine(&self, node: usize, term: u8, restart_wait_until: Mono) -> Lease {
-        let span = self.span(false);
+        let span = self.requested_durations(false);
         let timing = Timing {
             span,
             adaptive: None,
-            promise_max: span.promise.max(self.span(true).promise),
+            promise_max: span.promise.max(self.requested_durations(true).promise),
             release_margin: ticks(0),
             // Giving up is an explicit action in this model, so it needs no timeout.
             patience: ticks(u64::MAX),
@@ -204,8 +219,8 @@ impl Model {
     }
 
     /// Returns the durations that a HOLD requests: the scope's default or its alternative.
-    fn span(&self, use_alternate: bool) -> Span {
-        let (promise, lease) = match self.scope.alternate_ticks.filter(|_| use_alternate) {
+    fn requested_durations(&self, use_alternate: bool) -> Span {
+        let (promise, lease) = match self.scope.alternate_duration_ticks.filter(|_| use_alternate) {
             Some(use_alternate) => (use_alternate, use_alternate),
             None => (self.scope.promise_ticks, self.scope.lease_ticks),
         };
@@ -224,35 +239,36 @@ impl Model {
         if let Some(machine) = self.machine_indexes.get(&lease) {
             return *machine;
         }
-        let machine = u16::try_from(self.machines.len()).expect("few machines are distinct");
+        let machine = u16::try_from(self.state_machines.len()).expect("few machines are distinct");
         let status = lease.status(Mono(BASE_TIME));
         let until = lease.lease_until().unwrap_or_default();
         let lease_ticks_left = u8::try_from(until.0.saturating_sub(BASE_TIME)).unwrap();
         if lease_ticks_left > 0 {
-            self.tenure_bits |=
+            self.won_tenure_bitset |=
                 1 << (usize::try_from(status.epoch).unwrap() * NODES + node_index(lease.id()));
         }
-        let promised = lease.promise().map(|promise| (node_index(promise.to), promise.seq));
+        let promised_node_and_seq =
+            lease.promise().map(|promise| (node_index(promise.to), promise.seq));
         let tenure_term = status.phase.map(|_| u8::try_from(status.epoch).unwrap());
         let lapsed = status.phase == Some(Phase::Holding) && lease_ticks_left == 0;
-        self.summaries.push(MachineSummary {
+        self.machine_summaries.push(MachineSummary {
             lease_ticks_left,
             lapsed,
             last_hold_seq: status.last_seq,
             tenure_term,
-            promised,
+            promised_node_and_seq,
         });
-        self.machines.push(lease.clone());
+        self.state_machines.push(lease.clone());
         self.machine_indexes.insert(lease, machine);
         machine
     }
 
-    /// Returns the age, in ticks, at which a stamp can no longer give a lease.
+    /// Returns the age, in ticks, at which an ACK for a HOLD can no longer grant a lease.
     pub(super) fn max_stamp_age(&self) -> u8 {
-        let Scope { promise_ticks, lease_ticks, alternate_ticks, faults, .. } = self.scope;
+        let Scope { promise_ticks, lease_ticks, alternate_duration_ticks, faults, .. } = self.scope;
         let lease_duration =
             if faults.lease_outlives_promise { promise_ticks * 2 } else { lease_ticks };
-        u8::try_from(lease_duration.max(alternate_ticks.unwrap_or(0))).unwrap()
+        u8::try_from(lease_duration.max(alternate_duration_ticks.unwrap_or(0))).unwrap()
     }
 
     /// Converts a message to a packet. NACK and BUSY are not modelled: a NACK makes the holder give up, which it may do
@@ -267,8 +283,8 @@ impl Model {
             Message::Hold { term, seq, stamp, promise, .. } => {
                 let (kind, term, seq, age) =
                     (PacketKind::Hold, to_u8(term), to_u8(seq), age(stamp));
-                let other = promise != self.span(false).promise;
-                Some(Packet { kind, term, seq, age, other, ..empty })
+                let uses_alternate_durations = promise != self.requested_durations(false).promise;
+                Some(Packet { kind, term, seq, age, uses_alternate_durations, ..empty })
             }
             Message::Ack { term, echo, .. } => {
                 Some(Packet { kind: PacketKind::Ack, term: to_u8(term), age: age(echo), ..empty })
@@ -286,7 +302,7 @@ impl Model {
         let (seq, stamp) = (packet.seq.into(), Mono(BASE_TIME - u64::from(packet.age)));
         match packet.kind {
             PacketKind::Hold => {
-                let promise = self.span(packet.other).promise;
+                let promise = self.requested_durations(packet.uses_alternate_durations).promise;
                 Message::Hold { group, epoch, term, seq, stamp, promise, hint: None }
             }
             PacketKind::Ack => {

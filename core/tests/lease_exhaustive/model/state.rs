@@ -5,13 +5,13 @@ use super::{NODES, PACKET_SLOTS};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
     /// Index of each node's interned lease state machine.
-    pub(super) machines: [u16; NODES],
-    pub(super) rafts: [RaftState; NODES],
+    pub(super) machine_indexes: [u16; NODES],
+    pub(super) raft_states: [RaftState; NODES],
     /// For each node, the ticks left on the lease of a crashed run.
     pub(super) crashed_lease_ticks: [u8; NODES],
-    pub(super) crashes: u8,
+    pub(super) crash_count: u8,
     /// Sorted; unused slots are `Packet::NONE`.
-    pub(super) packets: [Packet; PACKET_SLOTS],
+    pub(super) packets_in_flight: [Packet; PACKET_SLOTS],
 }
 
 /// The election state of one Raft node.
@@ -21,7 +21,7 @@ pub(super) struct RaftState {
     /// Index plus one of the node that this node voted for, or 0 if it has not voted.
     pub(super) voted_for: u8,
     /// Bit set of the nodes that voted for this node in this term.
-    pub(super) grants: u8,
+    pub(super) votes_received: u8,
     pub(super) is_leader: bool,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Packet {
     /// For a HOLD or ACK, the ticks since the HOLD was sent; at most 7.
     pub(super) age: u8,
     /// Whether a HOLD requests the scope's alternative durations.
-    pub(super) other: bool,
+    pub(super) uses_alternate_durations: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -67,8 +67,15 @@ impl PacketKind {
 }
 
 impl Packet {
-    pub(super) const NONE: Self =
-        Self { kind: PacketKind::None, from: 0, to: 0, term: 0, seq: 0, age: 0, other: false };
+    pub(super) const NONE: Self = Self {
+        kind: PacketKind::None,
+        from: 0,
+        to: 0,
+        term: 0,
+        seq: 0,
+        age: 0,
+        uses_alternate_durations: false,
+    };
 }
 
 pub(crate) type PackedState = [u64; 3];
@@ -77,15 +84,15 @@ impl State {
     pub(crate) fn pack(&self) -> PackedState {
         let fold =
             |bits: u32, fields: &[u64]| fields.iter().fold(0, |all, field| all << bits | field);
-        let machines = self.machines.map(u64::from);
-        let rafts = self.rafts.map(|raft| {
-            let RaftState { term, voted_for, grants, is_leader } = raft;
-            fold(3, &[term.into(), voted_for.into(), grants.into(), is_leader.into()])
+        let machines = self.machine_indexes.map(u64::from);
+        let rafts = self.raft_states.map(|raft| {
+            let RaftState { term, voted_for, votes_received, is_leader } = raft;
+            fold(3, &[term.into(), voted_for.into(), votes_received.into(), is_leader.into()])
         });
         let crashed_leases = self.crashed_lease_ticks.map(u64::from);
-        let packets = self.packets.map(|packet| u64::from(packet.pack()));
+        let packets = self.packets_in_flight.map(|packet| u64::from(packet.pack()));
         [
-            fold(16, &machines) << 16 | fold(4, &crashed_leases) << 4 | u64::from(self.crashes),
+            fold(16, &machines) << 16 | fold(4, &crashed_leases) << 4 | u64::from(self.crash_count),
             fold(12, &rafts),
             fold(16, &packets),
         ]
@@ -96,26 +103,26 @@ impl State {
         let field =
             |word: usize, shift: usize, bits: u32| (packed[word] >> shift) & ((1 << bits) - 1);
         let mut state = Self {
-            machines: [0; NODES],
-            rafts: [RaftState::default(); NODES],
+            machine_indexes: [0; NODES],
+            raft_states: [RaftState::default(); NODES],
             crashed_lease_ticks: [0; NODES],
-            crashes: field(0, 0, 4) as u8,
-            packets: [Packet::NONE; PACKET_SLOTS],
+            crash_count: field(0, 0, 4) as u8,
+            packets_in_flight: [Packet::NONE; PACKET_SLOTS],
         };
         for node in 0..NODES {
             let from_end = NODES - 1 - node;
-            state.machines[node] = field(0, 16 + 16 * from_end, 16) as u16;
+            state.machine_indexes[node] = field(0, 16 + 16 * from_end, 16) as u16;
             state.crashed_lease_ticks[node] = field(0, 4 + 4 * from_end, 4) as u8;
             let raft_field = |part: usize| field(1, 12 * from_end + 3 * part, 3) as u8;
-            state.rafts[node] = RaftState {
+            state.raft_states[node] = RaftState {
                 term: raft_field(3),
                 voted_for: raft_field(2),
-                grants: raft_field(1),
+                votes_received: raft_field(1),
                 is_leader: raft_field(0) > 0,
             };
         }
         for slot in 0..PACKET_SLOTS {
-            state.packets[slot] =
+            state.packets_in_flight[slot] =
                 Packet::unpack(field(2, 16 * (PACKET_SLOTS - 1 - slot), 16) as u16);
         }
         state
@@ -128,7 +135,10 @@ impl Packet {
         let fields = [self.from, self.to, self.term].map(u16::from);
         let header =
             fields.into_iter().fold(u16::try_from(kind).unwrap(), |all, field| all << 2 | field);
-        header << 7 | u16::from(self.seq) << 4 | u16::from(self.other) << 3 | u16::from(self.age)
+        header << 7
+            | u16::from(self.seq) << 4
+            | u16::from(self.uses_alternate_durations) << 3
+            | u16::from(self.age)
     }
 
     #[allow(clippy::cast_possible_truncation, reason = "the masks keep what was put in")]
@@ -136,7 +146,15 @@ impl Packet {
         let field = |shift: u16, bits: u16| ((packed >> shift) & ((1 << bits) - 1)) as u8;
         let kind = PacketKind::ALL[usize::from(field(13, 3))];
         let [from, to, term] = [field(11, 2), field(9, 2), field(7, 2)];
-        Self { kind, from, to, term, seq: field(4, 3), age: field(0, 3), other: field(3, 1) > 0 }
+        Self {
+            kind,
+            from,
+            to,
+            term,
+            seq: field(4, 3),
+            age: field(0, 3),
+            uses_alternate_durations: field(3, 1) > 0,
+        }
     }
 }
 

@@ -7,20 +7,19 @@ use crate::render::auth::CommandAccess;
 
 /// An `lvsctl` command and the RPCs that it needs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Verb {
+pub(super) struct CommandRpcs {
     /// Full command name, such as `node remove`.
     pub(super) name: &'static str,
     /// Required RPCs of the `Control` service. Empty for offline commands.
     pub(super) rpcs: &'static [&'static str],
 }
 
-const fn verb(name: &'static str, rpcs: &'static [&'static str]) -> Verb {
-    Verb { name, rpcs }
+const fn verb(name: &'static str, rpcs: &'static [&'static str]) -> CommandRpcs {
+    CommandRpcs { name, rpcs }
 }
 
-/// All `lvsctl` commands.
 #[rustfmt::skip]
-pub(super) const VERBS: &[Verb] = &[
+pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
     verb("lint",               &[]),
     verb("simulate",           &[]),
     verb("plan",               &["Plan"]),
@@ -100,11 +99,11 @@ pub(super) const VERBS: &[Verb] = &[
     verb("version",            &["Version"]),
 ];
 
-impl Verb {
+impl CommandRpcs {
     /// Looks up a command by name, with or without the `lvsctl ` prefix.
     pub(super) fn find_by_name(name: &str) -> Option<&'static Self> {
         let name = name.strip_prefix("lvsctl ").unwrap_or(name);
-        VERBS.iter().find(|verb| verb.name == name)
+        ALL_COMMANDS.iter().find(|verb| verb.name == name)
     }
 
     /// Checks whether `permissions` allow this command. An RPC that the agent does not list is denied.
@@ -152,7 +151,8 @@ mod tests {
     fn every_command_is_listed_with_its_rpcs() {
         let mut commands = BTreeSet::new();
         collect_leaf_commands(&Args::command(), "", &mut commands);
-        let listed: BTreeSet<String> = VERBS.iter().map(|verb| verb.name.to_owned()).collect();
+        let listed: BTreeSet<String> =
+            ALL_COMMANDS.iter().map(|verb| verb.name.to_owned()).collect();
         assert_eq!(commands, listed);
     }
 
@@ -170,7 +170,7 @@ mod tests {
             permission("Drain", "operator", true, "rs-1"),
         ];
         let describe_access = |verb: &str| {
-            let access = Verb::find_by_name(verb).unwrap().check_access(&permissions);
+            let access = CommandRpcs::find_by_name(verb).unwrap().check_access(&permissions);
             format!("{} {}", access.needs, access.summary())
         };
         assert_eq!(describe_access("get"), "viewer yes");
@@ -178,6 +178,6 @@ mod tests {
         assert_eq!(describe_access("drain"), "operator yes, only for rs-1");
         assert_eq!(describe_access("import ipvsadm"), "viewer yes");
         assert_eq!(describe_access("node remove"), "admin no", "the agent does not know it");
-        assert!(Verb::find_by_name("dance").is_none());
+        assert!(CommandRpcs::find_by_name("dance").is_none());
     }
 }

@@ -15,13 +15,13 @@ use crate::private_file::write_private;
 use crate::render::time;
 use crate::tls::{Certificates, Pem};
 
-/// A private key that never leaves this machine, and its certificate signing request.
-pub(super) struct Renewal {
+/// A new private key for the operator, which stays on this machine, and its certificate signing request.
+pub(super) struct LoginRenewal {
     key: KeyPair,
     pub(super) csr: Vec<u8>,
 }
 
-impl Renewal {
+impl LoginRenewal {
     pub(super) fn new() -> Result<Self, Failure> {
         let key_error = |error: rcgen::Error| {
             Failure::new(Exit::Failed, format!("cannot generate a key: {error}"))
@@ -31,7 +31,8 @@ impl Renewal {
         Ok(Self { key, csr: request.der().to_vec() })
     }
 
-    /// Saves the new login in the context in use, or else in a new file. Returns a client that uses the new login.
+    /// Saves the renewed certificate and key in the current context, or else in a new file. Returns a client that uses
+    /// them.
     pub(super) fn save_login(
         self,
         response: v1::CreateOperatorResponse,
@@ -51,7 +52,7 @@ impl Renewal {
             fleet: response.fleet,
             operator: operator.name.clone(),
             role: operator.role,
-            expires_at: time(operator.end_unix_ms),
+            cert_expires_at: time(operator.end_unix_ms),
         };
         if let Some((name, old_login)) =
             options.active_login().filter(|(_, old_login)| old_login.operator == operator.name)
@@ -63,7 +64,7 @@ impl Renewal {
             let file = PathBuf::from(format!("{}-{}.login", operator.name, operator.id));
             write_private(&file, login.to_yaml().as_bytes()).map_err(|error| {
                 Failure::new(Exit::Failed, format!("the rotation has started, but your new login cannot be written to {}: {error}", file.display()))
-                    .hint("create another with `lvsctl operator create`, as root on a director")
+                    .with_hint("create another with `lvsctl operator create`, as root on a director")
             })?;
             print_stderr(&format!(
                 "your certificate will stop working when the old CA is retired; switch to the new certificate with `lvsctl login {}`",

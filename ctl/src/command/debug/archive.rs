@@ -6,8 +6,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use tar::{Builder, Header};
 
-/// Maximum size of one file in bytes.
-const MAX_FILE_LEN: usize = 8 << 20;
+const MAX_FILE_BYTES: usize = 8 << 20;
 
 /// Maximum total size in bytes, before compression.
 const MAX_TOTAL_LEN: usize = 64 << 20;
@@ -29,8 +28,8 @@ impl BundleFile {
 pub(super) fn enforce_size_limits(files: &mut Vec<BundleFile>) -> Vec<String> {
     let (mut remaining, mut omitted) = (MAX_TOTAL_LEN, Vec::new());
     for file in files.iter_mut() {
-        if file.text.len() > MAX_FILE_LEN {
-            file.text.truncate(file.text.floor_char_boundary(MAX_FILE_LEN));
+        if file.text.len() > MAX_FILE_BYTES {
+            file.text.truncate(file.text.floor_char_boundary(MAX_FILE_BYTES));
             file.text += "\n… truncated\n";
         }
     }
@@ -72,7 +71,7 @@ mod tests {
     #[test]
     fn long_files_are_truncated_and_excess_files_omitted() {
         let mut files: Vec<BundleFile> = (0..9)
-            .map(|number| BundleFile::new(format!("{number}"), "ä".repeat(MAX_FILE_LEN)))
+            .map(|number| BundleFile::new(format!("{number}"), "ä".repeat(MAX_FILE_BYTES)))
             .collect();
         files.push(BundleFile::new("last", "short"));
         let omitted = enforce_size_limits(&mut files);

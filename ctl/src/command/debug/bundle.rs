@@ -10,9 +10,9 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::archive::{BundleFile, enforce_size_limits, pack_tar_gz};
-use super::collect::{self, Collected};
-use super::redact_text::{REDACTION_NOTICE, Secrets};
-use crate::client::{Client, Retry};
+use super::collect::{self, BundleContents};
+use super::redact_text::{REDACTION_NOTICE, Redactor};
+use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output, to_json, to_yaml};
@@ -66,26 +66,31 @@ async fn collect_bundle(
     timestamp: &str,
 ) -> Result<(String, Vec<BundleFile>, Vec<String>), Failure> {
     let mut status = client
-        .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
+        .call(RetryPolicy::Idempotent, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await?;
     super::redact_fields::redact_status(&mut status);
-    let mut collected = Collected::default();
-    collected.files.push(BundleFile::new("status.txt", render::status::table(&status, true)));
-    collected.files.push(BundleFile::new("status.json", to_json(&render::status::json(&status))?));
-    let desired = collect::document_and_history(client, &mut collected).await;
+    let mut collected = BundleContents::default();
+    collected
+        .files
+        .push(BundleFile::new("status.txt", render::status::render_status(&status, true)));
+    collected.files.push(BundleFile::new(
+        "status.json",
+        to_json(&render::status::with_missing_fields_filled(&status))?,
+    ));
+    let desired = collect::collect_document_and_history(client, &mut collected).await;
     let revision = desired.as_ref().map_or(0, |desired| desired.revision);
     let document = desired.and_then(|desired| Document::try_from(desired.document?).ok());
     let mut document = document.as_ref().map_or(Value::Null, document::encode);
-    let secrets = Secrets::extract(&mut document);
+    let secrets = Redactor::extract_secrets(&mut document);
     let text = format!("# revision {revision}\n{}", to_yaml(&Tree(&document))?);
     collected.files.push(BundleFile::new("document.yaml", text));
-    collect::fleet_diagnostics(client, &mut collected).await;
-    collect::node_diagnostics(client, &status, &mut collected).await;
+    collect::collect_fleet_diagnostics(client, &mut collected).await;
+    collect::collect_all_nodes(client, &status, &mut collected).await;
 
-    let Collected { mut files, missing } = collected;
-    let missing: Vec<String> = missing.iter().map(|line| secrets.redact(line)).collect();
+    let BundleContents { mut files, collection_errors } = collected;
+    let missing: Vec<String> = collection_errors.iter().map(|line| secrets.redact(line)).collect();
     for file in &mut files {
         file.text = secrets.redact(&file.text);
     }
@@ -126,5 +131,6 @@ fn render_manifest(
 struct Json<'a> {
     file: &'a str,
     bytes: usize,
+    /// Items that could not be collected, each as `ITEM: CAUSE`.
     silent: &'a [String],
 }

@@ -7,27 +7,28 @@ use tokio_stream::iter;
 use super::super::doctor::diagnose_node;
 use super::archive::BundleFile;
 use super::redact_fields;
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::Failure;
 use crate::render;
 use crate::render::colour::Painter;
 use lvsmesh_interop::ipvsadm::listing::View;
 
-/// Maximum number of nodes queried concurrently.
-const MAX_CONCURRENT_NODES: usize = 8;
+const MAX_CONCURRENT_NODE_QUERIES: usize = 8;
 
 /// The files collected so far, and the items that could not be collected.
 #[derive(Debug, Default)]
-pub(super) struct Collected {
+pub(super) struct BundleContents {
     pub(super) files: Vec<BundleFile>,
     /// One line for each item that could not be collected, in the form `ITEM: CAUSE`.
-    pub(super) missing: Vec<String>,
+    pub(super) collection_errors: Vec<String>,
 }
 
-impl Collected {
-    /// Returns the response, or records the error in `missing`.
+impl BundleContents {
+    /// Returns the response on success. Otherwise adds the error to `collection_errors` and returns `None`.
     fn ok_or_record<A>(&mut self, item: &str, result: Result<A, Failure>) -> Option<A> {
-        result.map_err(|failure| self.missing.push(format!("{item}: {}", failure.message))).ok()
+        result
+            .map_err(|failure| self.collection_errors.push(format!("{item}: {}", failure.message)))
+            .ok()
     }
 
     fn add_file(&mut self, name: impl Into<String>, text: impl Into<String>) {
@@ -36,62 +37,67 @@ impl Collected {
 }
 
 /// Adds the revision history to `collected`, and returns the current revision.
-pub(super) async fn document_and_history(
+pub(super) async fn collect_document_and_history(
     client: &Client,
-    collected: &mut Collected,
+    collected: &mut BundleContents,
 ) -> Option<v1::GetResponse> {
-    let get =
-        client.call(Retry::Idempotent, v1::GetRequest { revision: 0 }, async |control, request| {
-            control.get(request).await
-        });
+    let get = client.call(
+        RetryPolicy::Idempotent,
+        v1::GetRequest { revision: 0 },
+        async |control, request| control.get(request).await,
+    );
     let get = collected.ok_or_record("the document", get.await);
     let history = client.call(
-        Retry::Idempotent,
+        RetryPolicy::Idempotent,
         v1::HistoryRequest { limit: 0 },
         async |control, request| control.history(request).await,
     );
     let mut history = collected.ok_or_record("the history", history.await).unwrap_or_default();
     redact_fields::redact_history(&mut history);
-    collected.add_file("history.txt", render::history::table(&history.revisions, &history.acts, 0));
+    collected.add_file(
+        "history.txt",
+        render::history::render_history(&history.revisions, &history.acts, 0),
+    );
     get
 }
 
 /// Collects the events, certificates and pending kernel changes.
-pub(super) async fn fleet_diagnostics(client: &Client, collected: &mut Collected) {
+pub(super) async fn collect_fleet_diagnostics(client: &Client, collected: &mut BundleContents) {
     let events = client.call(
-        Retry::Idempotent,
+        RetryPolicy::Idempotent,
         v1::ListEventsRequest { limit: 0 },
         async |control, request| control.list_events(request).await,
     );
     if let Some(mut response) = collected.ok_or_record("the events", events.await) {
         response.events.iter_mut().for_each(redact_fields::redact_event);
-        collected.add_file("events.txt", render::events::table(&response.events, true));
+        collected.add_file("events.txt", render::events::render_events(&response.events, true));
     }
-    let certificates =
-        client.call(Retry::Idempotent, v1::ListCertificatesRequest {}, async |control, request| {
-            control.list_certificates(request).await
-        });
+    let certificates = client.call(
+        RetryPolicy::Idempotent,
+        v1::ListCertificatesRequest {},
+        async |control, request| control.list_certificates(request).await,
+    );
     if let Some(response) = collected.ok_or_record("the certificates", certificates.await) {
         collected.add_file("certificates.txt", render::certificates::status_report(&response));
     }
-    let plan =
-        client.call(Retry::Idempotent, v1::PlanRequest::default(), async |control, request| {
-            control.plan(request).await
-        });
+    let plan = client.call(
+        RetryPolicy::Idempotent,
+        v1::PlanRequest::default(),
+        async |control, request| control.plan(request).await,
+    );
     if let Some(response) = collected.ok_or_record("pending kernel changes", plan.await) {
         let in_sync_text = format!("in sync with revision {}", response.revision);
         collected.add_file(
             "kernels.txt",
-            render::plan::node_operations(&response.nodes, &in_sync_text, Painter(false)),
+            render::plan::render_node_operations(&response.nodes, &in_sync_text, Painter(false)),
         );
     }
 }
 
-/// Collects the diagnostics of every node.
-pub(super) async fn node_diagnostics(
+pub(super) async fn collect_all_nodes(
     client: &Client,
     status: &v1::StatusResponse,
-    collected: &mut Collected,
+    collected: &mut BundleContents,
 ) {
     let mut nodes: Vec<&v1::NodeStatus> = status.nodes.iter().collect();
     // Directors come first, so that the size limit drops other nodes' files.
@@ -99,10 +105,10 @@ pub(super) async fn node_diagnostics(
     nodes.sort_by_key(|node| (!is_director(node), node.name.clone()));
     let requests =
         iter(nodes).map(|node| collect_node(client, node, is_director(node), &status.answered_by));
-    let mut responses = requests.buffered(MAX_CONCURRENT_NODES);
-    while let Some(Collected { files, missing }) = responses.next().await {
+    let mut responses = requests.buffered(MAX_CONCURRENT_NODE_QUERIES);
+    while let Some(BundleContents { files, collection_errors }) = responses.next().await {
         collected.files.extend(files);
-        collected.missing.extend(missing);
+        collected.collection_errors.extend(collection_errors);
     }
 }
 
@@ -111,19 +117,22 @@ async fn collect_node(
     node: &v1::NodeStatus,
     is_director: bool,
     via_node: &str,
-) -> Collected {
-    let mut collected = Collected::default();
+) -> BundleContents {
+    let mut collected = BundleContents::default();
     let name = &node.name;
     let folder = format!("nodes/{name}");
     let doctor = diagnose_node(client, node, via_node).await;
-    collected.add_file(format!("{folder}/doctor.txt"), render::doctor::table(&[doctor]));
+    collected.add_file(format!("{folder}/doctor.txt"), render::doctor::render_findings(&[doctor]));
     if !node.reachable {
-        collected.missing.push(format!("{name}: its agent is unreachable from {via_node}"));
+        collected
+            .collection_errors
+            .push(format!("{name}: its agent is unreachable from {via_node}"));
         return collected;
     }
     let request = v1::DescribeRequest { node: name.clone() };
-    let described = client
-        .call(Retry::Idempotent, request, async |control, request| control.describe(request).await);
+    let described = client.call(RetryPolicy::Idempotent, request, async |control, request| {
+        control.describe(request).await
+    });
     if let Some(response) =
         collected.ok_or_record(&format!("log and metrics of {name}"), described.await)
     {
@@ -135,7 +144,7 @@ async fn collect_node(
     }
     if is_director {
         let request = v1::ListIpvsRequest { node: name.clone() };
-        let table = client.call(Retry::Idempotent, request, async |control, request| {
+        let table = client.call(RetryPolicy::Idempotent, request, async |control, request| {
             control.list_ipvs(request).await
         });
         if let Some(response) =

@@ -59,8 +59,8 @@ pub(super) fn redact_event(event: &mut Event) {
     }
 }
 
-/// Truncates a change description at its first sensitive key. A value may contain the separator, so later keys cannot
-/// be identified reliably.
+/// Truncates a change description at its first key in `SENSITIVE_KEYS`. Later keys are cut too, because a secret value
+/// may contain the separator between keys.
 fn redact_change(line: &str) -> String {
     let Some(Change { list, name, effect }) = Change::parse(line) else {
         return REDACTED.to_owned();

@@ -7,7 +7,8 @@ use regex_lite::Regex;
 
 pub(super) const REDACTED: &str = "***";
 
-/// Shorter secrets are not searched for, because they reveal little and would match ordinary words.
+/// Minimum length of a secret that is redacted from free text. Shorter ones reveal little and would match ordinary
+/// words.
 const MIN_SECRET_LEN: usize = 4;
 
 /// Description of the redacted data, for the bundle's manifest.
@@ -42,15 +43,15 @@ fn is_url_key(parent_key: &str, key: &str) -> bool {
 
 /// Redacts the secrets found in the document, and text that matches common secret patterns.
 #[derive(Debug)]
-pub(super) struct Secrets {
-    /// Sorted longest first, because one secret may contain another.
-    known: Vec<String>,
-    patterns: Vec<(Regex, &'static str)>,
+pub(super) struct Redactor {
+    /// Secret values from the document, longest first because one may contain another.
+    known_secrets: Vec<String>,
+    patterns_and_replacements: Vec<(Regex, &'static str)>,
 }
 
-impl Secrets {
-    /// Redacts the secrets in `document`, and remembers them for `redact`.
-    pub(super) fn extract(document: &mut Value) -> Self {
+impl Redactor {
+    /// Redacts `document` in place, and returns a redactor that removes the same secrets from other text.
+    pub(super) fn extract_secrets(document: &mut Value) -> Self {
         let mut known = BTreeSet::new();
         redact_tree(document, "", &mut known);
         known.retain(|text| text.len() >= MIN_SECRET_LEN);
@@ -58,18 +59,17 @@ impl Secrets {
         let quoted = known.iter().map(|text| format!("{text:?}"));
         let quoted: Vec<String> = quoted.map(|text| text[1..text.len() - 1].to_owned()).collect();
         known.extend(quoted);
-        let mut known: Vec<String> = known.into_iter().collect();
-        known.sort_by_key(|text| std::cmp::Reverse(text.len()));
-        Self { known, patterns: secret_patterns() }
+        let mut known_secrets: Vec<String> = known.into_iter().collect();
+        known_secrets.sort_by_key(|text| std::cmp::Reverse(text.len()));
+        Self { known_secrets, patterns_and_replacements: secret_patterns() }
     }
 
-    /// Returns `text` with all secrets redacted.
     pub(super) fn redact(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for secret in self.known.iter().filter(|secret| !secret.is_empty()) {
+        for secret in self.known_secrets.iter().filter(|secret| !secret.is_empty()) {
             text = redact_word(&text, secret);
         }
-        for (pattern, replacement) in &self.patterns {
+        for (pattern, replacement) in &self.patterns_and_replacements {
             text = pattern.replace_all(&text, *replacement).into_owned();
         }
         text
@@ -261,7 +261,7 @@ mod tests {
              - {name: web, check: {kind: http, path: '/up?key=abcd', headers: [{name: X-Key, value: h3ader}]}}\n\
              - {name: mail, discovery: {http: {url: 'https://ann:pa55@example.org:8443/list?t=0ken'}}}\n",
         );
-        let secrets = Secrets::extract(&mut document);
+        let secrets = Redactor::extract_secrets(&mut document);
         let written = format!("{document:?}");
         for secret in ["1111", "abcd", "h3ader", "ann", "pa55", "0ken"] {
             assert!(!written.contains(secret), "{secret}: {written}");

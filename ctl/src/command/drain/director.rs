@@ -7,7 +7,7 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::command::submit_revision::local_author;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -30,7 +30,7 @@ pub(super) async fn drain(
 ) -> Result<Outcome, Failure> {
     let client = options.client()?;
     let v1::DrainDirectorResponse { vips, warnings } =
-        call_drain_director(&client, &name, Action::Drain { message }).await?;
+        call_drain_director(&client, &name, DrainAction::Drain { message }).await?;
     if let Some(timeout) = wait_timeout {
         wait_until_idle(&client, &name, &vips, timeout)
             .await
@@ -48,14 +48,14 @@ pub(super) async fn drain(
 }
 
 pub(super) async fn undrain(options: &Options, name: String) -> Result<Outcome, Failure> {
-    let vips = call_drain_director(&options.client()?, &name, Action::Undrain).await?.vips;
+    let vips = call_drain_director(&options.client()?, &name, DrainAction::Undrain).await?.vips;
     format_output(options.format(), &Json { director: &name, vips: &vips }, || {
         format!("{name} is not drained\n")
     })
     .map(Outcome::success)
 }
 
-enum Action {
+enum DrainAction {
     Drain { message: String },
     Undrain,
 }
@@ -63,11 +63,11 @@ enum Action {
 async fn call_drain_director(
     client: &Client,
     name: &str,
-    action: Action,
+    action: DrainAction,
 ) -> Result<v1::DrainDirectorResponse, Failure> {
     let (undo, message) = match action {
-        Action::Drain { message } => (false, message),
-        Action::Undrain => (true, String::new()),
+        DrainAction::Drain { message } => (false, message),
+        DrainAction::Undrain => (true, String::new()),
     };
     let request = v1::DrainDirectorRequest {
         name: name.to_owned(),
@@ -76,7 +76,7 @@ async fn call_drain_director(
         unverified_author: local_author(),
     };
     client
-        .call(Retry::Idempotent, request, async |control, request| {
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
             control.drain_director(request).await
         })
         .await
@@ -91,15 +91,17 @@ async fn wait_until_idle(
     let (started_at, mut last_printed) = (Instant::now(), String::new());
     loop {
         let status = client
-            .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
-                control.status(request).await
-            })
+            .call(
+                RetryPolicy::Idempotent,
+                v1::StatusRequest::default(),
+                async |control, request| control.status(request).await,
+            )
             .await;
         let Some(reason) = status.map_or_else(
             |_| Some("the status is unavailable".to_owned()),
             |mut status| {
                 status.vips.retain(|vip| groups.contains(&vip.name));
-                busy_reason(&status, name)
+                drain_incomplete_reason(&status, name)
             },
         ) else {
             return Ok(());
@@ -109,7 +111,9 @@ async fn wait_until_idle(
                 Exit::TimedOut,
                 format!("{name} is not idle after {}: {reason}", text::duration(timeout)),
             );
-            return Err(failure.hint("it stays drained; run the command again to keep waiting"));
+            return Err(
+                failure.with_hint("it stays drained; run the command again to keep waiting")
+            );
         }
         if reason != last_printed {
             print_stderr(&format!("waiting: {reason}"));
@@ -119,8 +123,8 @@ async fn wait_until_idle(
     }
 }
 
-/// Returns the reason why the director is not idle yet, if any.
-fn busy_reason(status: &v1::StatusResponse, name: &str) -> Option<String> {
+/// Returns why the drained director `name` may still receive packets, or `None` if it is idle.
+fn drain_incomplete_reason(status: &v1::StatusResponse, name: &str) -> Option<String> {
     status.vips.iter().find_map(|vip| {
         if vip.routed.is_none() && [name, ""].contains(&vip.holder.as_str()) {
             return Some(format!("no other director holds {}", vip.name));

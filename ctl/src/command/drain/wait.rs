@@ -7,37 +7,37 @@ use lvsmesh_core::command::Announcement;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which the ready route of a director whose agent is down has expired, and the router has moved its
-/// traffic.
+/// Time after a director's agent stops until its route has expired and the router has moved its traffic elsewhere.
 const ROUTE_EXPIRY: Duration = Duration::from_secs(7);
 
-/// Directors of routed groups whose route is unknown.
+/// Tracks the directors of routed VIP groups that report no route state, for example because their agent is down.
 #[derive(Debug, Default)]
 struct UnknownDirectors {
-    since: BTreeMap<String, Instant>,
-    /// Directors that had unsynchronized connections when last counted. Other directors do not see such connections
-    /// while they are idle.
-    with_connections: BTreeSet<String>,
+    unknown_since_by_director: BTreeMap<String, Instant>,
+    /// Directors that, when last counted, had connections that no sync daemon copies. While such a connection is idle,
+    /// no other director sees it.
+    with_unsynced_connections: BTreeSet<String>,
 }
 
 impl UnknownDirectors {
-    /// Updates from a new status. Returns the unknown directors that may still have connections, because the kernel
-    /// keeps forwarding without its agent.
+    /// Records which directors in `groups` report no route state. Returns those of them that may still have
+    /// connections, because the kernel keeps forwarding without its agent.
     fn update(&mut self, groups: &[&v1::RoutedStatus], now: Instant) -> BTreeSet<String> {
-        let (previous, mut maybe_active) = (std::mem::take(&mut self.since), BTreeSet::new());
+        let (previous, mut maybe_active) =
+            (std::mem::take(&mut self.unknown_since_by_director), BTreeSet::new());
         for group in groups {
             for route in group.directors.iter().filter(|route| route.route().is_none()) {
                 let since = previous.get(&route.director).copied().unwrap_or(now);
-                self.since.insert(route.director.clone(), since);
+                self.unknown_since_by_director.insert(route.director.clone(), since);
                 if now - since < ROUTE_EXPIRY
                     || !group.has_ready_director()
-                    || self.with_connections.contains(&route.director)
+                    || self.with_unsynced_connections.contains(&route.director)
                 {
                     maybe_active.insert(route.director.clone());
                 }
@@ -46,12 +46,11 @@ impl UnknownDirectors {
         maybe_active
     }
 
-    /// Records whether a director has connections that are not synchronized to another director.
-    fn record(&mut self, director: &str, has_connections: bool) {
+    fn set_has_unsynced_connections(&mut self, director: &str, has_connections: bool) {
         if has_connections {
-            self.with_connections.insert(director.to_owned());
+            self.with_unsynced_connections.insert(director.to_owned());
         } else {
-            self.with_connections.remove(director);
+            self.with_unsynced_connections.remove(director);
         }
     }
 }
@@ -59,14 +58,13 @@ impl UnknownDirectors {
 /// The directors' remaining connections to the drained real servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::command) struct OpenConnections {
-    director: String,
+    director_names: String,
     connections: u64,
-    /// Persistence templates, which send their clients to the drained real server again.
-    templates: u64,
+    persistence_templates: u64,
     /// Whether the counts include routed groups without a sync daemon.
-    unsynchronized: bool,
+    includes_unsynced: bool,
     /// Unreachable directors that may have more connections.
-    uncounted: BTreeSet<String>,
+    uncounted_directors: BTreeSet<String>,
 }
 
 /// Waits until no director that carries traffic has a connection to the `drained` real servers. Counts only `services`,
@@ -89,12 +87,12 @@ pub(in crate::command) async fn wait_until_drained(
         if let Some(remaining) =
             count_fleet_connections(client, &drained, services, &mut unknown_directors).await
         {
-            if !remaining.has_any() {
+            if !remaining.may_have_connections() {
                 return Ok(None);
             }
             if last.as_ref() != Some(&remaining) {
                 print_stderr(&format!("remaining: {}", format_connections(&remaining)));
-                if last.is_none() && remaining.unsynchronized {
+                if last.is_none() && remaining.includes_unsynced {
                     print_stderr(
                         "without `fleet.ipvs.sync`, a connection that the router has moved to another director is counted as remaining until its IPVS entry expires",
                     );
@@ -113,7 +111,7 @@ pub(in crate::command) async fn wait_until_drained(
                     Exit::TimedOut,
                     "cannot count the remaining connections: a director that carries traffic did not respond",
                 )
-                .hint("the real server stays drained; `lvsctl vip status` shows the directors")
+                .with_hint("the real server stays drained; `lvsctl vip status` shows the directors")
             };
             return last.map(Some).ok_or_else(uncounted_error);
         }
@@ -121,8 +119,8 @@ pub(in crate::command) async fn wait_until_drained(
     }
 }
 
-/// Counts connections on the holder, and on all directors of routed groups. Entries on other directors are stale,
-/// because their connections ended when the VIPs moved away.
+/// Counts connections to the `drained` real servers on the holder and on the directors of routed VIP groups. Skips
+/// other directors, whose entries are stale because the VIPs have moved away.
 async fn count_fleet_connections(
     client: &Client,
     drained: &BTreeSet<&str>,
@@ -130,7 +128,7 @@ async fn count_fleet_connections(
     unknown_directors: &mut UnknownDirectors,
 ) -> Option<OpenConnections> {
     let status = client
-        .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
+        .call(RetryPolicy::Idempotent, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await
@@ -140,7 +138,7 @@ async fn count_fleet_connections(
     let count_on_node = async |node: &str, is_routed: bool| {
         let request = v1::ListIpvsRequest { node: node.to_owned() };
         let mut table = client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.list_ipvs(request).await
             })
             .await
@@ -150,7 +148,7 @@ async fn count_fleet_connections(
         });
         Some(count_table_connections(&table, drained, services))
     };
-    let uncounted = unknown_directors.update(&groups, Instant::now());
+    let uncounted_directors = unknown_directors.update(&groups, Instant::now());
     if status.vips.is_empty() || status.vips.iter().any(|vip| vip.holder.is_empty()) {
         return None;
     }
@@ -164,26 +162,30 @@ async fn count_fleet_connections(
     let mut counts = Vec::new();
     for director in announcing.map(|it| it.director.as_str()).collect::<BTreeSet<_>>() {
         let count = count_on_node(director, true).await?;
-        unknown_directors.record(director, !sync && count.has_any());
+        unknown_directors
+            .set_has_unsynced_connections(director, !sync && count.may_have_connections());
         counts.push(count);
     }
     if sync {
         // With connection sync, each director has a copy of all connections.
-        counts =
-            counts.into_iter().max_by_key(|it| it.connections + it.templates).into_iter().collect();
+        counts = counts
+            .into_iter()
+            .max_by_key(|it| it.connections + it.persistence_templates)
+            .into_iter()
+            .collect();
     }
-    let unsynchronized = !sync && counts.iter().any(OpenConnections::has_any);
+    let includes_unsynced = !sync && counts.iter().any(OpenConnections::may_have_connections);
     if let Some(held) = status.vips.iter().find(|vip| vip.routed.is_none()) {
         counts.push(count_on_node(&held.holder, false).await?);
     }
-    counts.retain(OpenConnections::has_any);
-    let directors: BTreeSet<&str> = counts.iter().map(|it| it.director.as_str()).collect();
+    counts.retain(OpenConnections::may_have_connections);
+    let directors: BTreeSet<&str> = counts.iter().map(|it| it.director_names.as_str()).collect();
     Some(OpenConnections {
-        director: Vec::from_iter(directors).join(", "),
+        director_names: Vec::from_iter(directors).join(", "),
         connections: counts.iter().map(|it| it.connections).sum(),
-        templates: counts.iter().map(|it| it.templates).sum(),
-        unsynchronized,
-        uncounted,
+        persistence_templates: counts.iter().map(|it| it.persistence_templates).sum(),
+        includes_unsynced,
+        uncounted_directors,
     })
 }
 
@@ -196,21 +198,23 @@ pub(in crate::command) fn format_connections(remaining: &OpenConnections) -> Str
     };
     let parts = [
         plural(remaining.connections, "connection"),
-        plural(remaining.templates, "persistence template"),
+        plural(remaining.persistence_templates, "persistence template"),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    let known =
-        (!parts.is_empty()).then(|| format!("{} on {}", parts.join(" and "), remaining.director));
+    let known = (!parts.is_empty())
+        .then(|| format!("{} on {}", parts.join(" and "), remaining.director_names));
     let unknown = remaining
-        .uncounted
+        .uncounted_directors
         .iter()
         .map(|name| format!("an unknown number on {name}, whose agent is unreachable"));
     known.into_iter().chain(unknown).collect::<Vec<_>>().join("; ")
 }
 
 impl OpenConnections {
-    fn has_any(&self) -> bool {
-        self.connections > 0 || self.templates > 0 || !self.uncounted.is_empty()
+    fn may_have_connections(&self) -> bool {
+        self.connections > 0
+            || self.persistence_templates > 0
+            || !self.uncounted_directors.is_empty()
     }
 }
 
@@ -224,7 +228,7 @@ fn count_table_connections(
 ) -> OpenConnections {
     const UDP: u32 = 17;
     let mut remaining =
-        OpenConnections { director: table.node.clone(), ..OpenConnections::default() };
+        OpenConnections { director_names: table.node.clone(), ..OpenConnections::default() };
     let key = |service| ServiceKey::try_from(service).ok();
     let is_selected =
         |service| services.is_empty() || services.iter().any(|it| key(it) == key(service));
@@ -239,7 +243,7 @@ fn count_table_connections(
             if drained.contains(endpoint.as_str()) {
                 let datagrams = if service.protocol == UDP { *inactive } else { 0 };
                 remaining.connections += u64::from(*active) + u64::from(datagrams);
-                remaining.templates += u64::from(*persistent);
+                remaining.persistence_templates += u64::from(*persistent);
             }
         }
     }
@@ -261,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_director_counts_until_its_route_expires_and_another_is_ready() {
+    fn unreachable_director_blocks_drain_until_its_route_expired_and_another_is_ready() {
         let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
         for (second, states, is_counted) in [
             (0, ["ready", "unknown"], true),
@@ -281,19 +285,19 @@ mod tests {
     }
 
     #[test]
-    fn unknown_director_keeps_counting_if_it_last_had_connections() {
+    fn unreachable_director_blocks_drain_after_route_expiry_when_it_had_connections() {
         let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
         let group = routed_group(["ready", "unknown"]);
         unknown.update(&[&group], start);
         for has_connections in [true, false] {
-            unknown.record("lvs-1", has_connections);
+            unknown.set_has_unsynced_connections("lvs-1", has_connections);
             let uncounted = unknown.update(&[&group], start + ROUTE_EXPIRY);
             assert_eq!(uncounted.contains("lvs-1"), has_connections);
         }
     }
 
     #[test]
-    fn active_udp_and_persistent_entries_count_as_open() {
+    fn open_count_includes_active_connections_udp_flows_and_persistence_templates() {
         let destination = |address: &str, [active, inactive, persistent]: [u32; 3]| {
             let address = address.to_owned();
             v1::IpvsDestination {
@@ -329,7 +333,7 @@ mod tests {
         for (remaining, expected) in cases {
             assert_eq!(format_connections(&remaining), expected);
         }
-        assert!(!remaining(6, "192.0.2.3:81").has_any());
+        assert!(!remaining(6, "192.0.2.3:81").may_have_connections());
 
         let service = |port| v1::IpvsService {
             protocol: 6,
@@ -348,7 +352,7 @@ mod tests {
                 &BTreeSet::from(["192.0.2.3:80"]),
                 &[service(port)],
             );
-            assert_eq!(remaining.has_any(), is_counted, "{port}");
+            assert_eq!(remaining.may_have_connections(), is_counted, "{port}");
         }
     }
 }

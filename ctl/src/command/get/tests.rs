@@ -68,7 +68,7 @@ fn drain_messages_become_comments_and_cannot_inject_yaml() {
 }
 
 #[test]
-fn single_object_is_printed_in_service_set_format() {
+fn get_prints_only_the_selected_section_or_object() {
     let print = |part: Part, name: Option<&str>| {
         render_document(Format::Table, sample_response(false), |document| {
             part.select(document, name)
@@ -79,5 +79,5 @@ fn single_object_is_printed_in_service_set_format() {
     assert!(!services.contains("pools:"), "{services}");
     assert_eq!(print(Part::Services, Some("web")).unwrap().stdout, services);
     let unknown = print(Part::Pools, Some("wbe")).unwrap_err();
-    assert_eq!((unknown.exit, &*unknown.message), (Exit::NotFound, "pools has no `wbe`"));
+    assert_eq!((unknown.exit_code, &*unknown.message), (Exit::NotFound, "pools has no `wbe`"));
 }

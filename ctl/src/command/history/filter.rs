@@ -29,8 +29,7 @@ pub(crate) struct HistoryFilter {
 }
 
 impl HistoryFilter {
-    /// Whether any filter is set.
-    pub(super) const fn is_set(&self) -> bool {
+    pub(super) const fn has_any_filter(&self) -> bool {
         self.service.is_some()
             || self.pool.is_some()
             || self.vip.is_some()
@@ -38,7 +37,7 @@ impl HistoryFilter {
     }
 
     /// Describes the selected object, such as `service web`.
-    pub(super) fn describe(&self) -> String {
+    pub(super) fn describe_selection(&self) -> String {
         let selected = [
             ("service", &self.service),
             ("pool", &self.pool),
@@ -52,9 +51,13 @@ impl HistoryFilter {
     }
 
     /// Returns the matching revisions and audit log entries. `nodes` resolves node names to addresses.
-    pub(super) fn apply(&self, history: HistoryResponse, nodes: &[NodeStatus]) -> HistoryResponse {
+    pub(super) fn filter_history(
+        &self,
+        history: HistoryResponse,
+        nodes: &[NodeStatus],
+    ) -> HistoryResponse {
         let HistoryResponse { revisions, stale, acts } = history;
-        let real_server = self.real_server.as_deref().map(|name| resolve_target(name, nodes));
+        let real_server = self.real_server.as_deref().map(|name| resolve_real_server(name, nodes));
         let filter_change = |line: &String| {
             let filter_change = Change::parse(line)?;
             match &real_server {
@@ -97,7 +100,7 @@ impl HistoryFilter {
 type AddressPattern = (IpAddr, Option<u16>);
 
 /// Resolves `ADDRESS`, `ADDRESS:PORT` or a node name to address patterns.
-fn resolve_target(name: &str, nodes: &[NodeStatus]) -> Vec<AddressPattern> {
+fn resolve_real_server(name: &str, nodes: &[NodeStatus]) -> Vec<AddressPattern> {
     if let Ok(address) = name.parse() {
         return vec![(address, None)];
     }
@@ -110,8 +113,8 @@ fn resolve_target(name: &str, nodes: &[NodeStatus]) -> Vec<AddressPattern> {
 }
 
 /// Whether `name` is an address or resolves to a node's addresses.
-pub(super) fn is_valid_target(name: &str, nodes: &[NodeStatus]) -> bool {
-    !resolve_target(name, nodes).is_empty()
+pub(super) fn is_resolvable_real_server(name: &str, nodes: &[NodeStatus]) -> bool {
+    !resolve_real_server(name, nodes).is_empty()
 }
 
 fn patterns_overlap(
@@ -121,7 +124,7 @@ fn patterns_overlap(
     address == other_address && (port.is_none() || other_port.is_none() || port == other_port)
 }
 
-/// Reduces a pool change to the details about `targets`, such as `pools/web: real server 192.0.2.3:80 weight 1 -> 2`.
+/// Keeps only the details of a pool change that concern the real servers in `targets`. Returns `None` if none do.
 fn filter_real_server_change(mut change: Change<'_>, targets: &[AddressPattern]) -> Option<String> {
     let Effect::Modified(details) = &mut change.effect else { return None };
     let is_target = |address: SocketAddr| {
@@ -139,7 +142,7 @@ fn audit_entry_affects(entry: &str, targets: &[AddressPattern], nodes: &[NodeSta
     }
     // The name ends with a colon if a reason follows.
     let name = words.next().unwrap_or_default();
-    let affected = resolve_target(name.strip_suffix(':').unwrap_or(name), nodes);
+    let affected = resolve_real_server(name.strip_suffix(':').unwrap_or(name), nodes);
     affected
         .iter()
         .any(|affected| targets.iter().any(|target| patterns_overlap(*target, *affected)))
@@ -189,7 +192,8 @@ mod tests {
             ..<_>::default()
         }];
         let matching_lines = |filter: HistoryFilter| {
-            let HistoryResponse { revisions, acts, .. } = filter.apply(sample_history(), &nodes);
+            let HistoryResponse { revisions, acts, .. } =
+                filter.filter_history(sample_history(), &nodes);
             let changes = revisions.into_iter().flat_map(|it| it.changes);
             changes.chain(acts.into_iter().map(|act| act.what)).collect::<Vec<_>>()
         };

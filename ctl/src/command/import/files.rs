@@ -17,8 +17,8 @@ pub(super) fn read(path: &Path) -> Result<Text, Failure> {
     Ok(to_source_text(path, &text))
 }
 
-/// Converts decoded text to an import source. Invalid UTF-8 sets `replaced`, except in comments, where old files often
-/// have it and nothing is lost.
+/// Converts a decoded file to the importer's `Text`, and flags invalid UTF-8 outside comments. Old files often have
+/// invalid bytes in comments, where they are harmless.
 fn to_source_text(path: &Path, text: &text::Text) -> Text {
     let damaged =
         text.as_str().lines().find_map(|line| text.invalid_utf8_line(without_comment(line)));
@@ -41,7 +41,7 @@ pub(super) fn write_new_files(
         files.iter().map(|(name, _)| directory.join(name)).find(|path| path.exists())
     {
         return Err(Failure::new(Exit::Failed, format!("{} exists", path.display()))
-            .hint("remove it, or choose another directory"));
+            .with_hint("remove it, or choose another directory"));
     }
     let write = |(name, text): &(PathBuf, String)| {
         let path = directory.join(name);

@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::node_selection::{NodeSelection, query_all_directors};
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
@@ -15,21 +15,21 @@ use lvsmesh_interop::ipvsadm::listing::timeouts_and_sync_daemon;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Timeouts {
     #[command(flatten)]
-    whose: NodeSelection,
+    node_selection: NodeSelection,
 }
 
 /// Print the sync daemons as `ipvsadm -L --daemon` does. With --all, each line starts with the director's name.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Daemon {
     #[command(flatten)]
-    whose: NodeSelection,
+    node_selection: NodeSelection,
 }
 
 impl Timeouts {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         show_config(
             options,
-            &self.whose,
+            &self.node_selection,
             timeouts_and_sync_daemon::timeouts,
             timeouts_and_sync_daemon::timeouts_json,
         )
@@ -41,7 +41,7 @@ impl Daemon {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         show_config(
             options,
-            &self.whose,
+            &self.node_selection,
             timeouts_and_sync_daemon::daemons,
             timeouts_and_sync_daemon::daemons_json,
         )
@@ -59,7 +59,7 @@ async fn show_config<T: Serialize>(
     let fetch_config = async |node| {
         let request = v1::GetIpvsConfigRequest { node };
         client
-            .call(Retry::Idempotent, request, async |control, request| {
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.get_ipvs_config(request).await
             })
             .await

@@ -13,7 +13,7 @@ use lvsmesh_interop::ipvsadm::listing as render;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Conns {
     #[command(flatten)]
-    whose: NodeSelection,
+    node_selection: NodeSelection,
 
     /// Show persistence engine data, like `ipvsadm -Lnc --persistent-conn`.
     #[arg(long)]
@@ -37,8 +37,8 @@ impl Conns {
             }
             Ok::<_, Failure>(combined)
         };
-        if !self.whose.all {
-            let response = fetch_connections(self.whose.node.clone()).await?;
+        if !self.node_selection.all {
+            let response = fetch_connections(self.node_selection.node.clone()).await?;
             return format_output(format, &response, || {
                 render::connections(&response.connections, self.persistent_conn)
             })

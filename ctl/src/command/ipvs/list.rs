@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::merge_director_tables::merge_tables;
 use super::node_selection::{NodeSelection, query_all_directors};
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -21,7 +21,7 @@ connections, counters and rates. JSON and YAML output also has each director's o
 #[command(after_help = MERGE_HELP)]
 pub(crate) struct List {
     #[command(flatten)]
-    whose: NodeSelection,
+    node_selection: NodeSelection,
 
     #[command(flatten)]
     columns: Columns,
@@ -48,7 +48,7 @@ pub(crate) struct Columns {
 #[command(after_help = MERGE_HELP)]
 pub(crate) struct Stats {
     #[command(flatten)]
-    whose: NodeSelection,
+    node_selection: NodeSelection,
 
     /// Print exact numbers instead of K, M and G.
     #[arg(long)]
@@ -60,7 +60,7 @@ pub(crate) struct Stats {
 #[command(after_help = MERGE_HELP)]
 pub(crate) struct Rate {
     #[command(flatten)]
-    whose: NodeSelection,
+    node_selection: NodeSelection,
 
     /// Print exact numbers instead of K, M and G.
     #[arg(long)]
@@ -77,19 +77,19 @@ impl List {
                 if options.format().is_wide() { View::Wide } else { View::Table }
             }
         };
-        show_table(options, &self.whose, view).await
+        show_table(options, &self.node_selection, view).await
     }
 }
 
 impl Stats {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        show_table(options, &self.whose, View::Statistics { exact: self.exact }).await
+        show_table(options, &self.node_selection, View::Statistics { exact: self.exact }).await
     }
 }
 
 impl Rate {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        show_table(options, &self.whose, View::Rates { exact: self.exact }).await
+        show_table(options, &self.node_selection, View::Rates { exact: self.exact }).await
     }
 }
 
@@ -124,7 +124,9 @@ pub(super) async fn fetch_table(
 ) -> Result<v1::ListIpvsResponse, Failure> {
     let request = v1::ListIpvsRequest { node };
     client
-        .call(Retry::Idempotent, request, async |control, request| control.list_ipvs(request).await)
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.list_ipvs(request).await
+        })
         .await
 }
 

@@ -141,7 +141,7 @@ mod tests {
         })
     }
 
-    fn destination(address: &str, weight: u32, number: u64) -> IpvsDestination {
+    fn sample_destination(address: &str, weight: u32, number: u64) -> IpvsDestination {
         IpvsDestination {
             address: address.into(),
             port: 80,
@@ -178,11 +178,11 @@ mod tests {
 
     #[test]
     fn merge_lists_each_entry_once_and_sums_counters() {
-        let a = sample_table("a", "rr", vec![destination("192.0.2.3", 1, 5)]);
+        let a = sample_table("a", "rr", vec![sample_destination("192.0.2.3", 1, 5)]);
         let mut b = sample_table(
             "b",
             "rr",
-            vec![destination("192.0.2.4", 1, 7), destination("192.0.2.3", 1, 6)],
+            vec![sample_destination("192.0.2.4", 1, 7), sample_destination("192.0.2.3", 1, 6)],
         );
         b.services[0].owned = true;
         b.services.push(IpvsService { mark: 7, scheduler: "rr".into(), ..IpvsService::default() });
@@ -206,8 +206,8 @@ mod tests {
 
     #[test]
     fn differences_between_directors_are_reported() {
-        let a = sample_table("a", "rr", vec![destination("192.0.2.3", 1, 5)]);
-        let mut b = sample_table("b", "wlc", vec![destination("192.0.2.3", 0, 6)]);
+        let a = sample_table("a", "rr", vec![sample_destination("192.0.2.3", 1, 5)]);
+        let mut b = sample_table("b", "wlc", vec![sample_destination("192.0.2.3", 0, 6)]);
         b.version = "1.2.2".into();
         let (merged, differences) = merge_tables(&[a, b]);
         assert_eq!(merged.services[0].scheduler, "rr");

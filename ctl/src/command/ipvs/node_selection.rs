@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::output::Outcome;
@@ -42,7 +42,7 @@ impl UnreachableDirectors {
                     "some directors are unreachable; the output is incomplete",
                 )
             };
-            return Outcome { stderr: failure.render(), exit: failure.exit, ..outcome };
+            return Outcome { stderr: failure.render(), exit_code: failure.exit_code, ..outcome };
         }
         let stderr = notes.iter().map(|note| format!("note: {note}\n")).collect();
         Outcome { stderr, ..outcome }
@@ -59,7 +59,7 @@ pub(super) async fn query_all_directors<A>(
     query: impl AsyncFn(String) -> Result<A, Failure>,
 ) -> Result<(Vec<A>, UnreachableDirectors), Failure> {
     let status = client
-        .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
+        .call(RetryPolicy::Idempotent, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await?;

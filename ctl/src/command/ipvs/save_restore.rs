@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::list::fetch_table;
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -90,7 +90,7 @@ impl Save {
         };
         Ok(Outcome {
             stderr: outcome.stderr.clone() + &failure.render(),
-            exit: failure.exit,
+            exit_code: failure.exit_code,
             ..outcome
         })
     }
@@ -103,7 +103,7 @@ impl Restore {
         let request = v1::RestoreIpvsRequest { node: self.node, services, dry_run };
         let response = options
             .client()?
-            .call(Retry::IfNotExecuted, request, async |control, request| {
+            .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
                 control.restore_ipvs(request).await
             })
             .await?;
@@ -123,8 +123,11 @@ impl Restore {
                 )
         })?;
         let pending = dry_run && !response.operations.is_empty();
-        let outcome =
-            Outcome::success(text).with_exit(if pending { Exit::Pending } else { Exit::Success });
+        let outcome = Outcome::success(text).with_exit_code(if pending {
+            Exit::ChangesPending
+        } else {
+            Exit::Success
+        });
         let details: Vec<String> = [response.failed, response.kept].concat();
         if details.is_empty() {
             return Ok(outcome);
@@ -133,7 +136,7 @@ impl Restore {
             details,
             ..Failure::new(Exit::Failed, "the kernel still differs from the file")
         };
-        Ok(Outcome { stderr: failure.render(), exit: failure.exit, ..outcome })
+        Ok(Outcome { stderr: failure.render(), exit_code: failure.exit_code, ..outcome })
     }
 }
 
@@ -150,6 +153,7 @@ fn read_saved_table(file: &Path) -> Result<Vec<v1::IpvsService>, Failure> {
 struct Json<'a> {
     node: &'a str,
     lines: Vec<&'a str>,
+    /// Real servers that were not saved, because ipvsadm rules cannot express them.
     unsaid: &'a [String],
     refused_by_ipvsadm: &'a [String],
 }

@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1;
 
 use super::node_selection::{NodeSelection, UnreachableDirectors, query_all_directors};
-use crate::client::Retry;
+use crate::client::RetryPolicy;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
@@ -14,7 +14,7 @@ use lvsmesh_interop::ipvsadm;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Zero {
     #[command(flatten)]
-    whose: NodeSelection,
+    node_selection: NodeSelection,
 
     #[command(flatten)]
     service: ServiceSelector,
@@ -53,14 +53,17 @@ impl Zero {
             let request = v1::ZeroIpvsRequest { node, service: service.clone() };
             // Zeroing is idempotent.
             client
-                .call(Retry::Idempotent, request, async |control, request| {
+                .call(RetryPolicy::Idempotent, request, async |control, request| {
                     control.zero_ipvs(request).await
                 })
                 .await
         };
-        let (responses, unreachable) = match self.whose.all {
+        let (responses, unreachable) = match self.node_selection.all {
             true => query_all_directors(&client, zero).await?,
-            false => (vec![zero(self.whose.node.clone()).await?], UnreachableDirectors::default()),
+            false => (
+                vec![zero(self.node_selection.node.clone()).await?],
+                UnreachableDirectors::default(),
+            ),
         };
         let nodes = responses.into_iter().map(|response| response.node).collect::<Vec<_>>();
         let text = format_output(format, &PerNode::from_iter(&nodes), || {

@@ -105,7 +105,7 @@ impl ChangeRequest {
         let required_level = RequiredLevel::for_document(&self.document);
         let Some(confirm_within) = confirm_within else {
             let response = client.call_mutating(&id, request, async |control, request| {
-                required_level.check(control).await?;
+                required_level.check_agent_support(control).await?;
                 control.apply(request).await
             });
             return Ok((response.await?, None));
@@ -114,7 +114,7 @@ impl ChangeRequest {
         let request = v1::ApplyOnTrialRequest { change: Some(request), confirm_within_ms };
         let response = client
             .call_mutating(&id, request, async |control, request| {
-                required_level.check(control).await?;
+                required_level.check_agent_support(control).await?;
                 control.apply_on_trial(request).await
             })
             .await?;

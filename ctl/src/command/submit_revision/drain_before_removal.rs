@@ -16,14 +16,14 @@ use tokio::time::sleep;
 use super::apply_request::{ChangeOptions, ChangeRequest};
 use crate::client::Client;
 use crate::command::drain::wait::{format_connections, wait_until_drained};
-use crate::command::get::fetch_desired;
+use crate::command::get::fetch_latest_revision;
 use crate::error::Failure;
 use crate::output::print_stderr;
 
 /// Time for weight 0 to reach every kernel, and for the last new connections to be counted there.
-const PROPAGATION_DELAY: Duration = Duration::from_secs(2);
+const DRAIN_PROPAGATION_DELAY: Duration = Duration::from_secs(2);
 
-/// Extra time before the first revision is rolled back, because the second may have to wait for a new leader.
+/// Time added to the drain revision's confirmation window, because the removal may have to wait for a new leader.
 const CONFIRM_MARGIN: Duration = Duration::from_secs(60);
 
 /// Maximum confirmation window that a fleet accepts.
@@ -33,7 +33,7 @@ const MAX_CONFIRM_WITHIN: Duration = Duration::from_secs(7 * 24 * 3600);
 #[derive(Debug, PartialEq)]
 struct DrainPlan {
     /// The new document, with the removed real servers kept at weight 0.
-    document: Document,
+    draining_document: Document,
     pools: Vec<PoolDrain>,
 }
 
@@ -53,11 +53,11 @@ pub(super) async fn drain_removed_real_servers(
     change: &ChangeRequest,
     timeout: Duration,
 ) -> Result<Option<u64>, Failure> {
-    let before = fetch_desired(client).await?;
+    let before = fetch_latest_revision(client).await?;
     let is_current =
         change.expected_revision.is_none_or(|is_current| is_current == before.revision);
     // Skip the drain if the change is based on another revision, because the change will be rejected.
-    let Some(DrainPlan { document, pools }) =
+    let Some(DrainPlan { draining_document, pools }) =
         plan_drain(&before.document, &change.document).filter(|_| is_current)
     else {
         return Ok(None);
@@ -71,13 +71,16 @@ pub(super) async fn drain_removed_real_servers(
     // service has no real servers. With --confirm-within, both revisions await confirmation and are rolled back
     // together.
     let needs_confirmation = change.change_options.confirm_within.is_some()
-        || pools_keep_serving(&change.document, &pools);
+        || all_pools_keep_serving(&change.document, &pools);
     let confirm_within =
         needs_confirmation.then(|| (timeout + CONFIRM_MARGIN).min(MAX_CONFIRM_WITHIN));
     let change_options =
         ChangeOptions { message: message.clone(), confirm_within, ..ChangeOptions::default() };
-    let drain_change =
-        ChangeRequest { document, expected_revision: Some(before.revision), change_options };
+    let drain_change = ChangeRequest {
+        document: draining_document,
+        expected_revision: Some(before.revision),
+        change_options,
+    };
     let (response, _) = drain_change.send(client).await?;
     print_stderr(&format!(
         "revision {}: {message}, for up to {}",
@@ -85,7 +88,7 @@ pub(super) async fn drain_removed_real_servers(
         text::duration(timeout)
     ));
     let started_at = Instant::now();
-    sleep(PROPAGATION_DELAY.min(timeout)).await;
+    sleep(DRAIN_PROPAGATION_DELAY.min(timeout)).await;
     for PoolDrain { real_servers, services, .. } in pools {
         let timeout = timeout.saturating_sub(started_at.elapsed());
         match wait_until_drained(client, &real_servers, &services, timeout).await {
@@ -120,8 +123,8 @@ fn plan_drain(before: &Document, after: &Document) -> Option<DrainPlan> {
             PoolSource::Discovery(_) => None,
         })
         .collect();
-    let (mut document, mut pools) = (after.clone(), Vec::new());
-    for pool in &mut document.pools {
+    let (mut draining_document, mut pools) = (after.clone(), Vec::new());
+    for pool in &mut draining_document.pools {
         let PoolSource::Listed(listed) = &mut pool.source else { continue };
         let kept: Vec<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
         let old = old.get(pool.name.as_str()).copied().unwrap_or_default();
@@ -138,11 +141,11 @@ fn plan_drain(before: &Document, after: &Document) -> Option<DrainPlan> {
             listed.extend(removed);
         }
     }
-    (!pools.is_empty()).then_some(DrainPlan { document, pools })
+    (!pools.is_empty()).then_some(DrainPlan { draining_document, pools })
 }
 
-/// Whether each of `pools` keeps a real server that gets traffic.
-fn pools_keep_serving(document: &Document, pools: &[PoolDrain]) -> bool {
+/// Whether each of `pools` still lists a real server with a non-zero weight in `document`.
+fn all_pools_keep_serving(document: &Document, pools: &[PoolDrain]) -> bool {
     let gets_traffic = |name: &str| match document.pool(name).map(|pool| &pool.source) {
         Some(PoolSource::Listed(listed)) => listed.iter().any(|server| server.weight > 0),
         Some(PoolSource::Discovery(_)) | None => false,
@@ -187,13 +190,13 @@ mod tests {
         };
         assert_eq!(real_servers, &["192.0.2.1:80", "192.0.2.2:80"]);
         assert_eq!((services.len(), services[0].port), (1, 80));
-        let PoolSource::Listed(listed) = &plan.document.pools[0].source else { panic!() };
+        let PoolSource::Listed(listed) = &plan.draining_document.pools[0].source else { panic!() };
         let weights: Vec<u32> = listed.iter().map(|server| server.weight).collect();
         assert_eq!(weights, [5, 5, 0, 0]);
-        assert_eq!(plan.document.pools[1], after.pools[1], "no connection goes there");
-        assert!(pools_keep_serving(&after, &plan.pools));
+        assert_eq!(plan.draining_document.pools[1], after.pools[1], "no connection goes there");
+        assert!(all_pools_keep_serving(&after, &plan.pools));
         assert!(
-            !pools_keep_serving(&document(&[]), &plan.pools),
+            !all_pools_keep_serving(&document(&[]), &plan.pools),
             "the pool was emptied on purpose"
         );
 

@@ -11,9 +11,9 @@ pub(super) const DEFAULT_MAX_DELETE: usize = 10;
 
 /// The number of removed objects of each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Removals([(&'static str, usize); 4]);
+pub(super) struct RemovalCounts([(&'static str, usize); 4]);
 
-impl Removals {
+impl RemovalCounts {
     pub(super) fn between(before: &Document, after: &Document) -> Self {
         Self([
             ("VIP group", count_removed(&before.vips, &after.vips, |vip| &vip.name)),
@@ -23,17 +23,17 @@ impl Removals {
         ])
     }
 
-    fn count(&self) -> usize {
+    fn total(&self) -> usize {
         self.0.iter().map(|(_, count)| count).sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.count() == 0
+        self.total() == 0
     }
 
     /// Fails if more than `limit` objects are removed.
     pub(super) fn check_limit(&self, limit: usize) -> Result<(), Failure> {
-        let count = self.count();
+        let count = self.total();
         if count <= limit {
             return Ok(());
         }
@@ -42,7 +42,7 @@ impl Removals {
             self.describe()
         );
         Err(Failure::new(Exit::Failed, message)
-            .hint(format!("if that is intended, use --max-delete {count}")))
+            .with_hint(format!("if that is intended, use --max-delete {count}")))
     }
 
     /// Describes the removals, such as `2 services, 1 pool and 3 real servers`.
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn removals_are_counted_and_limited() {
+    fn removed_objects_are_counted_and_rejected_above_the_limit() {
         let real = |last| RealServer::new([192, 0, 2, last].into(), 80, 1);
         let document = |services: &[&str], real_servers: &[u8]| Document {
             pools: vec![Pool::new("web", real_servers.iter().copied().map(real).collect())],
@@ -95,7 +95,7 @@ mod tests {
             ..Document::default()
         };
         let before = document(&["a", "b", "c"], &[1, 2]);
-        let removals = |after: &Document| Removals::between(&before, after);
+        let removals = |after: &Document| RemovalCounts::between(&before, after);
         assert!(removals(&document(&["a", "b", "c", "d"], &[1, 2, 3])).is_empty());
         let partial = removals(&document(&["a"], &[2]));
         assert_eq!(partial.describe(), "2 services and 1 real server");
@@ -106,7 +106,8 @@ mod tests {
             "this removes 2 services and 1 real server, more than the limit of 2 objects; nothing was changed"
         );
         assert_eq!(failure.hint.unwrap(), "if that is intended, use --max-delete 3");
-        let all = Removals([("VIP group", 1), ("service", 2), ("pool", 1), ("real server", 0)]);
+        let all =
+            RemovalCounts([("VIP group", 1), ("service", 2), ("pool", 1), ("real server", 0)]);
         assert_eq!(
             all.confirmation_prompt(&["services/b: removed".to_owned()]),
             "  services/b: removed\nThis removes 1 VIP group, 2 services and 1 pool. Continue? [y/N] "

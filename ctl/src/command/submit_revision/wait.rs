@@ -6,7 +6,7 @@ use lvsmesh_core::service_health::Level;
 use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
 
-use crate::client::{Client, Retry};
+use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 use crate::render::service_health;
@@ -24,9 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A rollout that takes longer than this is assumed to be stuck.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Maximum wait for an unclaimed VIP. A host that answers for a VIP but sends no advert for this long is not a VRRP
-/// master.
-const UNCLAIMED_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum wait while a VIP stays unclaimed because another host answers for it. If that host sends no advert for this
+/// long, it is not a VRRP master.
+const UNCLAIMED_VIP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits until `revision` reaches the stage `until`. Fails on timeout, or if a newer revision supersedes it.
 pub(super) async fn wait_for_rollout(
@@ -39,7 +39,7 @@ pub(super) async fn wait_for_rollout(
     let mut last_unblocked_at = started_at;
     loop {
         let status = client
-            .call(Retry::Idempotent, StatusRequest::default(), async |control, request| {
+            .call(RetryPolicy::Idempotent, StatusRequest::default(), async |control, request| {
                 control.status(request).await
             })
             .await?;
@@ -48,10 +48,10 @@ pub(super) async fn wait_for_rollout(
                 "revision {revision} was superseded: the fleet is at revision {}",
                 status.revision
             );
-            return Err(Failure::new(Exit::Conflict, message).hint("see `lvsctl history`"));
+            return Err(Failure::new(Exit::Conflict, message).with_hint("see `lvsctl history`"));
         }
-        let progress = Progress::from_status(&status, revision, until);
-        if progress.missing.is_empty() {
+        let progress = RolloutProgress::from_status(&status, revision, until);
+        if progress.unmet_conditions.is_empty() {
             for service in status.services.iter().filter(|_| until == WaitUntil::Ready) {
                 let warnings = service.reasons.iter().filter(|it| it.fix.is_some());
                 warnings.for_each(|it| {
@@ -70,32 +70,31 @@ pub(super) async fn wait_for_rollout(
             last_unblocked_at = Instant::now();
         }
         if started_at.elapsed() >= ROLLOUT_TIMEOUT
-            || last_unblocked_at.elapsed() >= UNCLAIMED_TIMEOUT
+            || last_unblocked_at.elapsed() >= UNCLAIMED_VIP_TIMEOUT
         {
             let message =
                 format!("revision {revision} is committed; timed out waiting for the rollout");
             let failure = Failure::new(Exit::TimedOut, message);
-            return Err(Failure { details: progress.missing, ..failure }
-                .hint("follow its progress with `lvsctl status`"));
+            return Err(Failure { details: progress.unmet_conditions, ..failure }
+                .with_hint("follow its progress with `lvsctl status`"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-struct Progress {
+struct RolloutProgress {
     /// One-line summary for the user.
     summary: String,
-    /// The unmet conditions, one line each.
-    missing: Vec<String>,
+    unmet_conditions: Vec<String>,
 }
 
-impl Progress {
+impl RolloutProgress {
     fn from_status(status: &StatusResponse, revision: u64, until: WaitUntil) -> Self {
         let has_applied = |node: &&lvsmesh_proto::v1::NodeStatus| {
             node.reachable && node.converged && node.revision >= revision
         };
         let applied_count = status.nodes.iter().filter(has_applied).count();
-        let mut missing: Vec<String> = status
+        let mut unmet_conditions: Vec<String> = status
             .nodes
             .iter()
             .filter(|node| !has_applied(node))
@@ -114,35 +113,38 @@ impl Progress {
                 service.real_servers.iter().map(move |real| (&service.name, real))
             });
             let wanted: Vec<_> = wanted
-                .filter(|(_, real)| gets_traffic(real) || !service_health::is_intended(real))
+                .filter(|(_, real)| {
+                    gets_traffic(real) || !service_health::is_in_intended_state(real)
+                })
                 .collect();
             let ready = wanted.iter().filter(|(_, real)| gets_traffic(real)).count();
             summary += &format!(", {ready} of {} real servers get traffic", wanted.len());
-            missing.extend(wanted.iter().filter(|(_, real)| !gets_traffic(real)).map(
+            unmet_conditions.extend(wanted.iter().filter(|(_, real)| !gets_traffic(real)).map(
                 |(service, real)| format!("{} of service {service}: {}", real.address, real.reason),
             ));
             for service in &status.services {
                 let name = &service.name;
                 if service.pending_checks > 0 {
-                    missing.push(format!(
+                    unmet_conditions.push(format!(
                         "service {name}: {} real servers have no health check result yet",
                         service.pending_checks
                     ));
                 }
                 // Two states are intended: no real server, and a VIP left to another VRRP router.
-                let verdict = service_health::Verdict::for_service(service, &status.vips);
+                let verdict = service_health::ServiceHealth::for_service(service, &status.vips);
                 let yields =
                     service.reasons.first().is_some_and(|it| it.kind == Why::Silent.kind());
-                if verdict.is_alarm() && !yields && service.real_servers.iter().any(gets_traffic) {
-                    missing.push(format!("service {name} is {verdict}"));
+                if verdict.may_be_down() && !yields && service.real_servers.iter().any(gets_traffic)
+                {
+                    unmet_conditions.push(format!("service {name} is {verdict}"));
                 }
             }
             summary.extend(
                 status.vips.iter().find_map(unserved_reason).map(|reason| format!("; {reason}")),
             );
-            missing.extend(status.vips.iter().filter_map(unserved_reason));
+            unmet_conditions.extend(status.vips.iter().filter_map(unserved_reason));
         }
-        Self { summary, missing }
+        Self { summary, unmet_conditions }
     }
 }
 
@@ -173,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn yielded_vip_counts_as_ready() {
+    fn rollout_counts_as_ready_when_vip_yields_to_another_vrrp_router() {
         let missing = |reason: Why| {
             let service = ServiceStatus {
                 name: "web".into(),
@@ -187,7 +189,7 @@ mod tests {
                 ..Default::default()
             };
             let status = StatusResponse { services: vec![service], ..Default::default() };
-            Progress::from_status(&status, 1, WaitUntil::Ready).missing.len()
+            RolloutProgress::from_status(&status, 1, WaitUntil::Ready).unmet_conditions.len()
         };
         assert_eq!([missing(Why::Silent), missing(Why::Disconnected)], [0, 1]);
     }
@@ -220,14 +222,17 @@ mod tests {
             services: vec![service],
             ..StatusResponse::default()
         };
-        let applied = Progress::from_status(&status, 7, WaitUntil::Applied);
+        let applied = RolloutProgress::from_status(&status, 7, WaitUntil::Applied);
         assert_eq!(applied.summary, "revision 7 applied on 1 of 3 nodes");
-        assert_eq!(applied.missing, ["b has not applied it yet", "c has not applied it yet"]);
-        let ready = Progress::from_status(&status, 7, WaitUntil::Ready);
+        assert_eq!(
+            applied.unmet_conditions,
+            ["b has not applied it yet", "c has not applied it yet"]
+        );
+        let ready = RolloutProgress::from_status(&status, 7, WaitUntil::Ready);
         assert_eq!(
             ready.summary,
             "revision 7 applied on 1 of 3 nodes, 1 of 2 real servers get traffic"
         );
-        assert_eq!(ready.missing[2..], ["192.0.2.4:80 of service web: refused"]);
+        assert_eq!(ready.unmet_conditions[2..], ["192.0.2.4:80 of service web: refused"]);
     }
 }

@@ -12,15 +12,14 @@ const LEAVE_ALT_SCREEN: &str = "\x1b[?25h\x1b[?1049l";
 /// Maximum number of unhandled keys. The reader thread blocks when the queue is full.
 const KEY_QUEUE_LEN: usize = 16;
 
-/// An input event: a key binding or a window resize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Key {
+pub(super) enum InputEvent {
     Quit,
     Resized,
     Left,
     Right,
-    Reverse,
-    ToggleList,
+    ReverseSort,
+    ToggleListMode,
     Up,
     Down,
     PageUp,
@@ -30,10 +29,10 @@ pub(super) enum Key {
 
 #[derive(Debug)]
 pub(super) struct Terminal {
-    /// Whether to use colours, which `NO_COLOR` disables.
-    pub(super) colours: bool,
+    /// Whether output is coloured. False if `NO_COLOR` is set.
+    pub(super) use_colours: bool,
     original_termios: Termios,
-    keys: mpsc::Receiver<Key>,
+    keys: mpsc::Receiver<InputEvent>,
     sigwinch: Signal,
     sigterm: Signal,
 }
@@ -63,10 +62,10 @@ impl Terminal {
                     }
                 }
             }
-            let _ended = sender.blocking_send(Key::Quit);
+            let _ended = sender.blocking_send(InputEvent::Quit);
         }));
-        let colours = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let terminal = Self { colours, original_termios, keys, sigwinch, sigterm };
+        let use_colours = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+        let terminal = Self { use_colours, original_termios, keys, sigwinch, sigterm };
         write_raw(ENTER_ALT_SCREEN);
         Some(terminal)
     }
@@ -88,11 +87,11 @@ impl Terminal {
     }
 
     /// Waits for the next key, resize or termination signal.
-    pub(super) async fn next_key(&mut self) -> Key {
+    pub(super) async fn next_event(&mut self) -> InputEvent {
         tokio::select! {
-            key = self.keys.recv() => key.unwrap_or(Key::Quit),
-            _ = self.sigwinch.recv() => Key::Resized,
-            _ = self.sigterm.recv() => Key::Quit,
+            key = self.keys.recv() => key.unwrap_or(InputEvent::Quit),
+            _ = self.sigwinch.recv() => InputEvent::Resized,
+            _ = self.sigterm.recv() => InputEvent::Quit,
         }
     }
 }
@@ -112,19 +111,19 @@ fn write_raw(text: &str) {
 }
 
 /// Decodes input bytes into keys. Assumes that an escape sequence arrives in one read.
-fn decode_keys(typed: &[u8]) -> Vec<Key> {
-    const SEQUENCES: [(&[u8], Key); 11] = [
-        (b"\x1b[A", Key::Up),
-        (b"\x1b[B", Key::Down),
-        (b"\x1b[C", Key::Right),
-        (b"\x1b[D", Key::Left),
-        (b"\x1bOA", Key::Up),
-        (b"\x1bOB", Key::Down),
-        (b"\x1bOC", Key::Right),
-        (b"\x1bOD", Key::Left),
-        (b"\x1b[5~", Key::PageUp),
-        (b"\x1b[6~", Key::PageDown),
-        (b"\x1b[H", Key::Home),
+fn decode_keys(typed: &[u8]) -> Vec<InputEvent> {
+    const SEQUENCES: [(&[u8], InputEvent); 11] = [
+        (b"\x1b[A", InputEvent::Up),
+        (b"\x1b[B", InputEvent::Down),
+        (b"\x1b[C", InputEvent::Right),
+        (b"\x1b[D", InputEvent::Left),
+        (b"\x1bOA", InputEvent::Up),
+        (b"\x1bOB", InputEvent::Down),
+        (b"\x1bOC", InputEvent::Right),
+        (b"\x1bOD", InputEvent::Left),
+        (b"\x1b[5~", InputEvent::PageUp),
+        (b"\x1b[6~", InputEvent::PageDown),
+        (b"\x1b[H", InputEvent::Home),
     ];
     let mut keys = Vec::new();
     let mut remaining = typed;
@@ -140,15 +139,15 @@ fn decode_keys(typed: &[u8]) -> Vec<Key> {
         }
         keys.extend(match first {
             // Control-C, escape.
-            b'q' | b'Q' | 0x03 | 0x1b => Some(Key::Quit),
-            b'<' | b',' => Some(Key::Left),
-            b'>' | b'.' | b's' => Some(Key::Right),
-            b'R' | b'r' => Some(Key::Reverse),
-            b't' => Some(Key::ToggleList),
-            b'k' => Some(Key::Up),
-            b'j' => Some(Key::Down),
-            b' ' => Some(Key::PageDown),
-            b'g' => Some(Key::Home),
+            b'q' | b'Q' | 0x03 | 0x1b => Some(InputEvent::Quit),
+            b'<' | b',' => Some(InputEvent::Left),
+            b'>' | b'.' | b's' => Some(InputEvent::Right),
+            b'R' | b'r' => Some(InputEvent::ReverseSort),
+            b't' => Some(InputEvent::ToggleListMode),
+            b'k' => Some(InputEvent::Up),
+            b'j' => Some(InputEvent::Down),
+            b' ' => Some(InputEvent::PageDown),
+            b'g' => Some(InputEvent::Home),
             _ => None,
         });
         remaining = rest;
@@ -162,13 +161,13 @@ mod tests {
 
     #[test]
     fn key_bindings_match_top_and_htop() {
-        use Key::{Down, PageDown, Quit, Reverse, Right, ToggleList, Up};
-        let cases: [(&[u8], &[Key]); 8] = [
+        use InputEvent::{Down, PageDown, Quit, ReverseSort, Right, ToggleListMode, Up};
+        let cases: [(&[u8], &[InputEvent]); 8] = [
             (b"q", &[Quit]),
             (b"\x03", &[Quit]),
             (b"\x1b", &[Quit]),
             (b"\x1b[A\x1b[B", &[Up, Down]),
-            (b"s>Rt ", &[Right, Right, Reverse, ToggleList, PageDown]),
+            (b"s>Rt ", &[Right, Right, ReverseSort, ToggleListMode, PageDown]),
             // F1, and an accidental paste.
             (b"\x1bOP", &[]),
             (b"\x1b[200~quit", &[]),

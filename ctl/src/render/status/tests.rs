@@ -113,7 +113,7 @@ fn overrides_are_listed_with_author_and_expiry() {
 
 #[test]
 fn healthy_fleet_status_is_compact() {
-    insta::assert_snapshot!(table(&healthy_status(), false), @r"
+    insta::assert_snapshot!(render_status(&healthy_status(), false), @r"
     fleet     blue
     leader    lvs-1
     revision  7
@@ -155,9 +155,9 @@ fn wide_status_adds_drains_pools_and_extra_columns() {
         message: "new\nkernel".into(),
         for_reboot: true,
     }];
-    let narrow = table(&status, false);
+    let narrow = render_status(&status, false);
     assert!(!narrow.contains("DRAINED") && !narrow.contains("192.168.3.9:80"), "{narrow}");
-    insta::assert_snapshot!(table(&status, true), @r"
+    insta::assert_snapshot!(render_status(&status, true), @r"
     fleet     blue
     leader    lvs-1
     revision  7
@@ -211,7 +211,11 @@ fn lost_capacity_or_redundancy_is_reported_as_degraded() {
         silent: true,
         ..VipStatus::default()
     });
-    assert!(table(&status, false).contains("lvs-1 (not announcing)"), "{}", table(&status, false));
+    assert!(
+        render_status(&status, false).contains("lvs-1 (not announcing)"),
+        "{}",
+        render_status(&status, false)
+    );
     status.services[0].ready = 0;
     status.services.push(ServiceStatus { name: "empty".into(), ..ServiceStatus::default() });
     status.nodes[1].reachable = false;
@@ -276,7 +280,7 @@ fn failure_reasons_appear_beside_affected_objects() {
     status.nodes[0].drift_repaired = 2;
     status.nodes[0].last_drift = "add service tcp 192.168.3.100:80 (wlc)".into();
     status.warnings = strings(&["node web-1 has been silent for 12 s"]);
-    insta::assert_snapshot!(table(&status, false), @r"
+    insta::assert_snapshot!(render_status(&status, false), @r"
     fleet     blue
     leader    lvs-1
     revision  7
@@ -314,7 +318,7 @@ fn failure_reasons_appear_beside_affected_objects() {
 }
 
 #[test]
-fn service_shows_its_sorry_pools_and_why_one_serves() {
+fn service_table_lists_sorry_pools_with_the_reason_for_an_active_one() {
     let mut status = healthy_status();
     let standby =
         |address: &str| RealServerStatus { serving: false, ..real_server(address, 1, "", "") };
@@ -371,7 +375,7 @@ fn service_shows_its_sorry_pools_and_why_one_serves() {
 }
 
 #[test]
-fn warnings_are_deduplicated_and_service_without_holder_is_down() {
+fn warning_is_shown_once_when_both_fleet_and_node_report_it() {
     let mut status = healthy_status();
     status.vips[0].holder = String::new();
     status.nodes[0].drift_repaired = 2;
@@ -382,7 +386,7 @@ fn warnings_are_deduplicated_and_service_without_holder_is_down() {
         "lvs-1: the kernel has no IPVS",
         "lvs-1: 2 changes by others repaired, last: add service tcp 192.168.3.100:80 (wlc)",
     ]);
-    let screen = table(&status, false);
+    let screen = render_status(&status, false);
     assert!(screen.contains("down: no director holds the VIP"), "{screen}");
     assert_eq!(screen.matches("no IPVS").count(), 1, "{screen}");
     assert_eq!(screen.matches("add service").count(), 1, "{screen}");
@@ -395,7 +399,7 @@ fn header_reports_missing_quorum() {
     status.leader.clear();
     status.vips[0].holder.clear();
     status.vips[0].lease_remaining_ms = 0;
-    let text = table(&status, false);
+    let text = render_status(&status, false);
     let head: Vec<&str> = text.lines().take(7).collect();
     insta::assert_snapshot!(head.join("\n"), @r"
     fleet     blue
@@ -417,7 +421,7 @@ fn status_without_document_omits_vip_and_service_tables() {
         revision: 0,
         ..healthy_status()
     };
-    let text = table(&empty, false);
+    let text = render_status(&empty, false);
     assert!(
         !text.contains("VIP") && !text.contains("SERVICE") && text.contains("revision  0"),
         "{text}"
@@ -425,8 +429,8 @@ fn status_without_document_omits_vip_and_service_tables() {
 }
 
 #[test]
-fn json_has_every_field_of_the_message() {
-    let text = serde_json::to_string(&json(&healthy_status())).unwrap();
+fn status_json_has_every_field_of_the_grpc_response() {
+    let text = serde_json::to_string(&with_missing_fields_filled(&healthy_status())).unwrap();
     let value: serde_json::Value = serde_json::from_str(&text).unwrap();
     let keys =
         |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();

@@ -10,8 +10,8 @@ use super::rows::format_si;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const LABEL_WIDTH: usize = 16;
 
-/// Renders the graph with the newest sample on the right. `rates` is ordered oldest first. Returns nothing for fewer
-/// than two samples.
+/// Renders the graph of new connections per second, newest on the right. `rates` has `(Unix time in ms, rate)` pairs,
+/// oldest first. Returns no lines for fewer than two samples.
 pub(super) fn render_graph(
     rates: &VecDeque<(u64, u64)>,
     failovers: &[Event],

@@ -1,6 +1,6 @@
 //! The table of `lvsctl top`: directors, then services with their real servers.
 
-use crate::render::service_health::Verdict;
+use crate::render::service_health::ServiceHealth;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ impl Column {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     /// Severity for sorting and colour: 0 is an outage, 1 is a problem, and higher values are healthy.
-    pub(super) rank: u8,
+    pub(super) health_rank: u8,
     name: String,
     state: String,
     /// `None` if no traffic data is available.
@@ -141,7 +141,7 @@ pub(super) fn tree_rows(
         rows.extend(real_servers.into_iter().take(per_service));
         if hidden > 0 {
             let name = format!("  and {hidden} more");
-            rows.push(Row { rank: 3, name, state: String::new(), traffic: None });
+            rows.push(Row { health_rank: 3, name, state: String::new(), traffic: None });
         }
     }
     rows
@@ -161,10 +161,10 @@ pub(super) fn list_rows(sample: &WatchTrafficResponse, sort: Column, reverse: bo
     rows
 }
 
-/// Sorts problems first, even if the order is reversed.
+/// Returns the key that orders rows by severity, then by the `sort` column. `reverse` affects only the column.
 fn sort_key(row: &Row, sort: Column, reverse: bool) -> (u8, Reverse<u64>) {
     let value = row.traffic.as_ref().map_or(0, |traffic| sort.value(traffic));
-    (row.rank, Reverse(if reverse { u64::MAX - value } else { value }))
+    (row.health_rank, Reverse(if reverse { u64::MAX - value } else { value }))
 }
 
 fn director_rows(sample: &WatchTrafficResponse) -> Vec<Row> {
@@ -175,7 +175,7 @@ fn director_rows(sample: &WatchTrafficResponse) -> Vec<Row> {
     let row = |it: &lvsmesh_proto::v1::DirectorTraffic| {
         let own_routes = routes.iter().filter(|route| route.director == it.director);
         let worst = own_routes.map(|route| route.route().unwrap_or_default().effective()).min();
-        let (rank, state) = match it.unread.is_empty() {
+        let (health_rank, state) = match it.unread.is_empty() {
             false => (1, "unavailable"),
             true if worst == Some(Announcement::Withdrawn) => (1, "! withdrawn"),
             true if worst == Some(Announcement::Spare) => (1, "! spare"),
@@ -184,7 +184,7 @@ fn director_rows(sample: &WatchTrafficResponse) -> Vec<Row> {
             true => (2, "ready"),
         };
         let traffic = it.traffic.filter(|_| it.unread.is_empty());
-        Row { rank, name: it.director.clone(), state: state.to_owned(), traffic }
+        Row { health_rank, name: it.director.clone(), state: state.to_owned(), traffic }
     };
     sample.directors.iter().map(row).collect()
 }
@@ -206,24 +206,24 @@ fn service_rows(sample: &WatchTrafficResponse) -> Vec<(Row, Vec<Row>)> {
             .chain(sorry_servers)
             .map(|it| real_server_row(it, &traffic_by_address));
         let serving_count = format!("{} of {} serving", service.ready, service.total);
-        let verdict = Verdict::for_service(
+        let verdict = ServiceHealth::for_service(
             service,
             sample.status.as_ref().map_or(&[], |status| &status.vips),
         );
-        let (rank, state) = match verdict.level {
+        let (health_rank, state) = match verdict.severity {
             Level::Down => (0, format!("✕ {verdict}")),
             Level::Unknown => (0, format!("? {verdict}")),
             Level::Degraded => (1, format!("! {serving_count}")),
             Level::Serving => (2, format!("● {serving_count}")),
         };
         let name = format!("{}  {}", service.name, service.listens.join(", "));
-        (Row { rank, name, state, traffic: traffic.traffic }, real_servers.collect())
+        (Row { health_rank, name, state, traffic: traffic.traffic }, real_servers.collect())
     };
     services.zip(&sample.services).map(row).collect()
 }
 
 fn real_server_row(status: &RealServerStatus, traffic_by_address: &BTreeMap<&str, Traffic>) -> Row {
-    let (rank, sign) = match status.serving_state() {
+    let (health_rank, sign) = match status.serving_state() {
         Some(RealServerState::Down) => (1, "✕"),
         Some(RealServerState::Drained) => (2, "◐"),
         Some(RealServerState::Serving) => (3, "●"),
@@ -236,7 +236,7 @@ fn real_server_row(status: &RealServerStatus, traffic_by_address: &BTreeMap<&str
         String::new()
     };
     Row {
-        rank,
+        health_rank,
         name: format!("  {}{node}", status.address),
         state: format!("{sign} {}{weight}", status.state),
         traffic: traffic_by_address.get(status.address.as_str()).copied(),

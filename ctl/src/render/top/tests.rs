@@ -79,7 +79,7 @@ fn traffic_sample(resolvers: usize) -> WatchTrafficResponse {
 
 #[test]
 fn rows_are_sorted_by_severity_then_traffic() {
-    insta::assert_snapshot!(plain_report(&traffic_sample(2)), @r"
+    insta::assert_snapshot!(render_plain_text(&traffic_sample(2)), @r"
     blue: serving, 1 warning   (seen by lvs-2 at 2024-02-29T12:34:56Z)
     ! real server 192.0.2.13:80 gets no traffic: refused [2J  `lvsctl explain web 192.0.2.13:80`
 

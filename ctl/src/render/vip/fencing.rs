@@ -8,7 +8,7 @@ use lvsmesh_proto::v1::{FailbackStatus, NodeStatus, StatusResponse, VipStatus};
 
 use crate::render::vip_holder::{format_pending_failback, is_leased};
 
-/// Lists the fences that silence a holder whose lease has expired, innermost first.
+/// Describes each mechanism that stops a holder from answering for the VIP after its lease expires.
 pub(super) fn describe_fences(attach: Attach, observed: &VipStatus) -> Vec<String> {
     let leased = is_leased(observed);
     let egress_filter = if observed.gated && !leased {
@@ -52,8 +52,8 @@ pub(super) fn describe_fences(attach: Attach, observed: &VipStatus) -> Vec<Strin
     egress_filter.into_iter().chain([first].iter().chain(others).map(ToString::to_string)).collect()
 }
 
-/// Lists, for each kind of holder failure, how long two machines may answer. Without a quorum, `policy` determines
-/// this.
+/// Describes, for each kind of holder failure, how long two machines may both answer for the VIP. `policy` decides the
+/// case of a lost quorum.
 pub(super) fn describe_split_brain(
     attach: Attach,
     has_egress_filter: bool,
@@ -83,15 +83,18 @@ pub(super) fn describe_split_brain(
 }
 
 /// Returns the effective no-quorum policy, and the number of voting directors that determined it.
-pub(super) fn resolve_policy(policy: NoQuorum, status: &StatusResponse) -> (Policy, usize) {
+pub(super) fn resolve_no_quorum_policy(
+    policy: NoQuorum,
+    status: &StatusResponse,
+) -> (Policy, usize) {
     let is_voting_director =
         |node: &&NodeStatus| node.raft_role() == Some(RaftRole::Voter) && node.is_director();
     let directors = status.nodes.iter().filter(is_voting_director).count();
     (Policy::resolve(policy, directors), directors)
 }
 
-/// Describes how soon an unresponsive holder is replaced. Returns `None` if the holder has no lease, or its agent
-/// reports no promise duration.
+/// Describes how soon an unresponsive holder is replaced. Returns `None` if the holder has no lease, or its agent does
+/// not report how long voters wait before an election.
 pub(super) fn describe_failover_time(observed: &VipStatus) -> Option<String> {
     (observed.promise_ms > 0)
         .then(|| format!("an unresponsive holder is replaced after {} ms", observed.promise_ms))
@@ -99,7 +102,7 @@ pub(super) fn describe_failover_time(observed: &VipStatus) -> Option<String> {
 
 /// Describes the guarantees of the fleet's `no_quorum` policy.
 pub(super) fn describe_no_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<String> {
-    let (resolved, directors) = resolve_policy(policy, status);
+    let (resolved, directors) = resolve_no_quorum_policy(policy, status);
     let first = match (policy, resolved) {
         (NoQuorum::Auto, resolved) => {
             format!("auto: `{}`, because {directors} directors are Raft voters", resolved.name())

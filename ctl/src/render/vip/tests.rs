@@ -44,7 +44,7 @@ fn status_with_holder(holder: &str) -> StatusResponse {
 #[test]
 fn vip_status_lists_fences_of_each_group() {
     let (document, status) = (document_with_attach("responder"), status_with_holder("lvs-1"));
-    insta::assert_snapshot!(table(&document, &status, &select_groups(&document, &status, None)), @r"
+    insta::assert_snapshot!(render_vip_status(&document, &status, &select_groups(&document, &status, None)), @r"
     VIP  HOLDER  EPOCH   LEASE  ANSWERS  ALSO ON
     web  lvs-1       7  143 ms  agent    -
 
@@ -130,7 +130,7 @@ fn egress_filter_gives_same_guarantees_for_both_attach_modes() {
     status.vips[0].gated = true;
     for attach in ["responder", "address"] {
         let document = document_with_attach(attach);
-        let text = table(&document, &status, &select_groups(&document, &status, None));
+        let text = render_vip_status(&document, &status, &select_groups(&document, &status, None));
         for line in [
             "fencing         the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface once the lease expires",
             "agent crash, even if the guard process also crashes: not possible; agent hang: not possible on the VIP's interface\n",
@@ -142,16 +142,17 @@ fn egress_filter_gives_same_guarantees_for_both_attach_modes() {
     status.vips[0].gated = false;
     status.vips[0].ungated_reason = "`beat.gate` is false".into();
     let document = document_with_attach("address");
-    let text = table(&document, &status, &select_groups(&document, &status, None));
+    let text = render_vip_status(&document, &status, &select_groups(&document, &status, None));
     let line = "fencing         the eBPF egress filter is not active: `beat.gate` is false";
     assert!(text.contains(line), "{text}");
     assert!(text.contains("kills an agent that hangs for one lease duration\n"), "{text}");
 }
 
 #[test]
-fn attach_address_without_egress_filter_has_weaker_guarantees() {
+fn split_brain_is_shown_as_possible_when_attach_address_has_no_egress_filter() {
     let (document, status) = (document_with_attach("address"), status_with_holder(""));
-    let text = table(&document, &status, &select_groups(&document, &status, Some("web")));
+    let text =
+        render_vip_status(&document, &status, &select_groups(&document, &status, Some("web")));
     assert!(text.contains("web  none        7      -  kernel"), "{text}");
     assert!(
         text.contains(

@@ -46,7 +46,7 @@ fn format_user(entry: &Entry) -> String {
 }
 
 /// Returns a section's `script` entries and its `commands`, the latter with `trailing_args` appended.
-fn section_scripts(section: &Section, trailing_args: &[&str]) -> Entries {
+fn collect_section_scripts(section: &Section, trailing_args: &[&str]) -> Entries {
     let commands = section.commands.iter().map(|(name, words)| {
         let command = words
             .iter()
@@ -71,21 +71,21 @@ fn runs_in_state(entry: &Entry, state: &str) -> bool {
 
 impl Writer {
     pub(super) fn instance_name<'a>(&'a self, group: &'a str) -> &'a str {
-        self.agent.notify.instances.get(group).map_or(group, String::as_str)
+        self.agent_file.notify.instances.get(group).map_or(group, String::as_str)
     }
 
     pub(super) fn write_script_globals(&mut self) {
-        if self.agent.is_needed() {
+        if self.agent_file.is_needed() {
             self.write_line("enable_script_security");
         }
-        if let Some(fifo) = self.agent.notify.fifo.clone() {
+        if let Some(fifo) = self.agent_file.notify.fifo.clone() {
             self.write_line(format_args!("notify_fifo {}", quote_if_needed(&fifo)));
         }
     }
 
     /// Writes the `vrrp_script`, `vrrp_track_process` and `track_file` blocks that instances and real servers refer to.
     pub(super) fn write_track_definitions(&mut self, document: &Document) {
-        let track = self.agent.track.clone();
+        let track = self.agent_file.track.clone();
         let resolve_duration =
             |entry_value: &Option<String>, section_value: &Option<String>, default_secs| {
                 entry_value
@@ -99,7 +99,7 @@ impl Writer {
             [entry.fall.or(track.usual.fall), entry.rise.or(track.usual.rise)]
                 .map(|it| it.unwrap_or(2))
         };
-        for (name, entry) in &section_scripts(&track, &[]) {
+        for (name, entry) in &collect_section_scripts(&track, &[]) {
             self.write_block(format_args!("vrrp_script {name}"), |out| {
                 out.write_line(format_args!(
                     "script {}",
@@ -150,11 +150,11 @@ impl Writer {
         }
         let checks =
             document.pools.iter().flat_map(|pool| &pool.checks).filter(|it| it.by != By::Agent);
-        self.check_files = checks.filter_map(|check| check.file.clone()).collect();
-        self.check_files.sort();
-        self.check_files.dedup();
+        self.file_check_paths = checks.filter_map(|check| check.file.clone()).collect();
+        self.file_check_paths.sort();
+        self.file_check_paths.dedup();
         let check_files = self
-            .check_files
+            .file_check_paths
             .clone()
             .into_iter()
             .enumerate()
@@ -184,9 +184,9 @@ impl Writer {
     }
 
     pub(super) fn write_instance_scripts(&mut self, group: &str, priority: u8) {
-        let (track, notify) = (self.agent.track.clone(), self.agent.notify.clone());
+        let (track, notify) = (self.agent_file.track.clone(), self.agent_file.notify.clone());
         let track_lists = [
-            ("script", &section_scripts(&track, &[])),
+            ("script", &collect_section_scripts(&track, &[])),
             ("process", &track.process),
             ("file", &track.file),
             ("interface", &track.interface),
@@ -262,7 +262,7 @@ impl Writer {
             same_real_server && it.service.as_deref() == Some(service)
         };
         let scripts: Vec<Entry> =
-            self.agent.notify.script.values().filter(is_for_server).cloned().collect();
+            self.agent_file.notify.script.values().filter(is_for_server).cloned().collect();
         for state in ["up", "down"] {
             let substitutions = [("{state}", &*state.to_uppercase())];
             self.write_notify_script(
@@ -290,7 +290,7 @@ impl Writer {
     }
 
     pub(super) fn find_check_script(&self, name: &str) -> Option<Entry> {
-        section_scripts(&self.agent.checks, &["{address}", "{port}"]).remove(name)
+        collect_section_scripts(&self.agent_file.checks, &["{address}", "{port}"]).remove(name)
     }
 
     pub(super) fn write_misc_check(
@@ -328,7 +328,8 @@ impl Writer {
     }
 
     pub(super) fn write_file_check(&mut self, check: &Check) {
-        let Some(index) = self.check_files.iter().position(|it| Some(it) == check.file.as_ref())
+        let Some(index) =
+            self.file_check_paths.iter().position(|it| Some(it) == check.file.as_ref())
         else {
             return;
         };

@@ -8,20 +8,20 @@ use crate::agent_config::AgentFile;
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     pub(super) text: String,
-    depth: usize,
+    block_depth: usize,
     pub(super) notes: Vec<String>,
-    pub(super) agent: AgentFile,
+    pub(super) agent_file: AgentFile,
     /// Paths that file checks read. Their `track_file` blocks are numbered in this order.
-    pub(super) check_files: Vec<String>,
+    pub(super) file_check_paths: Vec<String>,
 }
 
 impl Writer {
-    pub(super) fn for_agent(agent: AgentFile) -> Self {
-        Self { agent, ..Self::default() }
+    pub(super) fn for_agent(agent_file: AgentFile) -> Self {
+        Self { agent_file, ..Self::default() }
     }
 
     pub(super) fn write_line(&mut self, line: impl std::fmt::Display) {
-        let indent = self.depth * 4;
+        let indent = self.block_depth * 4;
         // Writing to a string cannot fail.
         let _ok = writeln!(self.text, "{:indent$}{line}", "");
     }
@@ -32,11 +32,11 @@ impl Writer {
         write_body: impl FnOnce(&mut Self),
     ) {
         self.write_line(format_args!("{header} {{"));
-        self.depth += 1;
+        self.block_depth += 1;
         write_body(self);
-        self.depth -= 1;
+        self.block_depth -= 1;
         self.write_line("}");
-        if self.depth == 0 {
+        if self.block_depth == 0 {
             self.text.push('\n');
         }
     }

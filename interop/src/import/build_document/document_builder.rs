@@ -9,21 +9,21 @@ use crate::import::intermediate_model::Entry;
 use crate::import::object_names;
 use crate::import::statement_results::Outcomes;
 
-/// A document with the IDs of the source statements of its objects.
+/// An imported document, and for each of its objects the IDs of the input statements that define it.
 #[derive(Debug, Default)]
 pub(super) struct BuiltDocument {
     pub(super) document: Document,
-    pub(super) vip_origins: Vec<VipOrigin>,
+    pub(super) vip_statement_ids: Vec<VipStatementIds>,
     /// Statement IDs, indexed by pool and then by real server.
-    pub(super) real_server_origins: Vec<Vec<BTreeSet<usize>>>,
+    pub(super) real_server_statement_ids: Vec<Vec<BTreeSet<usize>>>,
     /// Statement IDs, indexed by service.
-    pub(super) service_origins: Vec<BTreeSet<usize>>,
+    pub(super) service_statement_ids: Vec<BTreeSet<usize>>,
 }
 
 #[derive(Debug)]
-pub(super) struct VipOrigin {
-    pub(super) group: usize,
-    pub(super) addresses: Vec<usize>,
+pub(super) struct VipStatementIds {
+    pub(super) group_statement_id: usize,
+    pub(super) address_statement_ids: Vec<usize>,
 }
 
 /// Names in use and existing pools, for generating unique names and sharing identical pools.
@@ -31,8 +31,7 @@ pub(super) struct VipOrigin {
 pub(super) struct BuilderIndex {
     service_names: object_names::UsedNames,
     pool_names: object_names::UsedNames,
-    /// Indexes into the document's pools.
-    pools_by_real_servers: BTreeMap<Vec<RealServer>, Vec<usize>>,
+    pool_indexes_by_real_servers: BTreeMap<Vec<RealServer>, Vec<usize>>,
 }
 
 /// A service whose addresses are still being collected.
@@ -40,7 +39,7 @@ struct PendingService<'a> {
     entry: &'a Entry,
     pool_index: usize,
     addresses: Vec<IpAddr>,
-    origins: BTreeSet<usize>,
+    statement_ids: BTreeSet<usize>,
 }
 
 /// Returns a service name such as `web-80`, `web-53-udp`, `web-all` or `mark-7`.
@@ -81,12 +80,12 @@ impl BuiltDocument {
                         entry,
                         pool_index,
                         addresses: Vec::new(),
-                        origins: BTreeSet::new(),
+                        statement_ids: BTreeSet::new(),
                     });
                     pending_services.len() - 1
                 });
                 pending_services[index].addresses.push(*address);
-                pending_services[index].origins.extend([entry.origin, entry.listen]);
+                pending_services[index].statement_ids.extend([entry.origin, entry.listen]);
             }
         }
         for pending in pending_services {
@@ -94,19 +93,20 @@ impl BuiltDocument {
         }
     }
 
-    /// Adds one service. It lists its addresses only if they are a subset of those that the VIP group serves.
+    /// Adds a service to the document. Its addresses are listed explicitly only if it does not use all of the VIP
+    /// group's.
     fn add_service(
         &mut self,
         vip: &Vip,
         pending: PendingService<'_>,
         builder_index: &mut BuilderIndex,
     ) {
-        let PendingService { entry, pool_index, mut addresses, origins } = pending;
+        let PendingService { entry, pool_index, mut addresses, statement_ids } = pending;
         if vip.served().all(|address| addresses.contains(&address)) {
             addresses.clear();
         }
         let base_name = service_name(&vip.name, &entry.service);
-        self.service_origins.push(origins);
+        self.service_statement_ids.push(statement_ids);
         self.document.services.push(Service {
             name: object_names::unique_name(
                 &base_name,
@@ -150,10 +150,10 @@ impl BuiltDocument {
             let pool_index =
                 self.add_pools(entry, &service_name(&vip.name, &entry.service), builder_index);
             let addresses = vip.served().filter(|it| it.is_ipv6() == entry.ipv6).collect();
-            let origins = BTreeSet::from([entry.origin, entry.listen]);
+            let statement_ids = BTreeSet::from([entry.origin, entry.listen]);
             self.add_service(
                 &vip,
-                PendingService { entry, pool_index, addresses, origins },
+                PendingService { entry, pool_index, addresses, statement_ids },
                 builder_index,
             );
         }
@@ -192,7 +192,8 @@ impl BuiltDocument {
             PoolSource::Listed(real_servers) => real_servers.clone(),
             PoolSource::Discovery(_) => Vec::new(),
         };
-        let candidates = builder_index.pools_by_real_servers.entry(real_servers).or_default();
+        let candidates =
+            builder_index.pool_indexes_by_real_servers.entry(real_servers).or_default();
         let is_identical = |&&candidate: &&usize| {
             let existing = &self.document.pools[candidate];
             *existing == Pool { name: existing.name.clone(), ..pool.clone() }
@@ -200,11 +201,11 @@ impl BuiltDocument {
         let index = candidates.iter().find(is_identical).copied().unwrap_or_else(|| {
             let name = object_names::unique_name(base_name, "pool", &mut builder_index.pool_names);
             self.document.pools.push(Pool { name, ..pool });
-            self.real_server_origins.push(vec![BTreeSet::new(); origins.len()]);
-            candidates.push(self.real_server_origins.len() - 1);
-            self.real_server_origins.len() - 1
+            self.real_server_statement_ids.push(vec![BTreeSet::new(); origins.len()]);
+            candidates.push(self.real_server_statement_ids.len() - 1);
+            self.real_server_statement_ids.len() - 1
         });
-        for (existing, &origin) in self.real_server_origins[index].iter_mut().zip(origins) {
+        for (existing, &origin) in self.real_server_statement_ids[index].iter_mut().zip(origins) {
             existing.insert(origin);
         }
         index

@@ -10,7 +10,7 @@ use super::document_builder::BuiltDocument;
 use crate::import::report::{Outcome, Report};
 use crate::import::statement_results::Outcomes;
 
-/// Drops invalid objects until the document is valid. Faults that refer to no droppable object become remarks.
+/// Drops invalid objects until the document is valid. Validation faults that this cannot fix are added to the report.
 pub(super) fn drop_invalid_objects(
     built: &mut BuiltDocument,
     outcomes: &mut Outcomes,
@@ -46,7 +46,7 @@ pub(super) fn drop_invalid_objects(
     }
 }
 
-/// The object that a fault refers to. Ordered by dependency: the greatest is dropped first.
+/// The object that a validation fault refers to, by index. Later variants are dropped first, in dependency order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FaultTarget {
     Vip(usize),
@@ -88,7 +88,9 @@ pub(super) fn parse_fault_target(path: &str) -> Option<FaultTarget> {
 impl BuiltDocument {
     fn drop_unused_pools(&mut self) {
         let Self {
-            document: Document { pools, services, .. }, real_server_origins: origins, ..
+            document: Document { pools, services, .. },
+            real_server_statement_ids: origins,
+            ..
         } = self;
         let is_empty = |pool: &&Pool| pool.source == PoolSource::Listed(Vec::new());
         let empty: BTreeSet<String> =
@@ -127,9 +129,9 @@ impl BuiltDocument {
         match *target {
             FaultTarget::Vip(vip) => {
                 let removed = self.document.vips.remove(vip);
-                let origin = self.vip_origins.remove(vip);
-                report_skipped(&[origin.group], "VIP group");
-                report_skipped(&origin.addresses, "VIP group");
+                let origin = self.vip_statement_ids.remove(vip);
+                report_skipped(&[origin.group_statement_id], "VIP group");
+                report_skipped(&origin.address_statement_ids, "VIP group");
                 report.remark(format!("VIP group {} skipped: {reason}", removed.name));
                 self.drop_services(&reason, outcomes, |service| service.vip == removed.name);
             }
@@ -139,17 +141,23 @@ impl BuiltDocument {
                 group.excluded -= 1;
                 let removed = group.addresses.remove(index);
                 let name = group.name.clone();
-                report_skipped(&[self.vip_origins[vip].addresses.remove(index)], "address");
+                report_skipped(
+                    &[self.vip_statement_ids[vip].address_statement_ids.remove(index)],
+                    "address",
+                );
                 self.remove_address_from_services(&name, removed, &reason, outcomes);
             }
             FaultTarget::Address(vip, index) => {
                 let group = &mut self.document.vips[vip];
                 let removed = group.addresses.remove(index);
                 let (name, is_now_empty) = (group.name.clone(), group.addresses.is_empty());
-                report_skipped(&[self.vip_origins[vip].addresses.remove(index)], "address");
+                report_skipped(
+                    &[self.vip_statement_ids[vip].address_statement_ids.remove(index)],
+                    "address",
+                );
                 if is_now_empty {
                     self.document.vips.remove(vip);
-                    self.vip_origins.remove(vip);
+                    self.vip_statement_ids.remove(vip);
                     self.drop_services(&reason, outcomes, |service| service.vip == name);
                 } else {
                     self.remove_address_from_services(&name, removed, &reason, outcomes);
@@ -167,13 +175,13 @@ impl BuiltDocument {
                     real_servers.remove(index);
                 }
                 let origins: Vec<usize> =
-                    self.real_server_origins[pool].remove(index).into_iter().collect();
+                    self.real_server_statement_ids[pool].remove(index).into_iter().collect();
                 report_skipped(&origins, "real server");
             }
             FaultTarget::Service(service) => {
                 self.document.services.remove(service);
                 let origins: Vec<usize> =
-                    self.service_origins.remove(service).into_iter().collect();
+                    self.service_statement_ids.remove(service).into_iter().collect();
                 report_skipped(&origins, "service");
             }
         }
@@ -202,7 +210,7 @@ impl BuiltDocument {
         should_drop: impl Fn(&Service) -> bool,
     ) {
         let services = std::mem::take(&mut self.document.services);
-        let origins = std::mem::take(&mut self.service_origins);
+        let origins = std::mem::take(&mut self.service_statement_ids);
         for (service, origins) in services.into_iter().zip(origins) {
             if should_drop(&service) {
                 for origin in origins {
@@ -214,7 +222,7 @@ impl BuiltDocument {
                 }
             } else {
                 self.document.services.push(service);
-                self.service_origins.push(origins);
+                self.service_statement_ids.push(origins);
             }
         }
     }

@@ -11,11 +11,11 @@ pub(super) struct GroupPart {
     /// Each address with the ID of its statement.
     pub(super) addresses: Vec<(IpAddr, usize)>,
     /// Number of addresses at the end of `addresses` that adverts omit.
-    pub(super) excluded: usize,
+    pub(super) excluded_count: usize,
 }
 
-/// Splits `group` if its addresses exceed the limits for advertised plus excluded addresses. As in keepalived,
-/// addresses that do not fit in an advert are excluded. A part with only excluded addresses advertises them instead.
+/// Splits `group` into parts that fit the address limits of a VIP group. As in keepalived, addresses that do not fit in
+/// an advert are left out of it. A part that would advertise nothing advertises its excluded addresses.
 pub(super) fn split_group(group: &Group) -> Vec<GroupPart> {
     let (max_advertised, max_excluded) = (*limits::VIP_ADDRESSES.end(), *limits::EXCLUDED.end());
     let (mut rest, excluded_addresses): (Vec<_>, Vec<_>) =
@@ -28,7 +28,7 @@ pub(super) fn split_group(group: &Group) -> Vec<GroupPart> {
             if advertised_left == 0 { rest.len() } else { advertised_left }.min(max_advertised);
         let size = rest.len().min(advertised_len + max_excluded);
         let remainder = rest.split_off(size);
-        parts.push(GroupPart { addresses: rest, excluded: size - advertised_len });
+        parts.push(GroupPart { addresses: rest, excluded_count: size - advertised_len });
         advertised_left = advertised_left.saturating_sub(size);
         rest = remainder;
     }
@@ -47,7 +47,10 @@ mod tests {
             let addresses: Vec<_> = all.zip(1..).collect();
             let excluded = addresses.iter().skip(advertised as usize).map(|(it, _)| *it).collect();
             let group = Group { addresses, excluded, ..Group::with_defaults("g", "eth0", 1, 0) };
-            split_group(&group).iter().map(|part| (part.addresses.len(), part.excluded)).collect()
+            split_group(&group)
+                .iter()
+                .map(|part| (part.addresses.len(), part.excluded_count))
+                .collect()
         };
         #[rustfmt::skip]
         let cases = [

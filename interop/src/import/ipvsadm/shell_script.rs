@@ -22,19 +22,19 @@ pub(super) fn extract_rules(
 ) -> Vec<(usize, String)> {
     let mut expander = ScriptExpander {
         variables: BTreeMap::new(),
-        rules: Vec::new(),
-        remaining_steps: MAX_EXPANSION + lines.len(),
+        numbered_rules: Vec::new(),
+        remaining_line_budget: MAX_EXPANSION + lines.len(),
         outcomes,
     };
     expander.process_lines(lines, 0);
-    expander.rules
+    expander.numbered_rules
 }
 
 struct ScriptExpander<'a> {
     /// Shell variables. A value is `None` if only a real shell could compute it.
     variables: BTreeMap<String, Option<String>>,
-    rules: Vec<(usize, String)>,
-    remaining_steps: usize,
+    numbered_rules: Vec<(usize, String)>,
+    remaining_line_budget: usize,
     outcomes: &'a mut Outcomes,
 }
 
@@ -46,12 +46,12 @@ impl ScriptExpander<'_> {
     fn process_lines(&mut self, mut lines: &[NumberedLine<'_>], depth: usize) {
         while let Some((&(number, line), rest)) = lines.split_first() {
             lines = rest;
-            if self.remaining_steps == 0 || depth > 8 {
+            if self.remaining_line_budget == 0 || depth > 8 {
                 return self
                     .outcomes
                     .mark_unsupported(number, format!("too many loops: {RUN_SCRIPT_HINT}"));
             }
-            self.remaining_steps -= 1;
+            self.remaining_line_budget -= 1;
             let line = line.split(" #").next().unwrap_or_default().trim();
             let Some((name, list)) = line.strip_prefix("for ").and_then(|it| it.split_once(" in "))
             else {
@@ -67,18 +67,19 @@ impl ScriptExpander<'_> {
             let (body, rest) = lines.split_at(end.unwrap_or(0));
             lines = rest;
             let list = list.strip_suffix("do").unwrap_or(list).trim().trim_end_matches(';');
-            let values: Vec<Option<String>> = match self.expand(list).filter(|_| end.is_some()) {
-                Some(words) => words.split_whitespace().map(|it| Some(it.to_owned())).collect(),
-                None => {
-                    self.outcomes.mark_unsupported(
+            let values: Vec<Option<String>> =
+                match self.expand_variables(list).filter(|_| end.is_some()) {
+                    Some(words) => words.split_whitespace().map(|it| Some(it.to_owned())).collect(),
+                    None => {
+                        self.outcomes.mark_unsupported(
                         number,
                         format!(
                             "this list needs a shell to expand: write it out, or {RUN_SCRIPT_HINT}"
                         ),
                     );
-                    vec![None]
-                }
-            };
+                        vec![None]
+                    }
+                };
             for value in values {
                 self.variables.insert(name.trim().to_owned(), value);
                 self.process_lines(body, depth + 1);
@@ -89,7 +90,7 @@ impl ScriptExpander<'_> {
     fn process_command(&mut self, number: usize, line: &str) {
         let assignment = line.trim_start_matches("export ").split_once('=');
         if let Some((name, value)) = assignment.filter(|(name, _)| is_variable_name(name)) {
-            let value = self.expand(value);
+            let value = self.expand_variables(value);
             self.variables.insert(name.to_owned(), value);
             return self.outcomes.set(number, Outcome::Idle, "a variable");
         }
@@ -97,12 +98,12 @@ impl ScriptExpander<'_> {
         if IGNORED_COMMANDS.contains(&first_word) || line.ends_with(')') && !line.contains(' ') {
             return self.outcomes.set(number, Outcome::Idle, "it does not change the table");
         }
-        match self.expand(line) {
+        match self.expand_variables(line) {
             Some(line)
                 if line.starts_with('-')
                     || line.split_whitespace().next().is_some_and(|it| it.ends_with("ipvsadm")) =>
             {
-                self.rules.push((number, line));
+                self.numbered_rules.push((number, line));
             }
             None if first_word.starts_with('$') || first_word.ends_with("ipvsadm") => {
                 self.outcomes.mark_unsupported(
@@ -111,7 +112,7 @@ impl ScriptExpander<'_> {
                 );
             }
             Some(_) | None if self.variables.is_empty() => {
-                self.rules.push((number, line.to_owned()));
+                self.numbered_rules.push((number, line.to_owned()));
             }
             Some(_) | None => self.outcomes.mark_unsupported(
                 number,
@@ -121,7 +122,7 @@ impl ScriptExpander<'_> {
     }
 
     /// Substitutes variables in `text` and removes quotes. Returns `None` if that needs a real shell.
-    fn expand(&self, text: &str) -> Option<String> {
+    fn expand_variables(&self, text: &str) -> Option<String> {
         if text.contains(['`', '|', ';', '(', '{']) && !text.contains("${")
             || text.contains('\'') && text.contains('$')
         {

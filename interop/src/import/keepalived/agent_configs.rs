@@ -12,8 +12,8 @@ use crate::agent_config::{AgentFile, Entries, Entry, Section};
 use crate::import::object_names;
 use crate::import::statement_results::Outcomes;
 
-/// Names the script of every `MISC_CHECK` after its program, and returns the scripts, which all directors get. Names
-/// omit the arguments, because those may contain secrets.
+/// Gives each `MISC_CHECK` script a name derived from its program, and returns the scripts by name for every director's
+/// `agent.toml`. Names omit the arguments, because those may contain secrets.
 pub(super) fn name_check_scripts(directors: &mut [DirectorConfig]) -> Entries {
     let (mut names, mut used_names) =
         (BTreeMap::<Entry, String>::new(), object_names::UsedNames::new());
@@ -47,10 +47,10 @@ pub(super) fn name_check_scripts(directors: &mut [DirectorConfig]) -> Entries {
 /// the directors, so the holder instead serves the VIP directly and tracks its local server.
 pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcomes: &mut Outcomes) {
     let service_key = |server: &VirtualServerConfig| {
-        (server.listens.iter().map(|(it, _)| *it).collect::<Vec<_>>(), server.protocol)
+        (server.listen_targets.iter().map(|(it, _)| *it).collect::<Vec<_>>(), server.protocol)
     };
     let sole_real_server = |server: &VirtualServerConfig| match (
-        server.listens.as_slice(),
+        server.listen_targets.as_slice(),
         server.real_servers.as_slice(),
     ) {
         ([(Listen::Address(_, port), _)], [real_server])
@@ -89,10 +89,12 @@ pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcome
             let reason = format!(
                 "each file has a different single real server on port {port}, assumed to be the director itself: no service is created, the holder serves the VIP directly and tracks that server, and notify_up and notify_down are not run"
             );
-            outcomes.mark_behaviour_change(server.origin, reason);
-            director.notify_scripts.retain(|notify| notify.block_origin != server.origin);
+            outcomes.mark_behaviour_change(server.statement_id, reason);
+            director
+                .notify_scripts
+                .retain(|notify| notify.block_statement_id != server.statement_id);
             let mut used_names: object_names::UsedNames =
-                director.track.names().map(|name| (name.clone(), 1)).collect();
+                director.tracked_items.names().map(|name| (name.clone(), 1)).collect();
             for check in server.real_servers.iter().flat_map(|real_server| &real_server.checks) {
                 let (settings, name) = (
                     &check.settings,
@@ -106,22 +108,22 @@ pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcome
                     ..check.script.clone().unwrap_or_default()
                 };
                 if settings.kind == CheckKind::Command {
-                    director.track.script.insert(name, entry);
+                    director.tracked_items.script.insert(name, entry);
                 } else if settings.kind.connects() {
                     let address = std::net::SocketAddr::new(address, settings.port.unwrap_or(port));
                     director
-                        .track
+                        .tracked_items
                         .port
                         .insert(name, Entry { address: Some(address.to_string()), ..entry });
                     if settings.kind != CheckKind::Tcp {
                         outcomes.mark_behaviour_change(
-                            check.origin,
+                            check.statement_id,
                             "a real server on the director itself is checked only with a TCP connection",
                         );
                     }
                 } else {
                     outcomes.mark_unsupported(
-                        check.origin,
+                        check.statement_id,
                         "a real server on the director itself can be checked only by TCP or by a script",
                     );
                 }
@@ -152,7 +154,7 @@ pub(super) fn build_agent_files(
             .any(|it| it.weight.is_some())
     };
     let needs_priority = directors.iter().any(|it| {
-        has_weights(&it.track) || it.notify_fifo.is_some() || !it.notify_scripts.is_empty()
+        has_weights(&it.tracked_items) || it.notify_fifo.is_some() || !it.notify_scripts.is_empty()
     });
     let mut directories = object_names::UsedNames::new();
     let file = |(index, director): (usize, &DirectorConfig)| {
@@ -162,8 +164,8 @@ pub(super) fn build_agent_files(
             interfaces: interface_mapping(director, document),
             checks: checks.clone(),
             track: Section {
-                priority: director.track.priority.filter(|_| needs_priority),
-                ..director.track.clone()
+                priority: director.tracked_items.priority.filter(|_| needs_priority),
+                ..director.tracked_items.clone()
             },
             notify: build_notify_section(director, document),
         };
@@ -203,12 +205,12 @@ fn build_notify_section(director: &DirectorConfig, document: &Document) -> Secti
         let vip = director
             .instances
             .iter()
-            .find(|it| Some(it.origin) == notify.instance_origin)
+            .find(|it| Some(it.statement_id) == notify.instance_statement_id)
             .and_then(group);
-        if vip.is_some() == notify.instance_origin.is_some() {
+        if vip.is_some() == notify.instance_statement_id.is_some() {
             section.script.insert(
-                object_names::unique_name(&notify.label, "notify", &mut used_names),
-                Entry { vip, ..notify.entry.clone() },
+                object_names::unique_name(&notify.name_hint, "notify", &mut used_names),
+                Entry { vip, ..notify.agent_config_entry.clone() },
             );
         }
     }

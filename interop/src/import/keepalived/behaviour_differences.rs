@@ -35,7 +35,8 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     if document.fleet.no_quorum == NoQuorum::VrrpFallback {
         remarks.push("`fleet.no_quorum: vrrp-fallback` lets the last surviving director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
     }
-    let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
+    let tracked: BTreeSet<&String> =
+        directors.iter().flat_map(|it| it.tracked_items.names()).collect();
     if !tracked.is_empty() {
         remarks.push(format!(
             "tracked: {}. A script must report through its exit status: stopping keepalived has no effect. Only \
@@ -45,8 +46,9 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     }
     let on_lo = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
     let on_lo: Vec<&String> = on_lo.map(|vip| &vip.name).collect();
-    let has_scripts =
-        directors.iter().any(|it| !it.notify_scripts.is_empty() || !it.track.script.is_empty());
+    let has_scripts = directors
+        .iter()
+        .any(|it| !it.notify_scripts.is_empty() || !it.tracked_items.script.is_empty());
     if !on_lo.is_empty() && (has_scripts || document.vips.iter().any(|vip| vip.vrrp.virtual_mac)) {
         remarks.push(format!(
             "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and connections from a standby to these VIPs are delivered locally",
@@ -85,7 +87,7 @@ fn ineffective_weights_remark(directors: &[DirectorConfig]) -> Option<String> {
     };
     let mut by_priority: Vec<(i32, Vec<i32>)> = directors
         .iter()
-        .filter_map(|it| Some((it.track.priority?.into(), weights(&it.track))))
+        .filter_map(|it| Some((it.tracked_items.priority?.into(), weights(&it.tracked_items))))
         .collect();
     by_priority.sort();
     let (priority, master_weights) =

@@ -38,11 +38,10 @@ use crate::import::statement_results::Outcomes;
 pub(super) struct DirectorConfig {
     /// The node name, given by the operator or derived from `router_id`.
     pub name: Option<String>,
-    /// Name of the director's main configuration file.
-    pub label: String,
+    pub main_file_name: String,
     pub is_name_guessed: bool,
     /// The items that the director's VRRP instances track.
-    pub track: Section,
+    pub tracked_items: Section,
     pub notify_scripts: Vec<NotifyScript>,
     /// Path of the first notify FIFO.
     pub notify_fifo: Option<String>,
@@ -50,29 +49,29 @@ pub(super) struct DirectorConfig {
     pub router_id: Option<(String, usize)>,
     pub instances: Vec<VrrpInstance>,
     pub virtual_servers: Vec<VirtualServerConfig>,
-    pub timeouts: Option<Timeouts>,
+    pub ipvs_timeouts: Option<Timeouts>,
     pub sync_daemon: Option<SyncDaemon>,
     pub mail_settings: MailSettings,
 }
 
-/// `lvs_timeouts`, in seconds.
+/// The IPVS connection timeouts of the `lvs_timeouts` statement, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Timeouts {
     pub tcp: Option<u32>,
     pub tcp_fin: Option<u32>,
     pub udp: Option<u32>,
-    pub origin: usize,
+    pub statement_id: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SyncDaemon {
     pub interface: String,
-    pub id: Option<u32>,
-    pub max_length: Option<u32>,
+    pub sync_id: Option<u32>,
+    pub max_packet_len: Option<u32>,
     pub port: Option<u16>,
     pub ttl: Option<u8>,
-    pub group: Option<std::net::IpAddr>,
-    pub origin: usize,
+    pub multicast_group: Option<std::net::IpAddr>,
+    pub statement_id: usize,
 }
 
 pub(super) fn parse_director_config(
@@ -82,7 +81,7 @@ pub(super) fn parse_director_config(
     outcomes: &mut Outcomes,
 ) -> DirectorConfig {
     let mut director =
-        DirectorConfig { name, label: label.to_string(), ..DirectorConfig::default() };
+        DirectorConfig { name, main_file_name: label.to_string(), ..DirectorConfig::default() };
     let mut defaults = vrrp::InstanceDefaults::default();
     for node in nodes.iter().filter(|node| node.keyword() == "global_defs") {
         parse_global_defs(node, &mut director, &mut defaults, outcomes);
@@ -135,7 +134,7 @@ fn parse_global_defs(
             }
             "vrrp_version" => defaults.version = value::parse_vrrp_version(node, outcomes),
             "default_interface" => defaults.interface = value::parse_interface(node, outcomes),
-            "lvs_timeouts" => director.timeouts = parse_lvs_timeouts(node, outcomes),
+            "lvs_timeouts" => director.ipvs_timeouts = parse_lvs_timeouts(node, outcomes),
             "lvs_sync_daemon" => director.sync_daemon = parse_sync_daemon(node, outcomes),
             _ => {}
         }
@@ -155,15 +154,16 @@ fn collect_scripts_and_tracking(
         script_user: script_user.map_or(&[], |node| &node.words[1..]),
     };
     let by_id: BTreeMap<usize, &Node> = nodes.iter().map(|node| (node.id, node)).collect();
-    let instances = director.instances.iter().filter_map(|it| Some((it, *by_id.get(&it.origin)?)));
+    let instances =
+        director.instances.iter().filter_map(|it| Some((it, *by_id.get(&it.statement_id)?)));
     let instances: Vec<(&VrrpInstance, &Node)> = instances.collect();
-    director.track = track::build_track_section(&blocks, &instances, outcomes);
+    director.tracked_items = track::build_track_section(&blocks, &instances, outcomes);
     director.notify_scripts = notify::parse_instance_scripts(&blocks, &instances, outcomes);
     for server in &mut director.virtual_servers {
         for real_server in &mut server.real_servers {
             real_server.checks.retain_mut(|check| check.resolve_references(&blocks, outcomes));
         }
-        if let Some(block) = by_id.get(&server.origin) {
+        if let Some(block) = by_id.get(&server.statement_id) {
             director
                 .notify_scripts
                 .extend(notify::parse_server_scripts(&blocks, server, block, outcomes));
@@ -186,8 +186,8 @@ fn parse_notify_fifo(node: &Node, director: &mut DirectorConfig, outcomes: &mut 
     director.notify_fifo = Some(path.to_owned());
 }
 
-/// Parses an instance's `lvs_sync_daemon_interface`, the predecessor of `lvs_sync_daemon`, which takes precedence.
-/// keepalived still starts the sync daemon for it, with the instance's VRID as the sync ID.
+/// Parses an instance's obsolete `lvs_sync_daemon_interface`, unless `lvs_sync_daemon` is set. keepalived still starts
+/// the sync daemon for it, with the instance's VRID as the sync ID.
 fn parse_legacy_sync_daemon(
     block: &Node,
     vrid: u8,
@@ -204,12 +204,12 @@ fn parse_legacy_sync_daemon(
             continue;
         }
         director.sync_daemon = parse_sync_daemon(node, outcomes)
-            .map(|sync| SyncDaemon { id: Some(vrid.into()), ..sync });
+            .map(|sync| SyncDaemon { sync_id: Some(vrid.into()), ..sync });
     }
 }
 
 fn parse_lvs_timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
-    let mut timeouts = Timeouts { tcp: None, tcp_fin: None, udp: None, origin: node.id };
+    let mut timeouts = Timeouts { tcp: None, tcp_fin: None, udp: None, statement_id: node.id };
     let mut words = node.words.iter().skip(1);
     while let Some(word) = words.next() {
         let Some(seconds) = words.next().and_then(|text| text.parse::<u32>().ok()) else {
@@ -242,28 +242,30 @@ fn parse_sync_daemon(node: &Node, outcomes: &mut Outcomes) -> Option<SyncDaemon>
     };
     let mut daemon = SyncDaemon {
         interface: interface.to_owned(),
-        id: None,
-        max_length: None,
+        sync_id: None,
+        max_packet_len: None,
         port: None,
         ttl: None,
-        group: None,
-        origin: node.id,
+        multicast_group: None,
+        statement_id: node.id,
     };
     let mut words = node.words.iter().skip(2).peekable();
     while let Some(word) = words.next() {
         let is_valid = match word.as_str() {
             "inst" => words.next().is_some(),
-            "id" => value::parse_next(&mut words).map(|id| daemon.id = Some(id)).is_some(),
+            "id" => value::parse_next(&mut words).map(|id| daemon.sync_id = Some(id)).is_some(),
             "maxlen" => {
-                value::parse_next(&mut words).map(|n| daemon.max_length = Some(n)).is_some()
+                value::parse_next(&mut words).map(|n| daemon.max_packet_len = Some(n)).is_some()
             }
             "port" => value::parse_next(&mut words).map(|n| daemon.port = Some(n)).is_some(),
             "ttl" => value::parse_next(&mut words).map(|n| daemon.ttl = Some(n)).is_some(),
-            "group" => value::parse_next(&mut words).map(|n| daemon.group = Some(n)).is_some(),
+            "group" => {
+                value::parse_next(&mut words).map(|n| daemon.multicast_group = Some(n)).is_some()
+            }
             // The instance name, and the sync ID after it, may also be positional arguments.
             other => {
                 if let Ok(id) = other.parse() {
-                    daemon.id = Some(id);
+                    daemon.sync_id = Some(id);
                 }
                 true
             }

@@ -18,7 +18,7 @@ use crate::import::object_names;
 use crate::import::report::Report;
 use crate::import::statement_results::Outcomes;
 
-pub(super) fn merge(
+pub(super) fn merge_into_draft(
     directors: &mut [DirectorConfig],
     positions: &SourcePositions,
     outcomes: &mut Outcomes,
@@ -34,7 +34,7 @@ pub(super) fn merge(
                 director_index,
                 priority: instance.vrrp.priority,
                 preempt_delay: instance.preempt_delay,
-                name: director.name.clone(),
+                director_name: director.name.clone(),
             };
             merge_instance(instance, member, &mut groups, positions, outcomes);
         }
@@ -62,7 +62,8 @@ pub(super) fn merge(
     Draft { fleet, groups, entries: entries.entries }
 }
 
-/// Derives `fleet.failback` from the preemption settings. Only directors that outrank another one matter.
+/// Derives `fleet.failback` from the preemption settings. Ignores the lowest-priority directors, which preempt no
+/// other.
 fn derive_failback(groups: &[MergedGroup], outcomes: &mut Outcomes) -> Failback {
     let mut candidates = groups.iter().flat_map(|group| {
         let lowest = group.members.iter().map(|member| member.priority).min();
@@ -77,15 +78,15 @@ fn derive_failback(groups: &[MergedGroup], outcomes: &mut Outcomes) -> Failback 
         candidates.find(|(other, _)| other.preempt_delay != first.preempt_delay)
     {
         outcomes.mark_behaviour_change(
-            other.instance.origin,
+            other.instance.statement_id,
             "instances differ in preemption; `fleet.failback` follows the first",
         );
     }
     if first.preempt_delay.is_some()
         && group.members.len() > 1
-        && group.members.iter().any(|it| it.name.is_none())
+        && group.members.iter().any(|it| it.director_name.is_none())
     {
-        outcomes.mark_behaviour_change(group.instance.origin, "the VIPs return to the director with the lowest id, not the highest priority: name the directors with --node NAME=FILE");
+        outcomes.mark_behaviour_change(group.instance.statement_id, "the VIPs return to the director with the lowest id, not the highest priority: name the directors with --node NAME=FILE");
     }
     match first.preempt_delay {
         None => Failback::Never,
@@ -94,8 +95,8 @@ fn derive_failback(groups: &[MergedGroup], outcomes: &mut Outcomes) -> Failback 
     }
 }
 
-/// Names unnamed directors after their `router_id` if it is unique. A single file's `router_id` is not used, because it
-/// distinguishes no directors and may be arbitrary text.
+/// Uses each unnamed director's `router_id` as its name, if it is unique. Does nothing for a single file, whose
+/// `router_id` may be arbitrary text.
 fn name_directors(directors: &mut [DirectorConfig], outcomes: &mut Outcomes, report: &mut Report) {
     let ids: Vec<Option<String>> = directors
         .iter()
@@ -144,7 +145,7 @@ struct GroupMember {
     director_index: usize,
     priority: u8,
     preempt_delay: Option<Duration>,
-    name: Option<String>,
+    director_name: Option<String>,
 }
 
 fn merge_instance(
@@ -170,7 +171,7 @@ fn merge_instance(
     };
     group.members.push(member);
     let merged = &mut group.instance;
-    let first_position = positions.describe(merged.origin);
+    let first_position = positions.describe(merged.statement_id);
     let mut differences = Vec::new();
     let mut compare = |setting: &str, this_value: String, merged_value: String| {
         if this_value != merged_value {
@@ -205,7 +206,7 @@ fn merge_instance(
     };
     if routing_of(instance) != routing_of(merged) {
         outcomes.mark_behaviour_change(
-            instance.origin,
+            instance.statement_id,
             format!(
                 "routes, rules or use_vmac differ from those at {first_position}, which are used"
             ),
@@ -231,7 +232,7 @@ fn merge_instance(
         let is_present = merged.addresses.iter().any(|other| other.address == address.address);
         if !is_present {
             outcomes.mark_changed(
-                address.origin,
+                address.statement_id,
                 format!(
                     "missing from the same vrrp_instance at {first_position}: added to the merged VIP group"
                 ),
@@ -249,7 +250,7 @@ fn merge_instance(
         }
     }
     if !differences.is_empty() {
-        outcomes.mark_changed(instance.origin, differences.join("; "));
+        outcomes.mark_changed(instance.statement_id, differences.join("; "));
     }
 }
 
@@ -262,8 +263,8 @@ impl MergedGroup {
         vrrp.priority =
             self.members.first().map_or(vrrp.priority, |member| member.priority).min(254);
         let preference: Vec<String> =
-            self.members.into_iter().filter_map(|member| member.name).collect();
-        let VrrpInstance { name, interface, addresses, garp, origin, routes, rules, .. } =
+            self.members.into_iter().filter_map(|member| member.director_name).collect();
+        let VrrpInstance { name, interface, addresses, garp, statement_id, routes, rules, .. } =
             self.instance;
         let prefixes = addresses.iter().filter_map(|it| Some((it.address, it.prefix?))).collect();
         if let Peers::Unicast(peers) = &mut vrrp.peers {
@@ -272,12 +273,12 @@ impl MergedGroup {
         }
         let mut groups: Vec<Group> = Vec::new();
         if addresses.is_empty() {
-            let base = Group::with_defaults(&name, &interface, vrrp.vrid, origin);
+            let base = Group::with_defaults(&name, &interface, vrrp.vrid, statement_id);
             groups.push(Group { vrrp: vrrp.clone(), preference: preference.clone(), ..base });
         }
         for address in addresses {
             let address_interface = address.interface.unwrap_or_else(|| interface.clone());
-            let address_with_origin = (address.address, address.origin);
+            let address_with_origin = (address.address, address.statement_id);
             match groups.iter_mut().find(|group| group.interface == address_interface) {
                 Some(group) => {
                     group.addresses.push(address_with_origin);
@@ -302,7 +303,7 @@ impl MergedGroup {
                     excluded: address.is_excluded.then_some(address.address).into_iter().collect(),
                     garp,
                     preference: preference.clone(),
-                    origin,
+                    origin: statement_id,
                 }),
             }
         }

@@ -45,18 +45,18 @@ pub trait Files {
 pub(super) struct Reader<'a> {
     files: &'a dyn Files,
     config_id: Option<&'a str>,
-    definitions: BTreeMap<String, Definition>,
-    builder: Builder,
+    parameters_by_name: BTreeMap<String, Definition>,
+    tree_builder: Builder,
     line_count: usize,
     token_count: usize,
-    repeated_includes: usize,
+    repeated_include_count: usize,
     expanded_bytes: usize,
     /// Whether a limit was exceeded and reported. If so, nothing more is read.
     is_stopped: bool,
-    /// Identities of the files that includes have matched.
-    included: BTreeSet<PathBuf>,
+    /// Canonical paths of the files that `include` statements have matched so far.
+    included_paths: BTreeSet<PathBuf>,
     /// Names of the files read, in the order in which they were opened.
-    opened: Vec<Arc<str>>,
+    opened_file_names: Vec<Arc<str>>,
     report: &'a mut Report,
 }
 
@@ -68,7 +68,7 @@ enum Definition {
 }
 
 /// A multi-line parameter definition that is still being read.
-struct OpenParameter {
+struct UnfinishedParameter {
     place: Place,
     name: String,
     lines: Vec<(usize, String)>,
@@ -77,13 +77,13 @@ struct OpenParameter {
 struct CurrentFile<'a> {
     name: Arc<str>,
     directory: &'a Path,
-    /// Identities of this file and of the files that include it.
+    /// Canonical paths of this file and of the files that include it.
     include_chain: Vec<PathBuf>,
 }
 
 impl std::fmt::Debug for Reader<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reader").field("opened", &self.opened).finish_non_exhaustive()
+        f.debug_struct("Reader").field("opened", &self.opened_file_names).finish_non_exhaustive()
     }
 }
 
@@ -97,15 +97,15 @@ impl<'a> Reader<'a> {
         Self {
             files,
             config_id,
-            definitions: BTreeMap::new(),
-            builder: Builder::starting_at(first_id),
+            parameters_by_name: BTreeMap::new(),
+            tree_builder: Builder::with_first_statement_id(first_id),
             line_count: 0,
             token_count: 0,
-            repeated_includes: 0,
+            repeated_include_count: 0,
             expanded_bytes: 0,
             is_stopped: false,
-            included: BTreeSet::new(),
-            opened: Vec::new(),
+            included_paths: BTreeSet::new(),
+            opened_file_names: Vec::new(),
             report,
         }
     }
@@ -113,9 +113,9 @@ impl<'a> Reader<'a> {
     /// Reads a file and its includes. Returns the statements, the file names and the next free statement ID.
     pub(super) fn read(mut self, text: &Text) -> (Vec<Node>, Vec<Arc<str>>, usize) {
         self.read_file(text, Vec::new());
-        let (nodes, errors, next_id) = std::mem::take(&mut self.builder).finish();
+        let (nodes, errors, next_id) = std::mem::take(&mut self.tree_builder).finish();
         self.report_syntax_errors(errors);
-        (nodes, self.opened, next_id)
+        (nodes, self.opened_file_names, next_id)
     }
 
     fn report_syntax_errors(&mut self, errors: Vec<SyntaxError>) {
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
         let limits = [
             (self.line_count, MAX_LINES, "lines"),
             (self.token_count, MAX_TOKENS, "words"),
-            (self.repeated_includes, MAX_REPEATED_INCLUDES, "repeated includes"),
+            (self.repeated_include_count, MAX_REPEATED_INCLUDES, "repeated includes"),
             (
                 self.expanded_bytes,
                 MAX_EXPANDED_BYTES,
@@ -155,8 +155,8 @@ impl<'a> Reader<'a> {
 
     fn read_file(&mut self, text: &Text, mut include_chain: Vec<PathBuf>) {
         let name: Arc<str> = text.name.as_str().into();
-        if !self.opened.contains(&name) {
-            self.opened.push(Arc::clone(&name));
+        if !self.opened_file_names.contains(&name) {
+            self.opened_file_names.push(Arc::clone(&name));
         }
         include_chain.push(text.identity.clone());
         let file = CurrentFile {
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
             directory: text.path.parent().unwrap_or_else(|| Path::new("")),
             include_chain,
         };
-        let mut open_parameter: Option<OpenParameter> = None;
+        let mut open_parameter: Option<UnfinishedParameter> = None;
         for (index, raw) in text.text.lines().enumerate() {
             if self.is_stopped {
                 return;
@@ -186,12 +186,12 @@ impl<'a> Reader<'a> {
                     continue;
                 }
             }
-            if let Some(OpenParameter { name, lines, .. }) = &mut open_parameter {
+            if let Some(UnfinishedParameter { name, lines, .. }) = &mut open_parameter {
                 let body = line.strip_suffix('\\');
                 lines.push((index + 1, body.unwrap_or(line).trim().to_owned()));
                 if body.is_none() {
                     let value = Definition::Lines(std::mem::take(lines), Arc::clone(&file.name));
-                    self.definitions.insert(name.clone(), value);
+                    self.parameters_by_name.insert(name.clone(), value);
                     open_parameter = None;
                 }
                 continue;
@@ -206,12 +206,12 @@ impl<'a> Reader<'a> {
                 {
                     self.report.add(place.clone(), line, Outcome::Taken, "");
                     let name = name.to_owned();
-                    open_parameter = Some(OpenParameter { place, name, lines: Vec::new() });
+                    open_parameter = Some(UnfinishedParameter { place, name, lines: Vec::new() });
                 }
                 _ => self.expand_line(&file, place, line.to_owned(), 0),
             }
         }
-        if let Some(OpenParameter { place, name, .. }) = open_parameter {
+        if let Some(UnfinishedParameter { place, name, .. }) = open_parameter {
             self.report.add(place, format!("${name}="), Outcome::Wrong, "unterminated definition");
         }
     }
@@ -241,8 +241,8 @@ impl<'a> Reader<'a> {
                 let names: Vec<_> = texts.iter().map(|text| text.name.as_str()).collect();
                 self.report.add(place.clone(), line, Outcome::Taken, names.join(", "));
                 for text in &texts {
-                    if !self.included.insert(text.identity.clone()) {
-                        self.repeated_includes += 1;
+                    if !self.included_paths.insert(text.identity.clone()) {
+                        self.repeated_include_count += 1;
                         self.expanded_bytes += text.text.len();
                     }
                     if self.should_stop(&place, line) {
@@ -259,7 +259,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Evaluates the condition and parameters of a line that is neither an include nor part of a multi-line definition.
+    /// Evaluates a line's `@id` condition and expands its parameters. Not used for includes or multi-line definitions.
     fn expand_line(
         &mut self,
         file: &CurrentFile<'_>,
@@ -280,13 +280,13 @@ impl<'a> Reader<'a> {
                 return;
             }
             match self.evaluate_condition(&place, &line) {
-                Condition::Absent => {}
-                Condition::Met(rest) => line = rest,
-                Condition::NotMet => return,
+                ConditionResult::Absent => {}
+                ConditionResult::Met(rest) => line = rest,
+                ConditionResult::NotMet => return,
             }
             if let Some((name, value)) = parse_definition(&line) {
                 self.report.add(place, &line, Outcome::Taken, "");
-                self.definitions.insert(name.to_owned(), Definition::Text(value.to_owned()));
+                self.parameters_by_name.insert(name.to_owned(), Definition::Text(value.to_owned()));
                 return;
             }
             let Some((range, name)) = self.find_parameter_reference(&line) else {
@@ -346,13 +346,13 @@ impl<'a> Reader<'a> {
             let reason = "unterminated quote; the rest of the line counts as one word";
             self.report.add(place.clone(), line, Outcome::Wrong, reason);
         }
-        let errors = self.builder.push_line(place, tokens);
+        let errors = self.tree_builder.push_line(place, tokens);
         self.report_syntax_errors(errors);
     }
 
     /// Evaluates an `@id` or `@^id` prefix.
-    fn evaluate_condition(&mut self, place: &Place, line: &str) -> Condition {
-        let Some(rest) = line.strip_prefix('@') else { return Condition::Absent };
+    fn evaluate_condition(&mut self, place: &Place, line: &str) -> ConditionResult {
+        let Some(rest) = line.strip_prefix('@') else { return ConditionResult::Absent };
         let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
         let (wanted_id, rest) = rest.split_at(end);
         let (is_negated, wanted_id) =
@@ -360,7 +360,7 @@ impl<'a> Reader<'a> {
         let Some(id) = self.config_id else {
             let reason = "this conditional line depends on the director: name it with --node NAME=FILE or --id";
             self.report.add(place.clone(), line, Outcome::Wrong, reason);
-            return Condition::NotMet;
+            return ConditionResult::NotMet;
         };
         if (id == wanted_id) == is_negated {
             self.report.add(
@@ -369,15 +369,15 @@ impl<'a> Reader<'a> {
                 Outcome::Idle,
                 format!("does not apply to director {id}"),
             );
-            return Condition::NotMet;
+            return ConditionResult::NotMet;
         }
-        Condition::Met(rest.trim().to_owned())
+        ConditionResult::Met(rest.trim().to_owned())
     }
 
     /// Finds the first use of a defined parameter: `${NAME}`, or `$NAME` before whitespace or the end of the line.
     fn find_parameter_reference(&self, line: &str) -> Option<(std::ops::Range<usize>, String)> {
         let is_defined = |name: &str| {
-            self.definitions.contains_key(name)
+            self.parameters_by_name.contains_key(name)
                 || matches!(name, "_PWD" | "_INSTANCE" | "_HASH" | "_BANG")
         };
         line.match_indices('$').find_map(|(start, _)| {
@@ -397,7 +397,7 @@ impl<'a> Reader<'a> {
 
     fn parameter_value(&self, file: &CurrentFile<'_>, name: &str) -> Option<Definition> {
         let text = |text: &str| Some(Definition::Text(text.to_owned()));
-        match (self.definitions.get(name), name) {
+        match (self.parameters_by_name.get(name), name) {
             (Some(definition), _) => Some(definition.clone()),
             (None, "_PWD") => text(&file.directory.to_string_lossy()),
             (None, "_INSTANCE") => text(self.config_id.unwrap_or_default()),
@@ -408,7 +408,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-enum Condition {
+enum ConditionResult {
     Absent,
     Met(String),
     NotMet,

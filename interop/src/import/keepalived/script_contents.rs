@@ -7,7 +7,8 @@ use super::preprocess::Files;
 use super::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// Reports the referenced local scripts that stop keepalived. `seen` has the paths already read, which are skipped.
+/// Reads the local scripts that the configuration refers to, and reports those that stop keepalived. Skips paths in
+/// `seen`.
 pub(super) fn report_scripts_stopping_keepalived(
     nodes: &[Node],
     files: &dyn Files,

@@ -46,12 +46,12 @@ impl Node {
 /// Builds the syntax tree line by line.
 #[derive(Debug, Default)]
 pub(super) struct Builder {
-    top_level: Vec<Node>,
+    top_level_statements: Vec<Node>,
     /// The stack of unclosed blocks, each with its children so far.
     open_blocks: Vec<Node>,
     /// Number of unclosed blocks nested deeper than `MAX_BLOCK_DEPTH`.
     excess_depth: usize,
-    next_id: usize,
+    next_statement_id: usize,
 }
 
 /// An unmatched or misplaced brace.
@@ -63,8 +63,8 @@ pub(super) struct SyntaxError {
 }
 
 impl Builder {
-    pub(super) fn starting_at(next_id: usize) -> Self {
-        Self { next_id, ..Self::default() }
+    pub(super) fn with_first_statement_id(next_statement_id: usize) -> Self {
+        Self { next_statement_id, ..Self::default() }
     }
 
     pub(super) fn push_line(&mut self, place: &Place, tokens: Vec<Token>) -> Vec<SyntaxError> {
@@ -96,15 +96,15 @@ impl Builder {
                 brace: "{",
                 reason: format!("the block of `{}` is never closed", node.keyword()),
             });
-            self.siblings().push(node);
+            self.current_block_statements().push(node);
         }
-        (self.top_level, errors, self.next_id)
+        (self.top_level_statements, errors, self.next_statement_id)
     }
 
-    fn siblings(&mut self) -> &mut Vec<Node> {
+    fn current_block_statements(&mut self) -> &mut Vec<Node> {
         match self.open_blocks.last_mut() {
             Some(parent) => &mut parent.children,
-            None => &mut self.top_level,
+            None => &mut self.top_level_statements,
         }
     }
 
@@ -113,14 +113,14 @@ impl Builder {
             return;
         }
         let node = Node {
-            id: self.next_id,
+            id: self.next_statement_id,
             place: place.clone(),
             words: std::mem::take(words),
             has_block: false,
             children: Vec::new(),
         };
-        self.next_id += 1;
-        self.siblings().push(node);
+        self.next_statement_id += 1;
+        self.current_block_statements().push(node);
     }
 
     /// Opens the block of the most recent statement, which may be on an earlier line.
@@ -131,14 +131,14 @@ impl Builder {
             self.excess_depth += 1;
             return syntax_error(format!("blocks are nested more than {MAX_BLOCK_DEPTH} deep"));
         }
-        match self.siblings().pop() {
+        match self.current_block_statements().pop() {
             Some(mut node) if !node.has_block => {
                 node.has_block = true;
                 self.open_blocks.push(node);
                 None
             }
             other => {
-                self.siblings().extend(other);
+                self.current_block_statements().extend(other);
                 syntax_error("a block without a keyword".to_owned())
             }
         }
@@ -151,7 +151,7 @@ impl Builder {
         }
         match self.open_blocks.pop() {
             Some(node) => {
-                self.siblings().push(node);
+                self.current_block_statements().push(node);
                 None
             }
             None => Some(SyntaxError {

@@ -153,7 +153,7 @@ fn vip_without_vrrp_instance_needs_the_interface_option() {
 }
 
 #[test]
-fn all_kinds_of_settings_are_imported() {
+fn global_and_virtual_server_settings_import_as_in_the_snapshot() {
     let imported = import_conf(&format!(
         "global_defs {{\n lvs_timeouts tcp 600 udp 30\n lvs_sync_daemon eth1 inst V id 12 ttl 3\n}}\n{INSTANCE_CONF}\
          virtual_server_group BOTH {{\n 10.0.0.1-2\n}}\n\

@@ -25,7 +25,7 @@ const MAX_CHECKS_PER_REAL_SERVER: usize = *limits::CHECKS.end();
 /// Returns one entry for each address and firewall mark of a virtual server.
 pub(super) fn build_entries(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Vec<Entry> {
     let template = service_template(server, outcomes);
-    let listens = server.listens.iter();
+    let listens = server.listen_targets.iter();
     listens
         .map(|&(listen, listen_origin)| {
             build_entry(server, listen, listen_origin, &template, outcomes)
@@ -39,13 +39,15 @@ fn service_template(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Se
     let forwarding = match server.forwarding {
         Some((forwarding, _)) => forwarding,
         None => {
-            outcomes
-                .mark_changed(server.origin, "no forwarding method: using NAT, as keepalived does");
+            outcomes.mark_changed(
+                server.statement_id,
+                "no forwarding method: using NAT, as keepalived does",
+            );
             Forwarding::Nat
         }
     };
     let mut flags = BTreeSet::new();
-    for (name, origin) in &server.flags {
+    for (name, origin) in &server.scheduler_flags {
         match find_scheduler_flag(name, scheduler) {
             Some(flag) => {
                 flags.insert(flag);
@@ -79,8 +81,10 @@ fn build_entry(
     let (address, port, ipv6) = match listen {
         Listen::Address(address, port) => {
             let protocol = server.protocol.unwrap_or_else(|| {
-                outcomes
-                    .mark_changed(server.origin, "no protocol: using UDP, as keepalived 2 does");
+                outcomes.mark_changed(
+                    server.statement_id,
+                    "no protocol: using UDP, as keepalived 2 does",
+                );
                 Protocol::Udp
             });
             service.listen = model::Listen::Port { protocol, port };
@@ -94,8 +98,8 @@ fn build_entry(
             (None, None, family.or(server.ipv6).unwrap_or_else(first_is_ipv6))
         }
     };
-    service.one_packet = server.one_packet_origin.is_some();
-    if let (Some(origin), Some(_)) = (server.one_packet_origin, port)
+    service.one_packet = server.one_packet_statement_id.is_some();
+    if let (Some(origin), Some(_)) = (server.one_packet_statement_id, port)
         && server.protocol.is_some_and(|protocol| protocol != Protocol::Udp)
     {
         service.one_packet = false;
@@ -111,7 +115,7 @@ fn build_entry(
     let sorry = translate_sorry_server(server, port, ipv6, &service, outcomes);
     let sorry_pool = translate_quorum(server, sorry.as_ref(), &real_servers, outcomes);
     let mut pool = Pool { checks, sorry: sorry_pool, ..Pool::new("", real_servers) };
-    if resolve_pool_flag(&server.inhibit, &pool, outcomes) {
+    if resolve_pool_flag(&server.inhibit_on_failure, &pool, outcomes) {
         pool.on_failure = OnFailure::Drain;
     }
     if resolve_pool_flag(&server.alpha, &pool, outcomes) {
@@ -122,10 +126,10 @@ fn build_entry(
         ipv6,
         service,
         pool,
-        origin: server.origin,
+        origin: server.statement_id,
         listen: listen_origin,
-        real_servers: server.real_servers.iter().map(|config| config.origin).collect(),
-        sorry: sorry.zip(server.sorry_server.as_ref().map(|config| config.origin)),
+        real_servers: server.real_servers.iter().map(|config| config.statement_id).collect(),
+        sorry: sorry.zip(server.sorry_server.as_ref().map(|config| config.statement_id)),
     }
 }
 
@@ -139,13 +143,15 @@ fn translate_sorry_server(
 ) -> Option<RealServer> {
     let config = server.sorry_server.as_ref()?;
     if config.address.is_ipv6() != ipv6 {
-        outcomes
-            .mark_unsupported(config.origin, "its IP version differs from the virtual server's");
+        outcomes.mark_unsupported(
+            config.statement_id,
+            "its IP version differs from the virtual server's",
+        );
         return None;
     }
     if config.address.is_loopback() {
         let reason = "a loopback address refers to a different machine on each director: create a pool with the directors' own addresses, and set it as `pools[].sorry`";
-        outcomes.mark_unsupported(config.origin, reason);
+        outcomes.mark_unsupported(config.statement_id, reason);
         return None;
     }
     Some(translate_real_server(config, port, service, outcomes))
@@ -201,25 +207,28 @@ fn translate_persistence(
             outcomes.mark_unsupported(*origin, format!("unknown persistence engine `{name}`"));
         }
     }
-    match server.netmask {
+    match server.persistence_netmask {
         Some((Netmask::V4(bits), _)) => persistence.netmask = bits.into(),
         Some((Netmask::V6(prefix), _)) => persistence.prefix = prefix,
         None => {}
     }
-    persistence.timeout = server.persistence.unwrap_or_default();
+    persistence.timeout = server.persistence_timeout.unwrap_or_default();
     if persistence.timeout.is_zero() && port == Some(0) {
         outcomes.mark_changed(
-            server.origin,
+            server.statement_id,
             "a service on all ports needs persistence: using keepalived's default of 360 s",
         );
         persistence.timeout = DEFAULT_PERSISTENCE_TIMEOUT;
     }
-    if persistence.timeout.is_zero() && server.netmask.is_some() && server.persistence.is_none() {
+    if persistence.timeout.is_zero()
+        && server.persistence_netmask.is_some()
+        && server.persistence_timeout.is_none()
+    {
         persistence.timeout = DEFAULT_PERSISTENCE_TIMEOUT;
     }
     if persistence.timeout.is_zero() {
         // The granularity and the engine have no effect without persistence.
-        if let Some((_, origin)) = server.netmask {
+        if let Some((_, origin)) = server.persistence_netmask {
             outcomes.mark_changed(origin, "skipped: it has no effect while persistence is off");
         }
         if let Some((_, origin)) = &server.persistence_engine {
@@ -241,7 +250,7 @@ fn translate_real_server(
     let mut effective_port = config.port.or(port).unwrap_or_default();
     if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != effective_port) {
         outcomes.mark_changed(
-            config.origin,
+            config.statement_id,
             format!("only NAT translates ports: packets reach the real server on port {port}, so that port is used"),
         );
         effective_port = port;
@@ -256,10 +265,10 @@ fn translate_real_server(
     }
 }
 
-/// Whether the pool gets `flag`: it does if it has health checks and any real server has the flag. Reports a flag that
-/// has no effect or that only some real servers have.
+/// Whether to enable `flag` for the whole pool: true if the pool has health checks and any real server has the flag.
+/// Reports a flag that has no effect or that only some real servers have.
 fn resolve_pool_flag(flag: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes) -> bool {
-    for origin in &flag.origins {
+    for origin in &flag.enabling_statement_ids {
         if pool.checks.is_empty() {
             outcomes.set(
                 *origin,
@@ -273,10 +282,10 @@ fn resolve_pool_flag(flag: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes)
             );
         }
     }
-    !flag.origins.is_empty() && !pool.checks.is_empty()
+    !flag.enabling_statement_ids.is_empty() && !pool.checks.is_empty()
 }
 
-/// Returns the pool's health checks. A check that only some real servers have lists them in `only`.
+/// Returns the pool's health checks. A check that applies to only some real servers names them in its `only` field.
 fn translate_checks(
     server: &VirtualServerConfig,
     real_servers: &[RealServer],
@@ -293,16 +302,20 @@ fn translate_checks(
             };
             if translated.kind.has_port() && translated.port.is_none() && has_no_port {
                 outcomes.mark_unsupported(
-                    check.origin,
+                    check.statement_id,
                     "a health check needs a port (connect_port): skipped",
                 );
             } else if server_checks.contains(&translated) {
-                outcomes.set(check.origin, Outcome::Idle, "duplicate of another health check");
+                outcomes.set(
+                    check.statement_id,
+                    Outcome::Idle,
+                    "duplicate of another health check",
+                );
             } else if server_checks.len() == MAX_CHECKS_PER_REAL_SERVER {
                 let reason = format!(
                     "a real server has at most {MAX_CHECKS_PER_REAL_SERVER} health checks: skipped"
                 );
-                outcomes.mark_unsupported(check.origin, reason);
+                outcomes.mark_unsupported(check.statement_id, reason);
             } else {
                 server_checks.push(translated);
             }
@@ -338,7 +351,7 @@ fn translate_check(
         if clamped != *duration {
             let [original, clamped] = [*duration, clamped].map(text::duration);
             outcomes.mark_changed(
-                check.origin,
+                check.statement_id,
                 format!("{keyword} {original} was changed to {clamped}"),
             );
         }
@@ -347,7 +360,7 @@ fn translate_check(
     let max_retries = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
     if settings.retries > max_retries {
         outcomes.mark_changed(
-            check.origin,
+            check.statement_id,
             format!("retry {} was limited to {max_retries}", settings.retries),
         );
         settings.retries = max_retries;
@@ -368,7 +381,7 @@ fn translate_check(
     let check_fault =
         faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));
     if let Some((key, fault)) = check_fault {
-        outcomes.mark_invalid(check.origin, format!("skipped: `{key}`: {}", fault.message));
+        outcomes.mark_invalid(check.statement_id, format!("skipped: `{key}`: {}", fault.message));
         return None;
     }
     Some(settings)
@@ -381,7 +394,7 @@ pub(super) fn build_fleet_settings(
     outcomes: &mut Outcomes,
 ) -> Fleet {
     let mut fleet = Fleet::default();
-    let mut timeouts = directors.iter().filter_map(|director| director.timeouts);
+    let mut timeouts = directors.iter().filter_map(|director| director.ipvs_timeouts);
     if let Some(first) = timeouts.next() {
         let timeout = |seconds: Option<u32>| {
             seconds.filter(|seconds| *seconds > 0).map(|it| Duration::from_secs(it.into()))
@@ -399,15 +412,16 @@ pub(super) fn build_fleet_settings(
         ] {
             if let Some(too_long) = timeout.filter(|timeout| !limit.contains(timeout)) {
                 let (too_long, max) = (text::duration(too_long), text::duration(*limit.end()));
-                outcomes.mark_changed(first.origin, format!("{too_long} was limited to {max}"));
+                outcomes
+                    .mark_changed(first.statement_id, format!("{too_long} was limited to {max}"));
                 *timeout = Some(*limit.end());
             }
         }
         for other in timeouts {
             if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
-                let first = positions.describe(first.origin);
+                let first = positions.describe(first.statement_id);
                 outcomes.mark_changed(
-                    other.origin,
+                    other.statement_id,
                     format!("these timeouts differ from those at {first}; using the latter"),
                 );
             }
@@ -417,7 +431,7 @@ pub(super) fn build_fleet_settings(
     let mut first_mail: Option<(Option<model::Mail>, usize)> = None;
     for director in directors {
         let mut mail = director.mail_settings.to_mail(outcomes);
-        let Some(origin) = director.mail_settings.origin() else { continue };
+        let Some(origin) = director.mail_settings.statement_id() else { continue };
         let Some((first, first_origin)) = &first_mail else {
             first_mail = Some((mail, origin));
             continue;
@@ -440,31 +454,33 @@ pub(super) fn build_fleet_settings(
         .iter()
         .filter_map(|director| Some((director.sync_daemon.as_ref()?, director.instances.first())));
     if let Some((first, instance)) = sync_daemons.next() {
-        let id =
-            first.id.or(instance.map(|instance| instance.vrrp.vrid.into())).unwrap_or_default();
+        let id = first
+            .sync_id
+            .or(instance.map(|instance| instance.vrrp.vrid.into()))
+            .unwrap_or_default();
         let sync = model::Sync {
             interface: first.interface.clone(),
             id: u8::try_from(id).unwrap_or_else(|_| {
                 outcomes.mark_changed(
-                    first.origin,
+                    first.statement_id,
                     format!("id {id} was changed to 0: expected 0 to 255"),
                 );
                 0
             }),
-            group: first.group.filter(IpAddr::is_multicast).unwrap_or(model::Sync::GROUP),
+            group: first.multicast_group.filter(IpAddr::is_multicast).unwrap_or(model::Sync::GROUP),
             port: first.port.filter(|port| *port > 0).unwrap_or(model::Sync::PORT),
             ttl: first.ttl.filter(|ttl| *ttl > 0).unwrap_or(1),
             maxlen: first
-                .max_length
+                .max_packet_len
                 .and_then(|length| u16::try_from(length).ok())
                 .filter(|length| limits::SYNC_MAXLEN.contains(&(*length).into())),
         };
         fleet.ipvs.sync = Some(sync);
         for (other, _) in sync_daemons {
-            if (&other.interface, other.id) != (&first.interface, first.id) {
-                let first = positions.describe(first.origin);
+            if (&other.interface, other.sync_id) != (&first.interface, first.sync_id) {
+                let first = positions.describe(first.statement_id);
                 outcomes.mark_changed(
-                    other.origin,
+                    other.statement_id,
                     format!("these timeouts differ from those at {first}; using the latter"),
                 );
             }

@@ -68,7 +68,7 @@ mod tests {
         }
     }
 
-    /// The expected output is from ipvsadm 1.31 (Debian 12), given these connections in place of the kernel's.
+    /// The expected output comes from running ipvsadm 1.31 (Debian 12) on these connections.
     #[test]
     fn connection_listing_matches_ipvsadm() {
         let (client, vip, real_server) =

@@ -17,7 +17,7 @@ pub(super) fn format_counter(number: u64, exact: bool) -> String {
 mod tests {
     use super::*;
 
-    /// The expected output is from ipvsadm 1.31 (Debian 12), given these numbers in place of the kernel's.
+    /// The expected output comes from running ipvsadm 1.31 (Debian 12) on these counter values.
     #[test]
     fn counters_of_all_magnitudes_match_ipvsadm() {
         #[rustfmt::skip]

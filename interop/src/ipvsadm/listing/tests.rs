@@ -114,7 +114,7 @@ fn every_view_matches_ipvsadm_byte_for_byte() {
 }
 
 #[test]
-fn saved_rules_match_ipvsadm_but_keep_thresholds() {
+fn saved_rules_match_ipvsadm_except_that_they_include_thresholds() {
     let Saved { text, unsaid, refused } = save(&golden_table(), false);
     assert_eq!([unsaid, refused].concat(), [""; 0]);
     let with_thresholds = "-r 10.9.0.3:80 -g -w 5 -x 1000 -y 800\n";

@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 
 use super::{
-    Attributes, Fields, Malformed, attribute, decode_address, nest, nf_inet_addr, nul_terminated,
-    to_array,
+    Attributes, Fields, Malformed, decode_address, encode_attribute, encode_nested_attribute,
+    nf_inet_addr, nul_terminated, to_array,
 };
 use crate::ipvs::{SyncDaemon, SyncRole, Timeouts};
 
@@ -31,7 +31,7 @@ pub(in crate::ipvs) fn encode_timeouts(timeouts: Timeouts) -> Attributes {
         (CMD_ATTR_TIMEOUT_TCP_FIN, timeouts.tcp_fin),
         (CMD_ATTR_TIMEOUT_UDP, timeouts.udp),
     ];
-    all.iter().map(|(kind, seconds)| attribute(*kind, &seconds.to_ne_bytes())).collect()
+    all.iter().map(|(kind, seconds)| encode_attribute(*kind, &seconds.to_ne_bytes())).collect()
 }
 
 /// Decodes the response to `IPVS_CMD_GET_CONFIG`. A kernel without `CONFIG_IP_VS_PROTO_TCP` or `_UDP` omits that
@@ -52,39 +52,41 @@ pub(in crate::ipvs) fn decode_timeouts(response: &Attributes) -> Result<Timeouts
 /// Encodes a request to start a sync daemon. Omits unset options, because kernels before Linux 4.3 do not support them.
 pub(in crate::ipvs) fn encode_daemon(daemon: &SyncDaemon) -> Attributes {
     let mut inner = vec![
-        attribute(DAEMON_STATE, &daemon_state(daemon.role).to_ne_bytes()),
-        attribute(DAEMON_MCAST_IFN, &nul_terminated(&daemon.interface)),
-        attribute(DAEMON_SYNC_ID, &daemon.sync_id.to_ne_bytes()),
+        encode_attribute(DAEMON_STATE, &daemon_state(daemon.role).to_ne_bytes()),
+        encode_attribute(DAEMON_MCAST_IFN, &nul_terminated(&daemon.interface)),
+        encode_attribute(DAEMON_SYNC_ID, &daemon.sync_id.to_ne_bytes()),
     ];
     if daemon.max_length != 0 {
-        inner.push(attribute(DAEMON_SYNC_MAXLEN, &daemon.max_length.to_ne_bytes()));
+        inner.push(encode_attribute(DAEMON_SYNC_MAXLEN, &daemon.max_length.to_ne_bytes()));
     }
     match daemon.group {
-        Some(IpAddr::V4(group)) => inner.push(attribute(DAEMON_MCAST_GROUP, &group.octets())),
+        Some(IpAddr::V4(group)) => {
+            inner.push(encode_attribute(DAEMON_MCAST_GROUP, &group.octets()))
+        }
         Some(IpAddr::V6(group)) => {
-            inner.push(attribute(DAEMON_MCAST_GROUP6, &nf_inet_addr(group.into())));
+            inner.push(encode_attribute(DAEMON_MCAST_GROUP6, &nf_inet_addr(group.into())));
         }
         None => {}
     }
     if daemon.port != 0 {
         // In host byte order, unlike the ports of services and destinations.
-        inner.push(attribute(DAEMON_MCAST_PORT, &daemon.port.to_ne_bytes()));
+        inner.push(encode_attribute(DAEMON_MCAST_PORT, &daemon.port.to_ne_bytes()));
     }
     if daemon.ttl != 0 {
-        inner.push(attribute(DAEMON_MCAST_TTL, &[daemon.ttl]));
+        inner.push(encode_attribute(DAEMON_MCAST_TTL, &[daemon.ttl]));
     }
-    [nest(CMD_ATTR_DAEMON, inner)].into_iter().collect()
+    [encode_nested_attribute(CMD_ATTR_DAEMON, inner)].into_iter().collect()
 }
 
 /// Encodes a request to stop the sync daemon with this role.
 pub(in crate::ipvs) fn encode_role(role: SyncRole) -> Attributes {
-    let state = attribute(DAEMON_STATE, &daemon_state(role).to_ne_bytes());
-    [nest(CMD_ATTR_DAEMON, vec![state])].into_iter().collect()
+    let state = encode_attribute(DAEMON_STATE, &daemon_state(role).to_ne_bytes());
+    [encode_nested_attribute(CMD_ATTR_DAEMON, vec![state])].into_iter().collect()
 }
 
 /// Decodes a sync daemon from a response to `IPVS_CMD_GET_DAEMON`.
 pub(in crate::ipvs) fn decode_daemon(response: &Attributes) -> Result<SyncDaemon, Malformed> {
-    let fields = Fields::nested(response, CMD_ATTR_DAEMON, "IPVS_CMD_ATTR_DAEMON")?;
+    let fields = Fields::parse_nested(response, CMD_ATTR_DAEMON, "IPVS_CMD_ATTR_DAEMON")?;
     let read_u16 = |kind, name| match fields.get(kind) {
         Some(bytes) => Ok(u16::from_ne_bytes(to_array(bytes, name)?)),
         None => Ok(0),

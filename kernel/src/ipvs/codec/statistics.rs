@@ -50,7 +50,7 @@ pub(super) fn decode(
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Attributes, attribute, nest};
+    use super::super::{Attributes, encode_attribute, encode_nested_attribute};
     use super::*;
 
     const KINDS: [(u16, &str); 2] = [(12, "STATS64"), (10, "STATS")];
@@ -60,11 +60,11 @@ mod tests {
         let inner = (1..=10).map(|number: u16| {
             let value = base + u64::from(number);
             match narrow.contains(&number) {
-                true => attribute(number, &u32::try_from(value).unwrap().to_ne_bytes()),
-                false => attribute(number, &value.to_ne_bytes()),
+                true => encode_attribute(number, &u32::try_from(value).unwrap().to_ne_bytes()),
+                false => encode_attribute(number, &value.to_ne_bytes()),
             }
         });
-        nest(kind, inner.collect())
+        encode_nested_attribute(kind, inner.collect())
     }
 
     fn expected_statistics(base: u64) -> Statistics {
@@ -99,7 +99,7 @@ mod tests {
     fn error_names_the_missing_attribute() {
         let missing = |name: &str| Err(Malformed(format!("{name} is missing")));
         assert_eq!(decode_attributes(&Attributes::new()), missing("STATS"));
-        let empty = nest(12, vec![]);
+        let empty = encode_nested_attribute(12, vec![]);
         assert_eq!(decode_attributes(&empty), missing("IPVS_STATS_ATTR_CONNS"));
     }
 }

@@ -79,7 +79,7 @@ fn persistent_spec() -> ServiceSpec {
 }
 
 #[test]
-fn recorded_services_decode_to_the_ipvsadm_settings() {
+fn captured_service_replies_decode_to_the_settings_given_to_ipvsadm() {
     assert_eq!(
         decode_service(&attributes_from_hex(V4_SERVICE)),
         Ok(Some((V4_KEY, persistent_spec(), Statistics::default())))
@@ -94,7 +94,7 @@ fn recorded_services_decode_to_the_ipvsadm_settings() {
 }
 
 #[test]
-fn recorded_destinations_decode_to_the_ipvsadm_settings() {
+fn captured_destination_replies_decode_to_the_settings_given_to_ipvsadm() {
     let (real, settings, counters, statistics) =
         decode_destination(V4_KEY, &attributes_from_hex(V4_DESTINATION)).unwrap();
     assert_eq!(real, "198.51.100.1:80".parse().unwrap());
@@ -110,7 +110,7 @@ fn recorded_destinations_decode_to_the_ipvsadm_settings() {
 }
 
 #[test]
-fn recorded_info_decodes_to_version_and_table_size() {
+fn captured_info_reply_decodes_to_version_and_table_size() {
     let info = Info { version: (1, 2, 1), connection_table_size: 4096 };
     assert_eq!(decode_info(&attributes_from_hex(INFO)), Ok(info));
 }
@@ -174,7 +174,10 @@ fn incomplete_response_error_names_the_attribute() {
         let outer = attributes_from_hex(response);
         let (outer_kind, inner) = AttributeIter(outer.as_bytes()).next().unwrap();
         let kept = AttributeIter(inner).filter(|(found_kind, _)| *found_kind != kind);
-        nest(outer_kind, kept.map(|(kind, value)| attribute(kind, value)).collect())
+        encode_nested_attribute(
+            outer_kind,
+            kept.map(|(kind, value)| encode_attribute(kind, value)).collect(),
+        )
     };
     for (kind, name) in [(SVC_AF, "AF"), (SVC_SCHED_NAME, "SCHED_NAME"), (SVC_PORT, "PORT")] {
         let expected = Malformed(format!("IPVS_SVC_ATTR_{name} is missing"));
@@ -199,7 +202,7 @@ fn incomplete_response_error_names_the_attribute() {
 
 #[test]
 fn truncated_attributes_are_rejected_without_overread() {
-    let good = attribute(3, &[1, 2, 3, 4, 5]);
+    let good = encode_attribute(3, &[1, 2, 3, 4, 5]);
     assert_eq!(good.as_bytes(), hex_to_bytes("090003000102030405000000"), "padded to four bytes");
     #[rustfmt::skip]
     let cases = [

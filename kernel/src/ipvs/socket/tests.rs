@@ -1,6 +1,6 @@
 //! These tests use the generic netlink controller, which exists on every kernel and needs no privileges.
 
-use super::super::codec::attribute;
+use super::super::codec::encode_attribute;
 use super::*;
 
 // <linux/genetlink.h>
@@ -14,7 +14,7 @@ fn get_family_request(name: &str) -> Request {
         family_id: GENL_ID_CTRL,
         command: CTRL_CMD_GETFAMILY,
         version: 2,
-        attributes: attribute(CTRL_ATTR_FAMILY_NAME, &name),
+        attributes: encode_attribute(CTRL_ATTR_FAMILY_NAME, &name),
     }
 }
 
@@ -63,19 +63,23 @@ async fn dump_is_read_to_the_end() {
     let request = Request { attributes: Attributes::new(), ..get_family_request("") };
     let families = socket.dump(&request).await.unwrap();
     assert!(families.entries.len() > 1, "{}", families.entries.len());
-    assert!((1..=families.entries.len()).contains(&families.parts), "{}", families.parts);
+    assert!(
+        (1..=families.entries.len()).contains(&families.datagram_count),
+        "{}",
+        families.datagram_count
+    );
     // A socket's first datagram is one page. Later ones are as large as the reader's buffer, and all families fit into
     // one.
     let second_dump = socket.dump(&request).await.unwrap();
     assert_eq!(second_dump.entries.len(), families.entries.len());
-    assert_eq!(second_dump.parts, 1, "the end alone is no part");
+    assert_eq!(second_dump.datagram_count, 1, "the end alone is no part");
 }
 
 #[test]
 fn datagram_is_split_at_message_lengths_without_overread() {
     let mut datagram = Vec::new();
-    encode(&mut datagram, &get_family_request("one"), NLM_F_REQUEST, 7);
-    encode(&mut datagram, &get_family_request("second"), NLM_F_REQUEST, 8);
+    append_request(&mut datagram, &get_family_request("one"), NLM_F_REQUEST, 7);
+    append_request(&mut datagram, &get_family_request("second"), NLM_F_REQUEST, 8);
     let found: Vec<_> =
         split_messages(&datagram).map(|message| message.unwrap().sequence).collect();
     assert_eq!(found, [7, 8]);

@@ -33,7 +33,12 @@ fn channel_pair(addresses: [SocketAddr; 2], is_lost: fn(usize) -> bool) -> [Prob
             }
             Ok(())
         };
-        ProbeChannel { local_address: addresses, send: Box::new(send), replies, _reservation: None }
+        ProbeChannel {
+            local_address: addresses,
+            send_packet: Box::new(send),
+            replies,
+            _reservation: None,
+        }
     };
     [new_channel(addresses[0], to_second, first), new_channel(addresses[1], to_first, second)]
 }
@@ -48,11 +53,11 @@ async fn serve(channel: ProbeChannel) {
     let mut socket = Socket::new(rx_buffer, tx_buffer);
     socket.listen(local_address).unwrap();
     let mut sockets = SocketSet::new(Vec::new());
-    let socket = sockets.add(socket);
+    let socket_handle = sockets.add(socket);
     let (started_at, timer) = (Instant::now(), Box::pin(sleep(Duration::ZERO)));
-    let mut stream = Stream { interface, sockets, socket, device, started_at, timer };
+    let mut stream = Stream { interface, sockets, socket_handle, device, started_at, timer };
     poll_fn(|context| {
-        stream.drive(context);
+        stream.poll_network(context);
         if stream.socket().may_send() { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
@@ -65,7 +70,7 @@ async fn serve(channel: ProbeChannel) {
     stream.shutdown().await.unwrap();
     // Keep polling until the client has received everything.
     poll_fn(|context| {
-        stream.drive(context);
+        stream.poll_network(context);
         if stream.socket().is_open() { Poll::Pending } else { Poll::Ready(()) }
     })
     .await;
@@ -114,9 +119,13 @@ async fn connecting_to_closed_port_is_refused() {
 #[tokio::test]
 async fn local_send_error_is_returned_by_connect() {
     let (_sender, replies) = mpsc::channel(1);
-    let send = Box::new(|_: &[u8]| Err(Errno::EPERM.into()));
-    let channel =
-        ProbeChannel { local_address: endpoints(false)[0], send, replies, _reservation: None };
+    let send_packet = Box::new(|_: &[u8]| Err(Errno::EPERM.into()));
+    let channel = ProbeChannel {
+        local_address: endpoints(false)[0],
+        send_packet,
+        replies,
+        _reservation: None,
+    };
     let error = Stream::connect(channel, endpoints(false)[1], 7).await.unwrap_err();
     assert_eq!(error.raw_os_error(), Some(libc::EPERM));
 }
@@ -135,8 +144,8 @@ proptest! {
         runtime.block_on(async {
             let [client, mut server] = channel_pair(endpoints(ipv6), |_| false);
             let corruption_cycle = Arc::new(Mutex::new(corruptions.into_iter().cycle()));
-            let real_send = std::mem::replace(&mut server.send, Box::new(|_| Ok(())));
-            server.send = Box::new(move |packet| {
+            let real_send = std::mem::replace(&mut server.send_packet, Box::new(|_| Ok(())));
+            server.send_packet = Box::new(move |packet| {
                 let mut packet = packet.to_vec();
                 let (position, value, cut) = corruption_cycle.lock().unwrap().next().unwrap();
                 real_send(&packet[..packet.len().saturating_sub(cut)])?;

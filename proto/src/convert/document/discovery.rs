@@ -9,7 +9,8 @@ use lvsmesh_core::model::{
 };
 
 use super::field_values::{
-    enum_keyword, map_value, non_empty, non_zero, non_zero_duration, string_list, to_millis,
+    duration_if_non_zero, enum_keyword, map_value, number_if_non_zero, string_if_non_empty,
+    string_list, to_millis,
 };
 use crate::v1;
 
@@ -41,87 +42,90 @@ pub(super) fn to_value(wire: &v1::Discovery) -> Value {
 }
 
 fn file_source_value(wire: &v1::FileSource) -> Value {
-    map_value([("path", non_empty(&wire.path)), ("interval", non_zero_duration(wire.interval_ms))])
+    map_value([
+        ("path", string_if_non_empty(&wire.path)),
+        ("interval", duration_if_non_zero(wire.interval_ms)),
+    ])
 }
 
 fn http_source_value(wire: &v1::HttpSource) -> Value {
     map_value([
-        ("url", non_empty(&wire.url)),
-        ("token_file", non_empty(&wire.token_file)),
+        ("url", string_if_non_empty(&wire.url)),
+        ("token_file", string_if_non_empty(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", non_empty(&wire.ca_file)),
-        ("cert_file", non_empty(&wire.cert_file)),
-        ("key_file", non_empty(&wire.key_file)),
-        ("interval", non_zero_duration(wire.interval_ms)),
+        ("ca_file", string_if_non_empty(&wire.ca_file)),
+        ("cert_file", string_if_non_empty(&wire.cert_file)),
+        ("key_file", string_if_non_empty(&wire.key_file)),
+        ("interval", duration_if_non_zero(wire.interval_ms)),
     ])
 }
 
 fn consul_source_value(wire: &v1::ConsulSource) -> Value {
     map_value([
-        ("service", non_empty(&wire.service)),
-        ("url", non_empty(&wire.url)),
-        ("datacenter", non_empty(&wire.datacenter)),
+        ("service", string_if_non_empty(&wire.service)),
+        ("url", string_if_non_empty(&wire.url)),
+        ("datacenter", string_if_non_empty(&wire.datacenter)),
         ("tags", Some(string_list(&wire.tags))),
-        ("token_file", non_empty(&wire.token_file)),
+        ("token_file", string_if_non_empty(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", non_empty(&wire.ca_file)),
-        ("cert_file", non_empty(&wire.cert_file)),
-        ("key_file", non_empty(&wire.key_file)),
+        ("ca_file", string_if_non_empty(&wire.ca_file)),
+        ("cert_file", string_if_non_empty(&wire.cert_file)),
+        ("key_file", string_if_non_empty(&wire.key_file)),
     ])
 }
 
 pub(super) fn etcd_source_value(wire: &v1::EtcdSource) -> Value {
     map_value([
-        ("prefix", non_empty(&wire.prefix)),
+        ("prefix", string_if_non_empty(&wire.prefix)),
         ("endpoints", (!wire.endpoints.is_empty()).then(|| string_list(&wire.endpoints))),
-        ("user", non_empty(&wire.user)),
-        ("password_file", non_empty(&wire.password_file)),
+        ("user", string_if_non_empty(&wire.user)),
+        ("password_file", string_if_non_empty(&wire.password_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", non_empty(&wire.ca_file)),
-        ("cert_file", non_empty(&wire.cert_file)),
-        ("key_file", non_empty(&wire.key_file)),
+        ("ca_file", string_if_non_empty(&wire.ca_file)),
+        ("cert_file", string_if_non_empty(&wire.cert_file)),
+        ("key_file", string_if_non_empty(&wire.key_file)),
     ])
 }
 
 fn kubernetes_source_value(wire: &v1::KubernetesSource) -> Value {
     map_value([
-        ("service", non_empty(&wire.service)),
-        ("namespace", non_empty(&wire.namespace)),
-        ("port", non_empty(&wire.port)),
-        ("url", non_empty(&wire.url)),
-        ("token_file", non_empty(&wire.token_file)),
+        ("service", string_if_non_empty(&wire.service)),
+        ("namespace", string_if_non_empty(&wire.namespace)),
+        ("port", string_if_non_empty(&wire.port)),
+        ("url", string_if_non_empty(&wire.url)),
+        ("token_file", string_if_non_empty(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", non_empty(&wire.ca_file)),
-        ("cert_file", non_empty(&wire.cert_file)),
-        ("key_file", non_empty(&wire.key_file)),
+        ("ca_file", string_if_non_empty(&wire.ca_file)),
+        ("cert_file", string_if_non_empty(&wire.cert_file)),
+        ("key_file", string_if_non_empty(&wire.key_file)),
     ])
 }
 
 fn nacos_source_value(wire: &v1::NacosSource) -> Value {
     map_value([
-        ("service", non_empty(&wire.service)),
-        ("url", non_empty(&wire.url)),
-        ("group", non_empty(&wire.group)),
-        ("namespace", non_empty(&wire.namespace)),
+        ("service", string_if_non_empty(&wire.service)),
+        ("url", string_if_non_empty(&wire.url)),
+        ("group", string_if_non_empty(&wire.group)),
+        ("namespace", string_if_non_empty(&wire.namespace)),
         ("clusters", Some(string_list(&wire.clusters))),
-        ("user", non_empty(&wire.user)),
-        ("password_file", non_empty(&wire.password_file)),
+        ("user", string_if_non_empty(&wire.user)),
+        ("password_file", string_if_non_empty(&wire.password_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", non_empty(&wire.ca_file)),
-        ("cert_file", non_empty(&wire.cert_file)),
-        ("key_file", non_empty(&wire.key_file)),
-        ("interval", non_zero_duration(wire.interval_ms)),
+        ("ca_file", string_if_non_empty(&wire.ca_file)),
+        ("cert_file", string_if_non_empty(&wire.cert_file)),
+        ("key_file", string_if_non_empty(&wire.key_file)),
+        ("interval", duration_if_non_zero(wire.interval_ms)),
     ])
 }
 
 fn dns_source_value(wire: &v1::DnsSource) -> Value {
     map_value([
-        ("name", non_empty(&wire.name)),
+        ("name", string_if_non_empty(&wire.name)),
         ("record", enum_keyword(wire.record, "DNS_RECORD_", v1::DnsRecord::as_str_name)),
-        ("port", non_zero(wire.port)),
+        ("port", number_if_non_zero(wire.port)),
         ("weight", wire.weight.map(Value::from)),
         ("servers", Some(string_list(&wire.servers))),
-        ("interval", non_zero_duration(wire.interval_ms)),
+        ("interval", duration_if_non_zero(wire.interval_ms)),
     ])
 }
 

@@ -19,15 +19,15 @@ pub(super) fn string_list(items: &[String]) -> Value {
     list_value(items, |text| text.as_str().into())
 }
 
-pub(super) fn non_empty(text: &str) -> Option<Value> {
+pub(super) fn string_if_non_empty(text: &str) -> Option<Value> {
     (!text.is_empty()).then(|| text.into())
 }
 
-pub(super) fn non_zero(number: u32) -> Option<Value> {
+pub(super) fn number_if_non_zero(number: u32) -> Option<Value> {
     (number != 0).then(|| number.into())
 }
 
-pub(super) fn non_zero_duration(millis: u64) -> Option<Value> {
+pub(super) fn duration_if_non_zero(millis: u64) -> Option<Value> {
     (millis != 0).then(|| text::duration(Duration::from_millis(millis)).into())
 }
 

@@ -9,18 +9,19 @@ use lvsmesh_core::model::{
 };
 
 use super::field_values::{
-    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, to_millis,
+    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
+    string_if_non_empty, to_millis,
 };
 use super::{notifications, service_registration};
 use crate::v1;
 
 pub(super) fn to_value(wire: &v1::Fleet) -> Value {
     map_value([
-        ("name", non_empty(&wire.name)),
+        ("name", string_if_non_empty(&wire.name)),
         ("no_quorum", enum_keyword(wire.no_quorum, "NO_QUORUM_", v1::NoQuorum::as_str_name)),
         ("failback", enum_keyword(wire.failback, "FAILBACK_", v1::Failback::as_str_name)),
         ("ipvs", wire.ipvs.as_ref().map(ipvs_value)),
-        ("failback_delay", non_zero_duration(wire.failback_delay_ms)),
+        ("failback_delay", duration_if_non_zero(wire.failback_delay_ms)),
         ("notifications", wire.notifications.as_ref().map(notifications::to_value)),
         ("publish", Some(list_value(&wire.publish, service_registration::to_value))),
     ])
@@ -29,24 +30,24 @@ pub(super) fn to_value(wire: &v1::Fleet) -> Value {
 fn ipvs_value(wire: &v1::Ipvs) -> Value {
     let timeouts = |timeouts: &v1::IpvsTimeouts| {
         map_value([
-            ("tcp", non_zero_duration(timeouts.tcp_ms)),
-            ("tcp_fin", non_zero_duration(timeouts.tcp_fin_ms)),
-            ("udp", non_zero_duration(timeouts.udp_ms)),
+            ("tcp", duration_if_non_zero(timeouts.tcp_ms)),
+            ("tcp_fin", duration_if_non_zero(timeouts.tcp_fin_ms)),
+            ("udp", duration_if_non_zero(timeouts.udp_ms)),
         ])
     };
     let sync = |sync: &v1::IpvsSync| {
         map_value([
-            ("interface", non_empty(&sync.interface)),
-            ("id", non_zero(sync.id)),
-            ("group", non_empty(&sync.group)),
-            ("port", non_zero(sync.port)),
-            ("ttl", non_zero(sync.ttl)),
-            ("maxlen", non_zero(sync.maxlen)),
+            ("interface", string_if_non_empty(&sync.interface)),
+            ("id", number_if_non_zero(sync.id)),
+            ("group", string_if_non_empty(&sync.group)),
+            ("port", number_if_non_zero(sync.port)),
+            ("ttl", number_if_non_zero(sync.ttl)),
+            ("maxlen", number_if_non_zero(sync.maxlen)),
         ])
     };
     let sysctl_value = |sysctl: &v1::IpvsSysctl| {
         map_value([
-            ("name", non_empty(&sysctl.name)),
+            ("name", string_if_non_empty(&sysctl.name)),
             ("value", Some(Value::Integer(sysctl.value.into()))),
         ])
     };

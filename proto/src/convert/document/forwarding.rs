@@ -3,13 +3,13 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Encapsulation, Forwarding, TunnelChecksum};
 
-use super::field_values::{enum_keyword, map_value, non_zero};
+use super::field_values::{enum_keyword, map_value, number_if_non_zero};
 use crate::v1;
 
 pub(super) fn tunnel_value(wire: &v1::Tunnel) -> Value {
     map_value([
         ("kind", enum_keyword(wire.kind, "TUNNEL_KIND_", v1::TunnelKind::as_str_name)),
-        ("port", non_zero(wire.port)),
+        ("port", number_if_non_zero(wire.port)),
         (
             "checksum",
             enum_keyword(wire.checksum, "TUNNEL_CHECKSUM_", v1::TunnelChecksum::as_str_name),
@@ -17,7 +17,7 @@ pub(super) fn tunnel_value(wire: &v1::Tunnel) -> Value {
     ])
 }
 
-pub(super) fn encode_method(forwarding: Forwarding) -> v1::Forwarding {
+pub(super) fn encode_forwarding_method(forwarding: Forwarding) -> v1::Forwarding {
     match forwarding {
         Forwarding::Dr => v1::Forwarding::Dr,
         Forwarding::Nat => v1::Forwarding::Nat,

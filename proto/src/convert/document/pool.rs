@@ -4,7 +4,8 @@ use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{NewServers, OnFailure, Pool, PoolSource, RealServer};
 
 use super::field_values::{
-    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, to_millis,
+    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
+    string_if_non_empty, to_millis,
 };
 use super::{check, discovery, forwarding};
 use crate::v1;
@@ -13,23 +14,23 @@ pub(super) fn to_value(wire: &v1::Pool) -> Value {
     // Protobuf cannot distinguish an empty list from an absent one.
     let has_static_list = wire.discovery.is_none() || !wire.real_servers.is_empty();
     map_value([
-        ("name", non_empty(&wire.name)),
+        ("name", string_if_non_empty(&wire.name)),
         (
             "real_servers",
             has_static_list.then(|| list_value(&wire.real_servers, real_server_value)),
         ),
         ("discovery", wire.discovery.as_ref().map(discovery::to_value)),
         ("check", checks_value(wire)),
-        ("min_healthy", non_zero(wire.min_healthy)),
-        ("sorry", non_empty(&wire.sorry)),
-        ("quorum", non_zero(wire.quorum)),
-        ("hysteresis", non_zero(wire.hysteresis)),
+        ("min_healthy", number_if_non_zero(wire.min_healthy)),
+        ("sorry", string_if_non_empty(&wire.sorry)),
+        ("quorum", number_if_non_zero(wire.quorum)),
+        ("hysteresis", number_if_non_zero(wire.hysteresis)),
         ("on_failure", enum_keyword(wire.on_failure, "ON_FAILURE_", v1::OnFailure::as_str_name)),
         (
             "new_servers",
             enum_keyword(wire.new_servers, "NEW_SERVERS_", v1::NewServers::as_str_name),
         ),
-        ("slow_start", non_zero_duration(wire.slow_start_ms)),
+        ("slow_start", duration_if_non_zero(wire.slow_start_ms)),
     ])
 }
 
@@ -44,11 +45,11 @@ fn checks_value(wire: &v1::Pool) -> Option<Value> {
 
 fn real_server_value(wire: &v1::RealServer) -> Value {
     map_value([
-        ("address", non_empty(&wire.address)),
+        ("address", string_if_non_empty(&wire.address)),
         ("port", wire.port.map(Value::from)),
         ("weight", wire.weight.map(Value::from)),
-        ("upper_threshold", non_zero(wire.upper_threshold)),
-        ("lower_threshold", non_zero(wire.lower_threshold)),
+        ("upper_threshold", number_if_non_zero(wire.upper_threshold)),
+        ("lower_threshold", number_if_non_zero(wire.lower_threshold)),
         ("forwarding", enum_keyword(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
         ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel_value)),
     ])
@@ -97,7 +98,7 @@ impl From<&RealServer> for v1::RealServer {
             lower_threshold: server.lower_threshold,
             forwarding: server
                 .forwarding
-                .map_or(v1::Forwarding::Unspecified, forwarding::encode_method)
+                .map_or(v1::Forwarding::Unspecified, forwarding::encode_forwarding_method)
                 .into(),
             tunnel: server.forwarding.and_then(forwarding::encode_tunnel),
         }

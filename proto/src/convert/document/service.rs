@@ -6,8 +6,8 @@ use lvsmesh_core::model::{
 };
 
 use super::field_values::{
-    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, string_list,
-    to_millis,
+    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
+    string_if_non_empty, string_list, to_millis,
 };
 use super::forwarding;
 use crate::v1;
@@ -20,12 +20,12 @@ pub(super) fn to_value(wire: &v1::Service) -> Value {
     let non_empty_list = |list: Value| (list != Value::List(Vec::new())).then_some(list);
     let engine = v1::PersistenceEngine::as_str_name;
     map_value([
-        ("name", non_empty(&wire.name)),
-        ("vip", non_empty(&wire.vip)),
+        ("name", string_if_non_empty(&wire.name)),
+        ("vip", string_if_non_empty(&wire.vip)),
         ("addresses", non_empty_list(string_list(&wire.addresses))),
         ("port", wire.port.map(Value::from)),
         ("protocol", enum_keyword(wire.protocol, "PROTOCOL_", v1::Protocol::as_str_name)),
-        ("fwmark", non_zero(wire.fwmark)),
+        ("fwmark", number_if_non_zero(wire.fwmark)),
         ("ports", non_empty_list(string_list(&wire.ports))),
         ("scheduler", enum_keyword(wire.scheduler, "SCHEDULER_", v1::Scheduler::as_str_name)),
         ("flags", non_empty_list(list_value(&wire.flags, flag_value))),
@@ -34,15 +34,15 @@ pub(super) fn to_value(wire: &v1::Service) -> Value {
         ("one_packet", wire.one_packet.then_some(Value::Bool(true))),
         ("forwarding", enum_keyword(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
         ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel_value)),
-        ("gateway", non_empty(&wire.gateway)),
-        ("persistence", non_zero_duration(wire.persistence_ms)),
-        ("persistence_netmask", non_empty(&wire.persistence_netmask)),
-        ("persistence_prefix", non_zero(wire.persistence_prefix)),
+        ("gateway", string_if_non_empty(&wire.gateway)),
+        ("persistence", duration_if_non_zero(wire.persistence_ms)),
+        ("persistence_netmask", string_if_non_empty(&wire.persistence_netmask)),
+        ("persistence_prefix", number_if_non_zero(wire.persistence_prefix)),
         (
             "persistence_engine",
             enum_keyword(wire.persistence_engine, "PERSISTENCE_ENGINE_", engine),
         ),
-        ("pool", non_empty(&wire.pool)),
+        ("pool", string_if_non_empty(&wire.pool)),
     ])
 }
 
@@ -78,7 +78,7 @@ impl From<&Service> for v1::Service {
             one_packet: service.one_packet,
             probe: (!service.probe).then_some(false),
             passive_check: (!service.passive_check).then_some(false),
-            forwarding: forwarding::encode_method(service.forwarding).into(),
+            forwarding: forwarding::encode_forwarding_method(service.forwarding).into(),
             tunnel: forwarding::encode_tunnel(service.forwarding),
             gateway: service.gateway.clone().unwrap_or_default(),
             persistence_ms: to_millis(persistence.timeout),

@@ -4,27 +4,29 @@ use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Publication, Registry};
 
 use super::discovery::etcd_source_value;
-use super::field_values::{map_value, non_empty, non_zero_duration, string_list, to_millis};
+use super::field_values::{
+    duration_if_non_zero, map_value, string_if_non_empty, string_list, to_millis,
+};
 use crate::v1;
 
 pub(super) fn to_value(wire: &v1::Publication) -> Value {
     use v1::publication::Registry;
     let consul = |agent: &v1::ConsulAgent| {
         map_value([
-            ("url", non_empty(&agent.url)),
+            ("url", string_if_non_empty(&agent.url)),
             ("tags", Some(string_list(&agent.tags))),
-            ("token_file", non_empty(&agent.token_file)),
+            ("token_file", string_if_non_empty(&agent.token_file)),
             ("verify", agent.verify.map(Value::Bool)),
-            ("ca_file", non_empty(&agent.ca_file)),
-            ("cert_file", non_empty(&agent.cert_file)),
-            ("key_file", non_empty(&agent.key_file)),
+            ("ca_file", string_if_non_empty(&agent.ca_file)),
+            ("cert_file", string_if_non_empty(&agent.cert_file)),
+            ("key_file", string_if_non_empty(&agent.key_file)),
         ])
     };
     let dns = |zone: &v1::DnsZone| {
         map_value([
-            ("zone", non_empty(&zone.zone)),
-            ("server", non_empty(&zone.server)),
-            ("key_file", non_empty(&zone.key_file)),
+            ("zone", string_if_non_empty(&zone.zone)),
+            ("server", string_if_non_empty(&zone.server)),
+            ("key_file", string_if_non_empty(&zone.key_file)),
         ])
     };
     let registry = match &wire.registry {
@@ -36,7 +38,7 @@ pub(super) fn to_value(wire: &v1::Publication) -> Value {
     map_value([
         registry,
         ("services", Some(string_list(&wire.services))),
-        ("ttl", non_zero_duration(wire.ttl_ms)),
+        ("ttl", duration_if_non_zero(wire.ttl_ms)),
     ])
 }
 

@@ -13,7 +13,7 @@ proptest! {
     fn document_round_trips_through_protobuf(document in arbitrary::document()) {
         let bytes = v1::Document::from(&document).encode_to_vec();
         let wire = v1::Document::decode(&*bytes).unwrap();
-        prop_assert_eq!(decode_committed(&wire), Ok(document.clone()));
+        prop_assert_eq!(decode_committed_document(&wire), Ok(document.clone()));
         prop_assert_eq!(Document::try_from(wire), Ok(document));
     }
 }

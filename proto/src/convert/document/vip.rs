@@ -9,17 +9,17 @@ use lvsmesh_core::model::{
 };
 
 use super::field_values::{
-    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, string_list,
-    to_millis,
+    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
+    string_if_non_empty, string_list, to_millis,
 };
 use crate::v1;
 
 pub(super) fn to_value(wire: &v1::Vip) -> Value {
     map_value([
-        ("name", non_empty(&wire.name)),
+        ("name", string_if_non_empty(&wire.name)),
         ("addresses", Some(string_list(&wire.addresses))),
         ("excluded", (!wire.excluded.is_empty()).then(|| string_list(&wire.excluded))),
-        ("interface", non_empty(&wire.interface)),
+        ("interface", string_if_non_empty(&wire.interface)),
         ("attach", enum_keyword(wire.attach, "ATTACH_", v1::Attach::as_str_name)),
         ("preference", (!wire.preference.is_empty()).then(|| string_list(&wire.preference))),
         ("garp", wire.garp.as_ref().map(garp_value)),
@@ -60,28 +60,28 @@ impl From<&Routed> for v1::Routed {
 
 fn route_value(wire: &v1::VipRoute) -> Value {
     map_value([
-        ("to", non_empty(&wire.to)),
-        ("via", non_empty(&wire.via)),
-        ("interface", non_empty(&wire.interface)),
-        ("source", non_empty(&wire.source)),
-        ("metric", non_zero(wire.metric)),
-        ("table", non_zero(wire.table)),
+        ("to", string_if_non_empty(&wire.to)),
+        ("via", string_if_non_empty(&wire.via)),
+        ("interface", string_if_non_empty(&wire.interface)),
+        ("source", string_if_non_empty(&wire.source)),
+        ("metric", number_if_non_zero(wire.metric)),
+        ("table", number_if_non_zero(wire.table)),
         ("blackhole", wire.blackhole.then_some(Value::Bool(true))),
     ])
 }
 
 fn rule_value(wire: &v1::VipRule) -> Value {
     map_value([
-        ("priority", non_zero(wire.priority)),
-        ("from", non_empty(&wire.from)),
-        ("to", non_empty(&wire.to)),
-        ("fwmark", non_zero(wire.fwmark)),
-        ("interface", non_empty(&wire.interface)),
-        ("table", non_zero(wire.table)),
+        ("priority", number_if_non_zero(wire.priority)),
+        ("from", string_if_non_empty(&wire.from)),
+        ("to", string_if_non_empty(&wire.to)),
+        ("fwmark", number_if_non_zero(wire.fwmark)),
+        ("interface", string_if_non_empty(&wire.interface)),
+        ("table", number_if_non_zero(wire.table)),
     ])
 }
 
-fn or_empty(value: Option<impl ToString>) -> String {
+fn to_string_or_empty(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
@@ -89,9 +89,9 @@ impl From<&VipRoute> for v1::VipRoute {
     fn from(route: &VipRoute) -> Self {
         Self {
             to: route.to.to_string(),
-            via: or_empty(route.via),
-            interface: or_empty(route.interface.as_ref()),
-            source: or_empty(route.source),
+            via: to_string_or_empty(route.via),
+            interface: to_string_or_empty(route.interface.as_ref()),
+            source: to_string_or_empty(route.source),
             metric: route.metric,
             table: route.table,
             blackhole: route.blackhole,
@@ -104,9 +104,9 @@ impl From<&VipRule> for v1::VipRule {
         Self {
             priority: rule.priority,
             from: rule.from.to_string(),
-            to: or_empty(rule.to),
+            to: to_string_or_empty(rule.to),
             fwmark: rule.fwmark.unwrap_or_default(),
-            interface: or_empty(rule.interface.as_ref()),
+            interface: to_string_or_empty(rule.interface.as_ref()),
             table: rule.table,
         }
     }
@@ -115,19 +115,19 @@ impl From<&VipRule> for v1::VipRule {
 fn garp_value(wire: &v1::Garp) -> Value {
     let refresh = |millis| text::duration(Duration::from_millis(millis)).into();
     map_value([
-        ("repeat", non_zero(wire.repeat)),
+        ("repeat", number_if_non_zero(wire.repeat)),
         ("refresh", wire.refresh_ms.map(refresh)),
-        ("interval", non_zero_duration(wire.interval_ms)),
+        ("interval", duration_if_non_zero(wire.interval_ms)),
     ])
 }
 
 fn vrrp_value(wire: &v1::Vrrp) -> Value {
     let auth = |auth: &v1::Auth| map_value([("pass", Some(auth.pass.as_str().into()))]);
     map_value([
-        ("vrid", non_zero(wire.vrid)),
-        ("version", non_zero(wire.version)),
-        ("advert_interval", non_zero_duration(wire.advert_interval_ms)),
-        ("priority", non_zero(wire.priority)),
+        ("vrid", number_if_non_zero(wire.vrid)),
+        ("version", number_if_non_zero(wire.version)),
+        ("advert_interval", duration_if_non_zero(wire.advert_interval_ms)),
+        ("priority", number_if_non_zero(wire.priority)),
         ("auth", wire.auth.as_ref().map(auth)),
         ("checksum", enum_keyword(wire.checksum, "CHECKSUM_", v1::Checksum::as_str_name)),
         ("coexist", enum_keyword(wire.coexist, "COEXIST_", v1::Coexist::as_str_name)),

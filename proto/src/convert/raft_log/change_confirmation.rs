@@ -17,7 +17,9 @@ impl From<&TentativeChange> for internal::Tried {
     }
 }
 
-pub(super) fn decode_try(wire: internal::Tried) -> Result<TentativeChange, DecodeError> {
+pub(super) fn decode_tentative_change(
+    wire: internal::Tried,
+) -> Result<TentativeChange, DecodeError> {
     let amend = wire.amend.ok_or(DecodeError::Missing { field: "tried.amend" })?;
     Ok(TentativeChange {
         amend: document_delta::decode_amend(amend)?,
@@ -26,7 +28,10 @@ pub(super) fn decode_try(wire: internal::Tried) -> Result<TentativeChange, Decod
     })
 }
 
-pub(super) fn encode_fate(revision: u64, fate: &ConfirmationUpdate) -> internal::TrialFate {
+pub(super) fn encode_confirmation_update(
+    revision: u64,
+    fate: &ConfirmationUpdate,
+) -> internal::TrialFate {
     use internal::trial_fate::Fate as Wire;
     let fate = match fate.clone() {
         ConfirmationUpdate::Left(left_ms) => Wire::Left(left_ms),
@@ -38,7 +43,9 @@ pub(super) fn encode_fate(revision: u64, fate: &ConfirmationUpdate) -> internal:
     internal::TrialFate { revision, fate: Some(fate) }
 }
 
-pub(super) fn decode_fate(wire: internal::TrialFate) -> Result<Command, DecodeError> {
+pub(super) fn decode_confirmation_update(
+    wire: internal::TrialFate,
+) -> Result<Command, DecodeError> {
     use internal::trial_fate::Fate as Wire;
     let fate = match wire.fate.ok_or(DecodeError::Missing { field: "trial.fate" })? {
         Wire::Left(left_ms) => ConfirmationUpdate::Left(left_ms),
@@ -51,7 +58,7 @@ pub(super) fn decode_fate(wire: internal::TrialFate) -> Result<Command, DecodeEr
 }
 
 /// Encodes a change that awaits confirmation for a snapshot. `document` is the snapshot's current document.
-pub(super) fn encode_pending(trial: &PendingChange, document: &Document) -> internal::Trial {
+pub(super) fn encode_pending_change(trial: &PendingChange, document: &Document) -> internal::Trial {
     let PendingChange { author, back_to, before, within_ms, left_ms, index, unix_ms, well } = trial;
     internal::Trial {
         author: author.clone(),
@@ -65,7 +72,7 @@ pub(super) fn encode_pending(trial: &PendingChange, document: &Document) -> inte
     }
 }
 
-pub(super) fn decode_pending(
+pub(super) fn decode_pending_change(
     wire: internal::Trial,
     document: &Document,
 ) -> Result<PendingChange, DecodeError> {

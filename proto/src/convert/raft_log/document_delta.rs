@@ -43,7 +43,7 @@ pub(super) fn decode_delta(wire: internal::Amendment) -> Result<DocumentDelta, D
         })
     };
     Ok(DocumentDelta {
-        new: document::decode_committed(&new)?,
+        new: document::decode_committed_document(&new)?,
         vips: decode_runs(wire.vips)?,
         pools: decode_runs(wire.pools)?,
         services: decode_runs(wire.services)?,

@@ -6,7 +6,7 @@ use lvsmesh_core::version::Feature;
 use prost::Message as _;
 
 use super::common_types::{EXPECTED_FLEET_ID, decode_all, parse_field};
-use super::error::{DecodeError, check_level, encode_level};
+use super::error::{DecodeError, check_feature_level, encode_feature_level};
 use super::{change_confirmation, document_delta, drain, operators, overrides};
 use crate::convert::document;
 use crate::internal::v1 as internal;
@@ -41,11 +41,11 @@ pub fn encode_entry_at(
     request: u64,
 ) -> Vec<u8> {
     let traceparent = traceparent.to_owned();
-    internal::LogEntry { traceparent, proposer, request, ..to_message(unix_ms, command) }
+    internal::LogEntry { traceparent, proposer, request, ..to_log_entry_message(unix_ms, command) }
         .encode_to_vec()
 }
 
-fn to_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
+fn to_log_entry_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
     let (act, inner) = if let Command::Asked { act, command } = command {
         (Some(act), command.as_deref())
     } else {
@@ -53,7 +53,7 @@ fn to_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
     };
     internal::LogEntry {
         unix_ms,
-        level: encode_level(command.level()),
+        level: encode_feature_level(command.level()),
         vacates: matches!(inner, Some(Command::Remove { vacates: true, .. })),
         act: act.map(|act| operators::encode_audit_record(act, 0)),
         command: inner.and_then(encode_command),
@@ -61,7 +61,7 @@ fn to_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
     }
 }
 
-/// Returns `None` if the entry needs no command.
+/// Returns `None` for an audit record that wraps no command.
 fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
     use internal::log_entry::Command as Wire;
     Some(match command {
@@ -69,7 +69,7 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Amend(amend) => Wire::Amend(amend.into()),
         Command::Try(change) => Wire::Tried(change.into()),
         Command::Trial { revision, fate } => {
-            Wire::Trial(change_confirmation::encode_fate(*revision, fate))
+            Wire::Trial(change_confirmation::encode_confirmation_update(*revision, fate))
         }
         Command::Admit(candidate) => Wire::Admit(candidate.into()),
         Command::Remove { name, .. } => Wire::Remove(name.clone()),
@@ -131,7 +131,7 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
             let change = |it: &LocalChange| internal::merge::Change {
                 number: it.number,
                 base: it.base,
-                entry: Some(to_message(it.unix_ms, &it.command)),
+                entry: Some(to_log_entry_message(it.unix_ms, &it.command)),
             };
             Wire::Merge(internal::Merge {
                 journal: *journal,
@@ -149,17 +149,17 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
 ///
 /// Fails if this version cannot decode the entry. Skipping the entry would make the nodes diverge.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
-    from_message(internal::LogEntry::decode(bytes)?)
+    from_log_entry_message(internal::LogEntry::decode(bytes)?)
 }
 
 fn decode_local_change(wire: internal::merge::Change) -> Result<LocalChange, DecodeError> {
     let entry = wire.entry.ok_or(DecodeError::Missing { field: "merge.entry" })?;
-    let Entry { command, unix_ms, .. } = from_message(entry)?;
+    let Entry { command, unix_ms, .. } = from_log_entry_message(entry)?;
     Ok(LocalChange { number: wire.number, base: wire.base, unix_ms, command })
 }
 
-fn from_message(entry: internal::LogEntry) -> Result<Entry, DecodeError> {
-    check_level(entry.level)?;
+fn from_log_entry_message(entry: internal::LogEntry) -> Result<Entry, DecodeError> {
+    check_feature_level(entry.level)?;
     let command = entry.command.map(|wire| decode_command(wire, entry.vacates)).transpose()?;
     let command = match (entry.act, command) {
         (Some(act), command) => {
@@ -180,8 +180,8 @@ fn decode_command(
     Ok(match wire {
         Wire::Apply(wire) => Command::Apply(decode_apply(wire)?),
         Wire::Amend(wire) => Command::Amend(document_delta::decode_amend(wire)?),
-        Wire::Tried(wire) => Command::Try(change_confirmation::decode_try(wire)?),
-        Wire::Trial(wire) => change_confirmation::decode_fate(wire)?,
+        Wire::Tried(wire) => Command::Try(change_confirmation::decode_tentative_change(wire)?),
+        Wire::Trial(wire) => change_confirmation::decode_confirmation_update(wire)?,
         Wire::Admit(wire) => Command::Admit((&wire).try_into()?),
         Wire::Remove(name) => Command::Remove { name, vacates },
         Wire::Ready(wire) => Command::Ready(wire.into()),
@@ -237,7 +237,9 @@ fn decode_command(
             let (field, value) = ("entry.finalize", level.to_string());
             return Err(DecodeError::Field { field, value, expected: "a level above 3" });
         }
-        Wire::Finalize(level) => check_level(level).map(|()| Command::Finalize { level })?,
+        Wire::Finalize(level) => {
+            check_feature_level(level).map(|()| Command::Finalize { level })?
+        }
         Wire::FleetId(id) => {
             Command::SetFleetId(parse_field("entry.fleet_id", &id, EXPECTED_FLEET_ID)?)
         }
@@ -276,7 +278,7 @@ impl From<&Apply> for internal::Apply {
 fn decode_apply(wire: internal::Apply) -> Result<Apply, DecodeError> {
     let document = wire.document.ok_or(DecodeError::Missing { field: "apply.document" })?;
     Ok(Apply {
-        document: document::decode_committed(&document)?,
+        document: document::decode_committed_document(&document)?,
         expected_revision: wire.expected_revision,
         author: wire.author,
         message: wire.message,

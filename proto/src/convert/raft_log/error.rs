@@ -36,12 +36,12 @@ pub enum DecodeError {
 }
 
 /// Encodes the oldest feature level as 0, so that the bytes match those that older versions write.
-pub(super) fn encode_level(level: u32) -> u32 {
+pub(super) fn encode_feature_level(level: u32) -> u32 {
     if level > OLDEST { level } else { 0 }
 }
 
 /// Rejects data of a newer feature level. Protobuf would skip its unknown fields, and this node would diverge from the
 /// nodes that decode them.
-pub(super) fn check_level(needed: u32) -> Result<(), DecodeError> {
+pub(super) fn check_feature_level(needed: u32) -> Result<(), DecodeError> {
     if needed > LEVEL { Err(DecodeError::TooNew { needed }) } else { Ok(()) }
 }

@@ -9,7 +9,7 @@ use crate::internal::v1::fact::Fact as Wire;
 use crate::internal::v1::partner::Partner as WirePartner;
 use crate::{internal::v1 as internal, v1};
 
-/// Includes the human-readable `text`.
+/// Converts an event for the public API, including its human-readable `text`.
 impl From<&Event> for v1::Event {
     fn from(event: &Event) -> Self {
         Self { text: event.to_string(), ..encode_without_text(event) }

@@ -20,7 +20,7 @@ const HISTORY_TAG: u32 = 4;
 const DOCUMENT_TAG: u32 = 2;
 const POOLS_TAG: u32 = 3;
 
-pub(crate) fn encode_excerpt(state: &State) -> Vec<u8> {
+pub(crate) fn encode_legacy_snapshot(state: &State) -> Vec<u8> {
     let mut snapshot = internal::Snapshot {
         applied: state.applied(),
         fleet: state.fleet().to_owned(),
@@ -36,7 +36,7 @@ pub(crate) fn encode_excerpt(state: &State) -> Vec<u8> {
     let pools = std::mem::take(&mut wire.pools);
     let mut document = wire.encode_to_vec();
     for wire in pools {
-        bytes::encode(POOLS_TAG, &encode_pool(wire), &mut document);
+        bytes::encode(POOLS_TAG, &encode_legacy_pool(wire), &mut document);
     }
     let summary = Some(summary.into());
     let mut revision = internal::StoredRevision { summary, ..Default::default() }.encode_to_vec();
@@ -45,7 +45,7 @@ pub(crate) fn encode_excerpt(state: &State) -> Vec<u8> {
     snapshot
 }
 
-fn encode_pool(mut pool: v1::Pool) -> Vec<u8> {
+fn encode_legacy_pool(mut pool: v1::Pool) -> Vec<u8> {
     // Level 3 reads `check` and `more_checks` as one list.
     if let Some(check) = pool.check.take_if(|check| check.kind() != v1::CheckKind::Tcp) {
         pool.more_checks.insert(0, check);

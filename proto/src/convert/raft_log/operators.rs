@@ -59,8 +59,8 @@ impl TryFrom<internal::Operator> for Operator {
     }
 }
 
-/// Encodes an audit record. `revision` is the revision that was current at the time in a snapshot, and 0 in a log
-/// entry.
+/// Encodes an audit record. In a snapshot, `revision` is the revision that was current when the action ran. In a log
+/// entry, it is 0.
 pub(super) fn encode_audit_record(act: &AuditRecord, revision: u64) -> internal::Act {
     let AuditRecord { author, from, unix_ms, what, request: request_id } = act.clone();
     internal::Act { author, from, unix_ms, what, revision, request_id }

@@ -12,7 +12,7 @@ use lvsmesh_core::version::{Feature, OLDEST};
 use prost::Message as _;
 
 use super::common_types::{EXPECTED_ADDRESS, EXPECTED_FLEET_ID, decode_all, parse_field};
-use super::error::{DecodeError, check_level, encode_level};
+use super::error::{DecodeError, check_feature_level, encode_feature_level};
 use super::{
     change_confirmation, document_delta, drain, events, key_rotation, operators, overrides,
     recent_changes, route_reports, tokens,
@@ -30,9 +30,9 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
     encode_parts(state.parts())
 }
 
-/// Encodes as much of the state as a client of feature level `client_level` can decode. If any revision has a newer
-/// key, the history is reduced to the current revision, without such keys.
-pub(crate) fn encode_snapshot_at(client_level: u32, state: &State) -> Vec<u8> {
+/// Encodes as much of the state as a client of feature level `client_level` can decode. If any revision uses a newer
+/// document key, only the current revision is kept, without such keys.
+pub(crate) fn encode_snapshot_for_level(client_level: u32, state: &State) -> Vec<u8> {
     let events = state.events().clone().readable_at(client_level);
     let mut parts = Parts { version: client_level, events, ..state.parts() };
     let earlier = parts.history.earlier().map(|earlier| &earlier.document.new);
@@ -52,7 +52,7 @@ fn encode_parts(parts: Parts) -> Vec<u8> {
     } else {
         truncate_history(full_revisions(&parts.history), MAX_HISTORY_BYTES)
     };
-    let level = encode_level(parts.version.max(history_level));
+    let level = encode_feature_level(parts.version.max(history_level));
     internal::Snapshot { level, history, ..snapshot_without_history(parts) }.encode_to_vec()
 }
 
@@ -67,7 +67,7 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
     let trial = parts
         .trial
         .as_ref()
-        .map(|it| change_confirmation::encode_pending(it, parts.history.document()));
+        .map(|it| change_confirmation::encode_pending_change(it, parts.history.document()));
     internal::Snapshot {
         level: 0,
         applied: parts.applied,
@@ -185,13 +185,13 @@ struct DeltaFlag {
 /// Fails if this version cannot decode the snapshot, or if its parts are inconsistent.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let snapshot = internal::Snapshot::decode(bytes)?;
-    check_level(snapshot.level.max(snapshot.cluster_version))?;
+    check_feature_level(snapshot.level.max(snapshot.cluster_version))?;
     let has_deltas = snapshot.amended || snapshot.history.iter().any(|it| it.change.is_some());
     let implied_version = if has_deltas { Feature::Deltas.level() } else { OLDEST };
     let history = decode_history(snapshot.history)?;
     let trial = snapshot
         .trial
-        .map(|it| change_confirmation::decode_pending(it, history.document()))
+        .map(|it| change_confirmation::decode_pending_change(it, history.document()))
         .transpose()?;
     let parts = Parts {
         applied: snapshot.applied,
@@ -257,7 +257,7 @@ fn decode_history(mut stored: Vec<internal::StoredRevision>) -> Result<History, 
 
 fn decode_revision(stored: internal::StoredRevision) -> Result<Revision, DecodeError> {
     let document = stored.document.ok_or(DecodeError::Missing { field: "revision.document" })?;
-    let document = Arc::new(document::decode_committed(&document)?);
+    let document = Arc::new(document::decode_committed_document(&document)?);
     Ok(Revision { summary: decode_summary(stored.summary)?, document })
 }
 

@@ -148,7 +148,7 @@ fn arb_fact() -> impl Strategy<Value = Fact> {
     ]
 }
 
-fn arb_fate() -> impl Strategy<Value = ConfirmationUpdate> {
+fn arb_confirmation_update() -> impl Strategy<Value = ConfirmationUpdate> {
     prop_oneof![
         any::<u64>().prop_map(ConfirmationUpdate::Left),
         arb_text().prop_map(|author| ConfirmationUpdate::Confirmed { author }),
@@ -205,7 +205,8 @@ fn arb_command() -> impl Strategy<Value = Command> {
         (proptest::collection::vec(place.clone(), 0..3), option::of(arb_override))
             .prop_map(|(places, arb_override)| Command::Override { places, said: arb_override }),
         any::<u64>().prop_map(|unix_ms| Command::EndOverrides { unix_ms }),
-        (any::<u64>(), arb_fate()).prop_map(|(revision, fate)| Command::Trial { revision, fate }),
+        (any::<u64>(), arb_confirmation_update())
+            .prop_map(|(revision, fate)| Command::Trial { revision, fate }),
         (arbitrary::document(), arb_text(), any::<u64>()).prop_map(
             |(document, healthy_service, within_ms)| {
                 Command::Try(change_awaiting_confirmation(
@@ -434,7 +435,7 @@ proptest! {
     #[test]
     fn snapshot_round_trips(state in arb_state()) {
         // `snapshot save` of 0.2.0 rejects anything newer.
-        prop_assert_eq!(internal::Snapshot::decode(&*encode_snapshot_at(4, &state)).unwrap().level, 4);
+        prop_assert_eq!(internal::Snapshot::decode(&*encode_snapshot_for_level(4, &state)).unwrap().level, 4);
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)), Ok(state));
     }
 
@@ -509,7 +510,7 @@ fn snapshot_with_mismatched_revision_is_rejected() {
 
 /// Found by `fuzz/run 120 snapshot`.
 #[test]
-fn delta_history_implies_cluster_version_3() {
+fn snapshot_with_delta_history_decodes_to_at_least_cluster_version_3() {
     let mut state =
         State::from_parts(Parts { fleet: "blue".into(), next_id: 1, ..Parts::default() }).unwrap();
     for index in 1..=3 {

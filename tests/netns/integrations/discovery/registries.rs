@@ -146,31 +146,31 @@ impl Registry for Http {
 /// Consul's catalog, over HTTPS with a token.
 pub(super) struct ConsulSource {
     consul: Consul,
-    token: PathBuf,
+    token_file: PathBuf,
 }
 
 impl Registry for ConsulSource {
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "consul");
         let consul = Consul::start(&fleet.lab, fleet.client(), &certificate);
-        let token = consul.write_token_file(&fleet.lab.directory("secrets"));
-        Self { consul, token }
+        let token_file = consul.write_token_file(&fleet.lab.directory("secrets"));
+        Self { consul, token_file }
     }
 
     fn source(&self) -> String {
-        let (address, token) = (CLIENT.1, self.token.display());
+        let (address, token) = (CLIENT.1, self.token_file.display());
         format!(
             "consul: {{ service: web, tags: [live], url: 'https://{address}:8501', verify: false, token_file: {token} }}"
         )
     }
 
     fn publish(&mut self, servers: &[(&str, u32)]) {
-        self.consul.publish(servers);
+        self.consul.set_instances(servers);
     }
 
     /// Publishes only an instance that has a host name instead of an IP address.
     fn publish_invalid(&mut self) {
-        self.consul.publish(&[("web.lab.test:80", 3)]);
+        self.consul.set_instances(&[("web.lab.test:80", 3)]);
     }
 
     fn crash(&mut self) {
@@ -185,19 +185,19 @@ impl Registry for ConsulSource {
 /// An etcd prefix, over HTTPS with a password.
 pub(super) struct EtcdSource {
     etcd: Etcd,
-    password: PathBuf,
+    password_file: PathBuf,
 }
 
 impl Registry for EtcdSource {
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let etcd = Etcd::start(&fleet.lab, fleet.client(), &certificate);
-        let password = etcd.write_password_file(&fleet.lab.directory("secrets"));
-        Self { etcd, password }
+        let password_file = etcd.write_password_file(&fleet.lab.directory("secrets"));
+        Self { etcd, password_file }
     }
 
     fn source(&self) -> String {
-        let (address, password) = (CLIENT.1, self.password.display());
+        let (address, password) = (CLIENT.1, self.password_file.display());
         // One endpoint is dead, which the agent must tolerate.
         format!(
             "etcd: {{ prefix: /web/, endpoints: ['https://{address}:2377', 'https://{address}:2378'], verify: false, user: root, password_file: {password} }}"
@@ -235,19 +235,19 @@ impl Registry for EtcdSource {
 /// Kubernetes EndpointSlices, over HTTPS with a token and a private CA.
 pub(super) struct KubernetesSource {
     kubernetes: Kubernetes,
-    account: [PathBuf; 2],
+    token_and_ca_files: [PathBuf; 2],
 }
 
 impl Registry for KubernetesSource {
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let kubernetes = Kubernetes::start(&fleet.lab, fleet.client(), &certificate);
-        let account = kubernetes.write_credentials(&fleet.lab.directory("secrets"));
-        Self { kubernetes, account }
+        let token_and_ca_files = kubernetes.write_credentials(&fleet.lab.directory("secrets"));
+        Self { kubernetes, token_and_ca_files }
     }
 
     fn source(&self) -> String {
-        let [token, ca] = self.account.each_ref().map(|file| file.display());
+        let [token, ca] = self.token_and_ca_files.each_ref().map(|file| file.display());
         format!(
             "kubernetes: {{ service: web, port: http, url: 'https://{}:6443', token_file: {token}, ca_file: {ca} }}",
             CLIENT.1
@@ -275,29 +275,29 @@ impl Registry for KubernetesSource {
 /// Nacos, with a password.
 pub(super) struct NacosSource {
     nacos: Nacos,
-    password: PathBuf,
+    password_file: PathBuf,
 }
 
 impl Registry for NacosSource {
     fn start(fleet: &Fleet) -> Self {
-        let password = fleet.lab.directory("secrets").join("nacos");
-        replace_file(&password, Nacos::PASSWORD);
-        Self { nacos: Nacos::start(&fleet.lab, fleet.client()), password }
+        let password_file = fleet.lab.directory("secrets").join("nacos");
+        replace_file(&password_file, Nacos::PASSWORD);
+        Self { nacos: Nacos::start(&fleet.lab, fleet.client()), password_file }
     }
 
     fn source(&self) -> String {
-        let (address, password) = (CLIENT.1, self.password.display());
+        let (address, password) = (CLIENT.1, self.password_file.display());
         format!(
             "nacos: {{ service: web, group: shop, url: 'http://{address}:8848/nacos', user: lvs, password_file: {password}, interval: 500ms }}"
         )
     }
 
     fn publish(&mut self, servers: &[(&str, u32)]) {
-        self.nacos.publish(servers);
+        self.nacos.set_instances(servers);
     }
 
     fn publish_invalid(&mut self) {
-        self.nacos.publish(&[("web.lab.test:80", 3)]);
+        self.nacos.set_instances(&[("web.lab.test:80", 3)]);
     }
 
     fn crash(&mut self) {

@@ -44,7 +44,7 @@ fn resolve(node: &Node, port: u16, name: &str, service: &str) -> Vec<String> {
 /// Consul, over HTTPS with a token, queried through its DNS interface.
 pub(super) struct ConsulRegistry {
     consul: Consul,
-    token: PathBuf,
+    token_file: PathBuf,
     node: Node,
 }
 
@@ -55,12 +55,12 @@ impl Registry for ConsulRegistry {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "consul");
         let consul = Consul::start(&fleet.lab, fleet.client(), &certificate);
         consul.allow_anonymous_reads();
-        let token = consul.write_token_file(&fleet.lab.directory("secrets"));
-        Self { consul, token, node: fleet.client().clone() }
+        let token_file = consul.write_token_file(&fleet.lab.directory("secrets"));
+        Self { consul, token_file, node: fleet.client().clone() }
     }
 
     fn target(&self) -> String {
-        let (address, token) = (CLIENT.1, self.token.display());
+        let (address, token) = (CLIENT.1, self.token_file.display());
         format!("consul: {{ url: 'https://{address}:8501', verify: false, token_file: {token} }}")
     }
 
@@ -93,7 +93,7 @@ impl Registry for ConsulRegistry {
 /// A DNS zone whose server accepts signed updates.
 pub(super) struct DnsZone {
     server: NameServer,
-    key: PathBuf,
+    key_file: PathBuf,
     node: Node,
 }
 
@@ -103,16 +103,15 @@ impl DnsZone {
     pub(super) fn with_records(fleet: &Fleet, records: &str) -> Self {
         let keys = ["lab", SECRET];
         let server = NameServer::start_with_updates(&fleet.lab, fleet.client(), records, keys);
-        let key = fleet.lab.directory("secrets").join("dns-key");
-        std::fs::write(&key, format!("hmac-sha256:lab:{SECRET}\n"))
+        let key_file = fleet.lab.directory("secrets").join("dns-key");
+        std::fs::write(&key_file, format!("hmac-sha256:lab:{SECRET}\n"))
             .expect("the lab's directory is writable");
-        Self { server, key, node: fleet.client().clone() }
+        Self { server, key_file, node: fleet.client().clone() }
     }
 }
 
 impl ConsulRegistry {
-    /// The service's checks, as JSON.
-    pub(super) fn checks(&self, service: &str) -> String {
+    pub(super) fn health_checks_json(&self, service: &str) -> String {
         self.consul.get(&format!("/v1/health/checks/{service}"))
     }
 }
@@ -126,7 +125,7 @@ impl Registry for DnsZone {
     }
 
     fn target(&self) -> String {
-        let (address, key) = (CLIENT.1, self.key.display());
+        let (address, key) = (CLIENT.1, self.key_file.display());
         format!("dns: {{ zone: lab.test, server: {address}, key_file: {key} }}")
     }
 
@@ -154,7 +153,7 @@ impl Registry for DnsZone {
 /// etcd, over HTTPS with a password, queried with etcdctl.
 pub(super) struct EtcdRegistry {
     etcd: Etcd,
-    password: PathBuf,
+    password_file: PathBuf,
 }
 
 const FOREIGN_KEY: &str = "/skydns/test/lab/other";
@@ -165,12 +164,12 @@ impl Registry for EtcdRegistry {
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let etcd = Etcd::start(&fleet.lab, fleet.client(), &certificate);
-        let password = etcd.write_password_file(&fleet.lab.directory("secrets"));
-        Self { etcd, password }
+        let password_file = etcd.write_password_file(&fleet.lab.directory("secrets"));
+        Self { etcd, password_file }
     }
 
     fn target(&self) -> String {
-        let (address, password) = (CLIENT.1, self.password.display());
+        let (address, password) = (CLIENT.1, self.password_file.display());
         format!(
             "etcd: {{ prefix: /skydns/test/lab/, endpoints: ['https://{address}:2377', 'https://{address}:2378'], verify: false, user: root, password_file: {password} }}"
         )

@@ -7,28 +7,28 @@ use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{Document, RS_1};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 
-use super::{URL_FILE, document, document_with_url_file, release_dir, run_json};
+use super::{URL_FILE_KEY_PATH, document, document_with_url_file, release_dir, run_json};
 
-fn released_client(fleet: &Fleet, name: &str) -> Lvsctl {
+fn lvsctl_of_release(fleet: &Fleet, name: &str) -> Lvsctl {
     // Use a node that is not the leader, so that the call is forwarded.
     let endpoints = vec![format!("{}:7400", RS_1.1)];
     Lvsctl { release_directory: Some(release_dir(name)), endpoints, ..fleet.ctl.clone() }
 }
 
 #[test]
-fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
+fn newer_document_key_survives_get_and_apply_by_an_older_client() {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
-    let old = released_client(&fleet, "level3");
+    let old = lvsctl_of_release(&fleet, "level3");
     fleet.apply(&document_with_url_file(""));
     let webhooks = || run_json(&fleet.ctl, &["get"])["fleet"]["notifications"]["webhooks"].clone();
     let before = webhooks();
     assert_eq!(before[1]["url_file"], "/etc/lvsmesh/secrets/chat");
 
     let old_output = old.run(&["get"]).expect_success();
-    assert!(old_output.contains(&format!("# {URL_FILE} is omitted")), "{old_output}");
+    assert!(old_output.contains(&format!("# {URL_FILE_KEY_PATH} is omitted")), "{old_output}");
     assert!(old.apply(&old_output, &[]).expect_success().contains("nothing changed"));
     let changed = old.apply(&old_output.replace("weight: 1", "weight: 2"), &[]).expect_success();
-    assert!(changed.contains("1 change") && changed.contains(URL_FILE), "{changed}");
+    assert!(changed.contains("1 change") && changed.contains(URL_FILE_KEY_PATH), "{changed}");
     let commands: [&[&str]; 4] = [
         &["realserver", "set", RS_1.0, "--weight", "3", "--confirm-within", "1h"],
         &["vip", "take", "web"],
@@ -58,7 +58,7 @@ fn document_with_level_5_keys() -> Document {
 }
 
 #[test]
-fn released_clients_roll_back_every_key_or_refuse() {
+fn released_clients_roll_back_only_if_they_support_every_document_key() {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
     fleet.apply(&document_with_level_5_keys());
     let first = run_json(&fleet.ctl, &["get"]);
@@ -67,12 +67,12 @@ fn released_clients_roll_back_every_key_or_refuse() {
         fleet.apply(&document("", pool));
         let before = run_json(&fleet.ctl, &["get"]);
         for name in ["level3", "level4"] {
-            let run = released_client(&fleet, name).run(&["rollback", "1"]);
+            let run = lvsctl_of_release(&fleet, name).run(&["rollback", "1"]);
             assert!(run.code != 0 && run.err.contains("too old to roll back"), "{name}: {run:?}");
         }
         assert_eq!(run_json(&fleet.ctl, &["get"]), before);
     }
-    let _done = released_client(&fleet, "previous").run(&["rollback", "1"]).expect_success();
+    let _done = lvsctl_of_release(&fleet, "previous").run(&["rollback", "1"]).expect_success();
     assert_eq!(run_json(&fleet.ctl, &["get"]), first);
 }
 
@@ -110,7 +110,7 @@ fn released_clients_save_snapshots_that_restore_without_loss() {
         let _saved = fleet.ctl.run(&["snapshot", "save", &path]).expect_success();
         let full_state = read_snapshot().state;
         for name in ["oldest", "level3", "level4", "previous"] {
-            let response = run_json(&released_client(&fleet, name), &["snapshot", "save", &path]);
+            let response = run_json(&lvsctl_of_release(&fleet, name), &["snapshot", "save", &path]);
             assert_eq!(response["revision"], full_state.revision(), "{name}");
             let state = read_snapshot().state;
             assert_eq!(state.history(), full_state.history(), "{name}");
@@ -120,7 +120,7 @@ fn released_clients_save_snapshots_that_restore_without_loss() {
             );
             if name != "oldest" {
                 let restored =
-                    run_json(&released_client(&fleet, name), &["snapshot", "restore", &path]);
+                    run_json(&lvsctl_of_release(&fleet, name), &["snapshot", "restore", &path]);
                 assert_eq!(restored["unchanged"], true, "{name} restores all it knows: {yaml}");
             }
         }
@@ -128,7 +128,7 @@ fn released_clients_save_snapshots_that_restore_without_loss() {
 
     let expected = run_json(&fleet.ctl, &["get"]);
     let _saved =
-        released_client(&fleet, "oldest").run(&["snapshot", "save", &path]).expect_success();
+        lvsctl_of_release(&fleet, "oldest").run(&["snapshot", "save", &path]).expect_success();
     fleet.apply(&document("", ""));
     let _restored = fleet.ctl.run(&["snapshot", "restore", &path, "--yes"]).expect_success();
     assert_eq!(run_json(&fleet.ctl, &["get"]), expected);

@@ -15,8 +15,8 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::{
-    NODES, URL_FILE, Upgrade, assert_refused, document, document_with_url_file, release_dir,
-    run_json,
+    NODES, URL_FILE_KEY_PATH, Upgrade, assert_refused, document, document_with_url_file,
+    release_dir, run_json,
 };
 use crate::releases::stored::events_are_kept;
 
@@ -71,7 +71,7 @@ fn fleet_id(upgrade: &Upgrade, name: &str) -> Option<FleetId> {
 }
 
 #[test]
-fn the_upgraded_survivor_of_a_pair_gets_consent_from_a_peer_without_that_rpc() {
+fn the_upgraded_survivor_of_a_pair_regains_quorum_when_old_peer_lacks_consent_rpc() {
     let options = Options {
         without_witness: true,
         release_directory: Some(release_dir("level4")),
@@ -116,23 +116,23 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     let ctl = upgrade.fleet.ctl.clone();
     let run = |command: &[&str]| ctl.run(command).expect_success();
     run(&["drain", "192.168.3.3:80", "-m", "new kernel: 6.1"]);
-    let planned = upgrade.lost_during(|upgrade| upgrade.fail_over_to(LVS_2.0));
+    let planned = upgrade.count_requests_lost_during(|upgrade| upgrade.fail_over_to(LVS_2.0));
     timing::log_line(&format!("a planned move before the upgrade: {planned} requests lost"));
 
     let stored = StoredState::fetch(&ctl);
-    upgrade.install(RS_1.0, None);
+    upgrade.restart_with_release(RS_1.0, None);
     assert_refused(
         &upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]),
         &["`lvs-1`", &format!("level {LEVEL}")],
     );
     let status = run_json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
     assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
-    upgrade.install(LVS_1.0, None);
-    upgrade.install(LVS_2.0, None);
+    upgrade.restart_with_release(LVS_1.0, None);
+    upgrade.restart_with_release(LVS_2.0, None);
     stored.assert_kept(&upgrade);
 
     // A minute of normal operation. The rejoining node makes the leader write a snapshot and rotate the lease key.
-    let lost = upgrade.lost_during(|upgrade| {
+    let lost = upgrade.count_requests_lost_during(|upgrade| {
         upgrade.fleet.apply(&document(", failback: never", ", slow_start: 30s"));
         run(&["override", RS_1.0, "--weight", "5"]);
         run(&["realserver", "add", "192.168.3.9:80", "--pool", "web", "--confirm-within", "1h"]);
@@ -149,12 +149,12 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     assert_replicas_agree(&upgrade);
 
     let stored = StoredState::fetch(&ctl);
-    upgrade.install_everywhere(Some(&previous));
+    upgrade.restart_all_with_release(Some(&previous));
     stored.assert_kept(&upgrade);
-    upgrade.install_everywhere(None);
+    upgrade.restart_all_with_release(None);
     stored.assert_kept(&upgrade);
 
-    let lost = upgrade.lost_during(|upgrade| {
+    let lost = upgrade.count_requests_lost_during(|upgrade| {
         // With a frozen disk the witness answers calls, but applies nothing until the other nodes have the fleet ID.
         let id_before = fleet_id(upgrade, LVS_1.0);
         assert_eq!(id_before.is_some(), level >= Feature::FleetId.level());
@@ -203,13 +203,13 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
 }
 
 #[test]
-fn a_new_key_is_rejected_until_all_nodes_support_it_then_raises_the_version() {
+fn a_new_key_is_accepted_and_raises_cluster_version_only_when_all_nodes_support_it() {
     let mut upgrade = Upgrade::start(&release_dir("level3"));
     let newer = document_with_url_file("").to_yaml();
     let file = upgrade.fleet.ctl.directory.join("document.yaml");
     let assert_rejected_via = |upgrade: &Upgrade, endpoint_node: &str, blocking_node: &str| {
         let (ctl, parts) =
-            (upgrade.ctl(endpoint_node), [URL_FILE, blocking_node, "upgrade lvs-agent"]);
+            (upgrade.ctl(endpoint_node), [URL_FILE_KEY_PATH, blocking_node, "upgrade lvs-agent"]);
         assert_refused(&ctl.apply(&newer, &[]), &parts);
         assert_refused(&ctl.apply(&newer, &["--confirm-within", "1h"]), &parts);
         assert_refused(&ctl.run(&["plan", "-f", &file.to_string_lossy()]), &parts);
@@ -218,43 +218,46 @@ fn a_new_key_is_rejected_until_all_nodes_support_it_then_raises_the_version() {
     assert_rejected_via(&upgrade, LVS_1.0, "`lvs-1`");
     // A new agent that would forward to an old leader, an old one that would forward to a new leader, and a new leader
     // with old members.
-    upgrade.install(LVS_2.0, None);
+    upgrade.restart_with_release(LVS_2.0, None);
     upgrade.fail_over_to(LVS_1.0);
     assert_rejected_via(&upgrade, LVS_2.0, "`lvs-1`");
     upgrade.fail_over_to(LVS_2.0);
     assert_rejected_via(&upgrade, RS_1.0, "`rs-1`");
     assert_rejected_via(&upgrade, LVS_2.0, "`lvs-1`");
 
-    upgrade.install(LVS_1.0, None);
-    upgrade.install(RS_1.0, None);
+    upgrade.restart_with_release(LVS_1.0, None);
+    upgrade.restart_with_release(RS_1.0, None);
     let ctl = upgrade.ctl(RS_1.0);
     assert!(ctl.apply(&newer, &["--dry-run"]).out.contains("would be raised from 3 to 4"));
     assert_eq!(ctl.apply(&newer, &["--expected-revision", "0"]).code, 5);
     assert_eq!(upgrade.cluster_version_at(LVS_2.0), 3, "neither was a change");
     let applied = ctl.apply(&newer, &[]).expect_success();
-    assert!(applied.contains("raised from 3 to 4") && applied.contains(URL_FILE), "{applied}");
+    assert!(
+        applied.contains("raised from 3 to 4") && applied.contains(URL_FILE_KEY_PATH),
+        "{applied}"
+    );
     assert_eq!(upgrade.cluster_version_at(LVS_2.0), 4);
 }
 
 #[test]
-fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() {
+fn a_fleet_of_the_oldest_release_raises_cluster_version_only_when_a_change_needs_it() {
     let oldest = release_dir("oldest");
     let mut upgrade = Upgrade::start(&oldest);
     let ctl = upgrade.fleet.ctl.clone();
     let slow = document("", ", slow_start: 30s").to_yaml();
     assert_refused(&ctl.apply(&slow, &[]), &["pools[0].slow_start", "level 3"]);
 
-    upgrade.install_everywhere(None);
+    upgrade.restart_all_with_release(None);
     upgrade.fleet.apply(&document(", failback: never", ", min_healthy: 1"));
     let _undrained = ctl.run(&["undrain", RS_1.0]).expect_success();
     // The leader polls every node every ten seconds, and at level 3 would write the results to the log.
     std::thread::sleep(Duration::from_secs(15));
     assert_eq!(upgrade.cluster_version_at(LVS_1.0), 2);
-    upgrade.install_everywhere(Some(&oldest));
+    upgrade.restart_all_with_release(Some(&oldest));
 
     // An upgraded leader removes the node of a listed real server. The old member could not stop traffic to that
     // server, so no director does.
-    upgrade.install(LVS_2.0, None);
+    upgrade.restart_with_release(LVS_2.0, None);
     upgrade.fail_over_to(LVS_2.0);
     let removed = run_json(&upgrade.ctl(LVS_2.0), &["node", "remove", RS_1.0, "--yes"]);
     assert_eq!(removed["keeps_traffic"], true, "{removed}");
@@ -269,8 +272,8 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
 
     // The cluster version can rise to 3 while a node runs the level-3 release.
     assert_refused(&upgrade.ctl(LVS_2.0).run(&["drain", RS_1.0]), &["`drain`", "level 3"]);
-    upgrade.install(RS_1.0, Some(&release_dir("level3")));
-    upgrade.install(LVS_1.0, None);
+    upgrade.restart_with_release(RS_1.0, Some(&release_dir("level3")));
+    upgrade.restart_with_release(LVS_1.0, None);
     let drained = ctl.run(&["drain", RS_1.0]);
     assert!(drained.code == 0 && drained.err.contains("raised from 2 to 3"), "{drained:?}");
     upgrade.fleet.apply(&document("", ", slow_start: 30s"));
@@ -288,7 +291,7 @@ fn a_mixed_pair_fails_over_in_both_directions() {
         ..Options::default()
     };
     let mut fleet = Fleet::start_on(reference_lab(), &options);
-    let _capture = fleet.lab.capture();
+    let _capture = fleet.lab.start_capture();
     let flag = |name: &str| fleet.lab.directory(name).join("app");
     let directions = [(LVS_1.0, LVS_2.0, flag(LVS_1.0)), (LVS_2.0, LVS_1.0, flag(LVS_2.0))];
     let _echoes = [LVS_1.0, LVS_2.0].map(|name| Echo::start(fleet.lab.node(name)));

@@ -51,7 +51,7 @@ fn a_stopping_node_votes_but_never_campaigns() {
 }
 
 #[test]
-fn restored_leader_reports_a_follower_with_a_longer_log() {
+fn leader_reports_follower_as_ahead_after_restart_from_old_disk_image() {
     let mut fleet = Fleet::with_voters(2);
     fleet.elect(1);
     fleet.change_membership(1, 1, Change::Demote(NodeId(2)));

@@ -30,7 +30,7 @@ impl DeviceOp {
 pub(super) enum DeviceFault {
     #[default]
     None,
-    /// All operations fail from this number on, counting writes, resizes and syncs from 0.
+    /// Fails every operation from the one with this number on. Writes, resizes and syncs are counted from 0.
     FailFrom(usize),
     /// Only the next sync fails.
     FailNextSync,
@@ -45,7 +45,7 @@ struct State {
     fault: DeviceFault,
     operation_count: usize,
     /// Operations since [`Device::start_recording`], grouped by the interval between two syncs.
-    sync_intervals: Vec<Vec<DeviceOp>>,
+    ops_between_syncs: Vec<Vec<DeviceOp>>,
 }
 
 /// An in-memory block device. Clones share the same contents.
@@ -72,9 +72,9 @@ impl Device {
         self.state().current.clone()
     }
 
-    pub(super) fn set_fault(&self, trouble: DeviceFault) {
+    pub(super) fn set_fault(&self, fault: DeviceFault) {
         let mut state = self.state();
-        state.fault = trouble;
+        state.fault = fault;
         state.operation_count = 0;
     }
 
@@ -86,12 +86,12 @@ impl Device {
 
     /// Discards any earlier recording and starts a new one.
     pub(super) fn start_recording(&self) {
-        self.state().sync_intervals = vec![Vec::new()];
+        self.state().ops_between_syncs = vec![Vec::new()];
     }
 
     /// Returns the recorded operations, one list for each interval between syncs. The last list was never synced.
     pub(super) fn recorded_ops(&self) -> Vec<Vec<DeviceOp>> {
-        self.state().sync_intervals.clone()
+        self.state().ops_between_syncs.clone()
     }
 
     fn begin_operation(
@@ -118,10 +118,10 @@ impl Device {
         Ok(state)
     }
 
-    fn execute(&self, change: DeviceOp, grows: bool) -> Result<(), io::Error> {
+    fn execute_op(&self, change: DeviceOp, grows: bool) -> Result<(), io::Error> {
         let mut state = self.begin_operation(false, grows)?;
         change.apply(&mut state.current);
-        if let Some(interval) = state.sync_intervals.last_mut() {
+        if let Some(interval) = state.ops_between_syncs.last_mut() {
             interval.push(change);
         }
         Ok(())
@@ -193,20 +193,20 @@ impl StorageBackend for Device {
     fn set_len(&self, len: u64) -> Result<(), io::Error> {
         let length = to_usize(len);
         let grows = length > self.state().current.len();
-        self.execute(DeviceOp::SetLength(length), grows)
+        self.execute_op(DeviceOp::SetLength(length), grows)
     }
 
     fn sync_data(&self) -> Result<(), io::Error> {
         let mut state = self.begin_operation(true, false)?;
         state.synced = state.current.clone();
-        if !state.sync_intervals.is_empty() {
-            state.sync_intervals.push(Vec::new());
+        if !state.ops_between_syncs.is_empty() {
+            state.ops_between_syncs.push(Vec::new());
         }
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
         let offset = to_usize(offset);
-        self.execute(DeviceOp::Write { offset, data: data.to_vec() }, false)
+        self.execute_op(DeviceOp::Write { offset, data: data.to_vec() }, false)
     }
 }

@@ -127,7 +127,7 @@ fn write_is_atomic_under_a_power_cut_at_any_byte() {
 }
 
 #[test]
-fn full_disk_at_any_operation_loses_nothing_and_blocks_further_writes() {
+fn store_keeps_its_data_and_rejects_writes_when_disk_fills_mid_write() {
     for (description, write) in sample_writes() {
         let mut failures = 0;
         for failing_op in 0.. {
@@ -181,7 +181,7 @@ fn full_disk_at_any_operation_loses_nothing_and_blocks_further_writes() {
 }
 
 #[test]
-fn disk_that_cannot_grow_fails_appends_but_allows_votes_after_restart() {
+fn vote_is_stored_after_restart_when_disk_is_too_full_for_appends() {
     let fixture = DeviceFixture::new();
     let mut store = populated_store(&fixture);
     fixture.0.set_fault(DeviceFault::Full);
@@ -209,7 +209,7 @@ fn disk_that_cannot_grow_fails_appends_but_allows_votes_after_restart() {
 }
 
 #[test]
-fn failed_sync_is_not_retried() {
+fn store_rejects_further_writes_after_a_failed_sync() {
     for (description, write) in sample_writes() {
         let fixture = DeviceFixture::new();
         drop(populated_store(&fixture));

@@ -81,7 +81,7 @@ impl TestGroup {
 }
 
 #[test]
-fn script_without_ensure_runs_once_regardless_of_result_and_lease() {
+fn non_periodic_script_runs_once_regardless_of_result_and_lease() {
     let mut group = TestGroup::with_state_script();
     group.leased = false;
     assert_eq!(group.run_as_master(0..9, RunResult::Failure), [0]);
@@ -93,7 +93,7 @@ fn script_without_ensure_runs_once_regardless_of_result_and_lease() {
 }
 
 #[test]
-fn slow_script_delays_next_state_up_to_wait_and_is_not_killed() {
+fn next_state_waits_until_timeout_when_previous_script_is_slow() {
     let mut group = TestGroup::with_state_script();
     assert_eq!([group.step(0, BACKUP), group.step(3, MASTER)], ["BACKUP", ""]);
     assert_eq!(group.state_machine.deadline(), Some(at(10)));
@@ -105,7 +105,7 @@ fn slow_script_delays_next_state_up_to_wait_and_is_not_killed() {
 }
 
 #[test]
-fn ensure_backs_off_up_to_its_interval_and_repeats_a_success() {
+fn periodic_script_backs_off_on_failure_and_keeps_interval_on_success() {
     let mut group = TestGroup::with_ensure_script();
     assert_eq!(group.run_as_master(0..3, RunResult::Failure), [0, 1]);
     assert_eq!(group.script().penalty, None);
@@ -116,7 +116,7 @@ fn ensure_backs_off_up_to_its_interval_and_repeats_a_success() {
 }
 
 #[test]
-fn successful_ensure_script_repeats_only_with_lease() {
+fn successful_periodic_script_repeats_only_with_lease() {
     let mut group = TestGroup::with_ensure_script();
     group.leased = false;
     assert_eq!(
@@ -136,7 +136,7 @@ fn successful_ensure_script_repeats_only_with_lease() {
 }
 
 #[test]
-fn ensure_script_is_killed_on_vip_release_and_its_penalty_expires() {
+fn periodic_script_is_killed_when_vips_are_released() {
     let mut group = TestGroup::with_ensure_script();
     group.run_as_master(0..7, RunResult::Failure);
     assert_eq!([MASTER, None, BACKUP].map(|state| group.step(7, state)), ["MASTER", "kill", ""]);
@@ -146,7 +146,7 @@ fn ensure_script_is_killed_on_vip_release_and_its_penalty_expires() {
 }
 
 #[test]
-fn reload_starts_new_scripts_and_kills_removed_ensure_script() {
+fn reload_starts_new_scripts_and_kills_removed_periodic_script() {
     let mut group = TestGroup::with_state_script();
     group.run_as_master(0..1, RunResult::Success);
     group.scripts.insert("b".into(), Trigger::Ensure(INITIAL_RETRY_DELAY));

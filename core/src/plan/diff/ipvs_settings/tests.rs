@@ -57,7 +57,7 @@ fn apply_diff(observed: &Globals, diff: &GlobalsDiff) -> (Globals, Owned) {
 }
 
 #[test]
-fn timeouts_are_set_kept_and_restored() {
+fn original_timeout_is_restored_when_no_longer_configured() {
     let kernel =
         Globals { timeouts: Timeouts { tcp: 900, tcp_fin: 120, udp: 300 }, daemons: vec![] };
     let desired = desired_globals(&[(Timeout::Tcp, 3600), (Timeout::Udp, 300)], None);
@@ -136,7 +136,7 @@ fn role_change_stops_old_sync_daemon_before_starting_new() {
 }
 
 #[test]
-fn changed_setting_restarts_daemon_but_kernel_adjusted_length_does_not() {
+fn sync_daemon_restarts_on_config_change_but_not_when_kernel_adjusts_max_length() {
     let owned = Owned { daemons: [sync_daemon(SyncRole::Backup)].into(), ..Owned::default() };
     let kernel = Globals { daemons: vec![running_daemon(SyncRole::Backup)], ..Globals::default() };
     let other = SyncDaemon { port: 9000, ..sync_daemon(SyncRole::Backup) };
@@ -171,7 +171,7 @@ fn foreign_sync_daemon_is_left_running_and_reported() {
 }
 
 #[test]
-fn missing_observation_yields_no_ops_and_keeps_ownership() {
+fn sync_daemon_stays_owned_and_untouched_when_ipvs_settings_were_not_read() {
     let owned = Owned { daemons: [sync_daemon(SyncRole::Backup)].into(), ..Owned::default() };
     let unobserved = diff(None, &WantedGlobals::default(), &owned, "revision 1");
     assert_eq!((actions(&unobserved), unobserved.settled_daemons), (vec![], owned.daemons));

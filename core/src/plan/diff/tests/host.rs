@@ -60,7 +60,7 @@ fn new_vip_is_added_before_old_vip_is_removed() {
 }
 
 #[test]
-fn manual_configuration_is_adopted_or_left_alone() {
+fn manually_added_vip_is_adopted_but_manually_set_sysctl_is_left_alone() {
     let plan =
         NodePlan { revision: 3, real_server: sample_real_server_config(), ..NodePlan::default() };
     let by_hand = observed_host(2, 2, [unmarked_address("lo", ip(100))]);

@@ -362,7 +362,7 @@ fn apply_all(kernel: &mut Observed, plan: &Plan) {
 }
 
 #[test]
-fn tunnel_is_created_in_order_and_drift_is_repaired() {
+fn tunnel_is_created_repaired_and_removed_in_dependency_order() {
     let port = GuePort { ipv6: false, port: 6080 };
     let plan = plan_with_paths(Paths {
         tunnels: [(ipip_tunnel().name(), ipip_tunnel())].into(),

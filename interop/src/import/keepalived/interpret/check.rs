@@ -34,8 +34,7 @@ pub(crate) struct Check {
     pub script: Option<Entry>,
     /// The `track_file` name and the weight of a `FILE_CHECK`.
     pub(super) track_file: Option<(String, Option<i32>)>,
-    /// ID of the statement that defines the check.
-    pub origin: usize,
+    pub statement_id: usize,
 }
 
 /// Health check timing. An unset value is inherited from the enclosing block, or else from keepalived's defaults.
@@ -148,11 +147,11 @@ pub(super) fn parse_checks(
         let script = (block.keyword() == "MISC_CHECK")
             .then(|| script::parse_block_script(block, "misc_path", outcomes))
             .flatten();
-        let build_check = |(settings, origin): (model::Check, usize)| Check {
+        let build_check = |(settings, statement_id): (model::Check, usize)| Check {
             script: script.clone(),
             track_file: None,
             settings: model::Check { port, fwmark, ..timing.apply_to_check(settings) },
-            origin,
+            statement_id,
         };
         let parsed = match block.keyword() {
             "MISC_CHECK" => {
@@ -193,7 +192,7 @@ fn parse_checker_block(
     vec![(settings, block.id)]
 }
 
-/// Parses a `FILE_CHECK`. keepalived gets an event when the file changes, so the check polls every second.
+/// Parses a `FILE_CHECK` into a check that polls the file every second, whereas keepalived reacts to change events.
 fn parse_file_check(block: &Node, outcomes: &mut Outcomes) -> Check {
     let name = block.child("track_file").and_then(|node| node.value(1)).unwrap_or_default();
     let weight = block.child("weight").and_then(|node| track::parse_weight(node, outcomes));
@@ -202,7 +201,12 @@ fn parse_file_check(block: &Node, outcomes: &mut Outcomes) -> Check {
         retries: 0,
         ..model::Check::new(CheckKind::File)
     };
-    Check { settings, script: None, track_file: Some((name.to_owned(), weight)), origin: block.id }
+    Check {
+        settings,
+        script: None,
+        track_file: Some((name.to_owned(), weight)),
+        statement_id: block.id,
+    }
 }
 
 impl Check {
@@ -217,8 +221,8 @@ impl Check {
         let Some((name, weight)) = &self.track_file else { return true };
         match blocks.resolve_track_file(name, *weight, outcomes) {
             Some((path, 0)) => self.settings.file = Some(path),
-            Some(_) => outcomes.mark_unsupported(self.origin, "a file check is imported only with `weight 0`: a file cannot change a weight, but a `command` check with `dynamic` can"),
-            None => outcomes.mark_invalid(self.origin, format!("no valid track_file `{name}`")),
+            Some(_) => outcomes.mark_unsupported(self.statement_id, "a file check is imported only with `weight 0`: a file cannot change a weight, but a `command` check with `dynamic` can"),
+            None => outcomes.mark_invalid(self.statement_id, format!("no valid track_file `{name}`")),
         }
         self.settings.file.is_some()
     }

@@ -12,10 +12,10 @@ use crate::import::statement_results::Outcomes;
 /// The gratuitous ARP settings of `global_defs` or of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct GarpSettings {
-    repeat: Option<u32>,
-    delay: Option<Duration>,
-    refresh: Option<Duration>,
-    interval: Option<Duration>,
+    repeat_count: Option<u32>,
+    second_burst_delay: Option<Duration>,
+    refresh_interval: Option<Duration>,
+    packet_interval: Option<Duration>,
 }
 
 impl GarpSettings {
@@ -23,8 +23,10 @@ impl GarpSettings {
     pub(super) fn apply_statement(&mut self, node: &Node, outcomes: &mut Outcomes) {
         let keyword = node.keyword();
         match keyword.strip_prefix("vrrp_").unwrap_or(keyword) {
-            "garp_master_repeat" => self.repeat = value::parse_number(node, 1, u32::MAX, outcomes),
-            "garp_master_delay" => self.delay = value::parse_timer(node, outcomes),
+            "garp_master_repeat" => {
+                self.repeat_count = value::parse_number(node, 1, u32::MAX, outcomes)
+            }
+            "garp_master_delay" => self.second_burst_delay = value::parse_timer(node, outcomes),
             "garp_master_refresh" => {
                 let duration = value::parse_timer(node, outcomes);
                 let clamped = duration.map(|duration| {
@@ -35,14 +37,14 @@ impl GarpSettings {
                     }
                 });
                 report_if_clamped(node, duration, clamped, outcomes);
-                self.refresh = clamped;
+                self.refresh_interval = clamped;
             }
             "garp_interval" | "gna_interval" => {
                 let duration = value::parse_timer(node, outcomes);
                 let clamped =
                     duration.map(|duration| clamp_duration(duration, &limits::GARP_INTERVAL));
                 report_if_clamped(node, duration, clamped, outcomes);
-                self.interval = self.interval.max(clamped);
+                self.packet_interval = self.packet_interval.max(clamped);
             }
             _ => {}
         }
@@ -52,13 +54,14 @@ impl GarpSettings {
     pub(super) fn into_garp(self) -> Garp {
         let default = Garp::default();
         // keepalived sends a second burst after the delay.
-        let bursts = if self.delay.is_some_and(|delay| delay.is_zero()) { 1 } else { 2 };
+        let bursts =
+            if self.second_burst_delay.is_some_and(|delay| delay.is_zero()) { 1 } else { 2 };
         let max_repeat = u32::try_from(*limits::GARP_REPEAT.end()).unwrap_or(u32::MAX);
-        let repeat = self.repeat.map(|repeat| repeat.saturating_mul(bursts).min(max_repeat));
+        let repeat = self.repeat_count.map(|repeat| repeat.saturating_mul(bursts).min(max_repeat));
         Garp {
             repeat: repeat.and_then(|repeat| repeat.try_into().ok()).unwrap_or(default.repeat),
-            refresh: self.refresh.unwrap_or(default.refresh),
-            interval: self.interval.unwrap_or(default.interval),
+            refresh: self.refresh_interval.unwrap_or(default.refresh),
+            interval: self.packet_interval.unwrap_or(default.interval),
         }
     }
 }

@@ -2,23 +2,24 @@
 
 use crate::import::keepalived::syntax_tree::Node;
 
-/// The statements that enable a flag in one virtual server, and whether the flag covers all its real servers.
+/// A flag such as `alpha` that real servers inherit from their virtual server and may override.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct InheritedFlag {
-    /// IDs of the statements that enable the flag. Empty if the flag is off everywhere.
-    pub origins: Vec<usize>,
+    pub enabling_statement_ids: Vec<usize>,
     pub is_on_for_all_real_servers: bool,
 }
 
 /// Reads the flag `keyword` from a virtual server and its real servers.
 pub(super) fn parse_inherited_flag(server: &Node, keyword: &str) -> InheritedFlag {
-    let mut flag = InheritedFlag { origins: Vec::new(), is_on_for_all_real_servers: true };
+    let mut flag =
+        InheritedFlag { enabling_statement_ids: Vec::new(), is_on_for_all_real_servers: true };
     let inherited = server.children.iter().rfind(|node| node.keyword() == keyword);
-    flag.origins.extend(inherited.filter(|node| is_on(node)).map(|node| node.id));
+    flag.enabling_statement_ids.extend(inherited.filter(|node| is_on(node)).map(|node| node.id));
     for real_server in server.children.iter().filter(|node| node.keyword() == "real_server") {
         let mut overrides = Vec::new();
         collect_nested_statements(real_server, keyword, &mut overrides);
-        flag.origins.extend(overrides.iter().filter(|node| is_on(node)).map(|node| node.id));
+        flag.enabling_statement_ids
+            .extend(overrides.iter().filter(|node| is_on(node)).map(|node| node.id));
         flag.is_on_for_all_real_servers &= match overrides.as_slice() {
             [] => inherited.is_some_and(is_on),
             overrides => overrides.iter().any(|node| is_on(node)),

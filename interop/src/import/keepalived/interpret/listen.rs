@@ -23,7 +23,7 @@ const MAX_EXPANDED_REAL_SERVERS: usize = 1_000_000;
 /// The `virtual_server_group`s of one director, with running totals of their expansion.
 pub(super) struct VirtualServerGroups<'a> {
     /// Group blocks by name. If a name is repeated, the first block wins.
-    by_name: BTreeMap<&'a str, &'a Node>,
+    blocks_by_name: BTreeMap<&'a str, &'a Node>,
     service_count: usize,
     real_server_count: usize,
 }
@@ -36,11 +36,15 @@ impl<'a> VirtualServerGroups<'a> {
                 groups.entry(name).or_insert(node);
             }
         }
-        Self { by_name: groups, service_count: 0, real_server_count: 0 }
+        Self { blocks_by_name: groups, service_count: 0, real_server_count: 0 }
     }
 
-    /// Adds `services` services of `real_server_count` real servers each. The error names the exceeded limit.
-    fn count_expansion(&mut self, services: usize, real_servers: usize) -> Result<(), String> {
+    /// Adds `services` services of `real_servers` real servers each to the totals. Fails if a total exceeds its limit.
+    fn add_to_expansion_totals(
+        &mut self,
+        services: usize,
+        real_servers: usize,
+    ) -> Result<(), String> {
         self.service_count += services;
         self.real_server_count += services * real_servers;
         if self.service_count > MAX_EXPANDED_SERVICES {
@@ -54,13 +58,13 @@ impl<'a> VirtualServerGroups<'a> {
 }
 
 /// Returns a virtual server's addresses and fwmarks with their statement IDs, or reports that none is usable.
-pub(super) fn parse_listens(
+pub(super) fn parse_listen_targets(
     block: &Node,
     groups: &mut VirtualServerGroups<'_>,
     outcomes: &mut Outcomes,
 ) -> Option<Vec<(Listen, usize)>> {
     match block.value(1) {
-        Some("group") => expand_group(block, groups, outcomes),
+        Some("group") => expand_virtual_server_group(block, groups, outcomes),
         Some("fwmark") => match block.value(2).map(str::parse::<u32>) {
             Some(Ok(mark)) if mark > 0 => Some(vec![(Listen::Mark(mark, None), block.id)]),
             _ => {
@@ -85,13 +89,13 @@ pub(super) fn parse_listens(
     }
 }
 
-fn expand_group(
+fn expand_virtual_server_group(
     block: &Node,
     groups: &mut VirtualServerGroups<'_>,
     outcomes: &mut Outcomes,
 ) -> Option<Vec<(Listen, usize)>> {
     let name = block.value(2).unwrap_or_default();
-    let Some(&group) = groups.by_name.get(name) else {
+    let Some(&group) = groups.blocks_by_name.get(name) else {
         outcomes.mark_invalid(block.id, format!("no virtual_server_group is named `{name}`"));
         return None;
     };
@@ -99,7 +103,7 @@ fn expand_group(
     let real_servers = block.children.iter().filter(|it| it.keyword() == "real_server").count();
     for line in &group.children {
         let members = parse_group_line(line, outcomes);
-        if let Err(reason) = groups.count_expansion(members.len(), real_servers) {
+        if let Err(reason) = groups.add_to_expansion_totals(members.len(), real_servers) {
             outcomes.mark_unsupported(block.id, reason);
             return None;
         }

@@ -15,18 +15,18 @@ use crate::import::statement_results::Outcomes;
 struct SmtpServer {
     host: String,
     port: Option<u16>,
-    origin: usize,
+    statement_id: usize,
 }
 
 /// The mail settings in `global_defs`, each with its statement ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MailSettings {
     /// Statement ID of the `notification_email` block.
-    block_origin: Option<usize>,
-    to: Vec<(String, usize)>,
-    from: Option<(String, usize)>,
+    block_statement_id: Option<usize>,
+    recipients: Vec<(String, usize)>,
+    sender: Option<(String, usize)>,
     server: Option<SmtpServer>,
-    helo: Option<(String, usize)>,
+    helo_name: Option<(String, usize)>,
     timeout: Option<(std::time::Duration, usize)>,
 }
 
@@ -41,11 +41,11 @@ impl MailSettings {
         };
         match node.keyword() {
             "notification_email" => {
-                self.block_origin = Some(node.id);
+                self.block_statement_id = Some(node.id);
                 let lines = node.children.iter();
-                self.to.extend(lines.map(|line| (line.keyword().to_owned(), line.id)));
+                self.recipients.extend(lines.map(|line| (line.keyword().to_owned(), line.id)));
             }
-            "notification_email_from" => self.from = text(),
+            "notification_email_from" => self.sender = text(),
             "smtp_server" => {
                 let port = node.value(2).map(str::parse::<NonZeroU16>);
                 if let Some(Err(_)) = port {
@@ -57,8 +57,11 @@ impl MailSettings {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
                     match mail_server(&server) {
                         Some((host, embedded_port)) => {
-                            self.server =
-                                Some(SmtpServer { host, port: port.or(embedded_port), origin: id });
+                            self.server = Some(SmtpServer {
+                                host,
+                                port: port.or(embedded_port),
+                                statement_id: id,
+                            });
                         }
                         None => {
                             outcomes.mark_invalid(id, format!("`{server}` is not a mail server"));
@@ -66,7 +69,7 @@ impl MailSettings {
                     }
                 }
             }
-            "smtp_helo_name" => self.helo = text(),
+            "smtp_helo_name" => self.helo_name = text(),
             "smtp_connect_timeout" => {
                 self.timeout = value::parse_timer(node, outcomes).map(|timeout| (timeout, node.id));
             }
@@ -96,21 +99,22 @@ impl MailSettings {
     }
 
     /// Returns the statement ID of the `notification_email` block.
-    pub(crate) const fn origin(&self) -> Option<usize> {
-        self.block_origin
+    pub(crate) const fn statement_id(&self) -> Option<usize> {
+        self.block_statement_id
     }
 
     /// Converts the settings to the document's mail settings. Invalid values are reported and skipped.
     pub(crate) fn to_mail(&self, outcomes: &mut Outcomes) -> Option<Mail> {
         let unused_note = "no mail is sent without notification_email and smtp_server";
-        let other_origins = [&self.from, &self.helo].into_iter().flatten().map(|(_, id)| *id);
+        let other_origins =
+            [&self.sender, &self.helo_name].into_iter().flatten().map(|(_, id)| *id);
         let other_origins = other_origins.chain(self.timeout.map(|(_, id)| id));
-        let (Some(block), Some(SmtpServer { host, port, origin: server_origin })) =
-            (self.block_origin, &self.server)
+        let (Some(block), Some(SmtpServer { host, port, statement_id: server_origin })) =
+            (self.block_statement_id, &self.server)
         else {
-            let server = self.server.as_ref().map(|server| server.origin);
+            let server = self.server.as_ref().map(|server| server.statement_id);
             other_origins.chain(server).for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));
-            if let Some(block) = self.block_origin {
+            if let Some(block) = self.block_statement_id {
                 outcomes.mark_unsupported(
                     block,
                     "smtp_server is missing: set `fleet.notifications.mail.server`",
@@ -130,7 +134,7 @@ impl MailSettings {
             helo: None,
             timeout: std::time::Duration::from_secs(30),
         };
-        for (to, id) in &self.to {
+        for (to, id) in &self.recipients {
             if mail.to.contains(to) {
                 continue;
             }
@@ -147,8 +151,8 @@ impl MailSettings {
                 .for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));
             return None;
         };
-        mail.from = self.from.as_ref().map_or_else(|| first.clone(), |(from, _)| from.clone());
-        match (&self.from, validation_error(&mail, "from")) {
+        mail.from = self.sender.as_ref().map_or_else(|| first.clone(), |(from, _)| from.clone());
+        match (&self.sender, validation_error(&mail, "from")) {
             (None, _) => outcomes.mark_changed(
                 block,
                 format!("notification_email_from is missing: using {first} as the sender"),
@@ -160,7 +164,7 @@ impl MailSettings {
                 mail.from = first;
             }
         }
-        if let Some((helo, id)) = &self.helo {
+        if let Some((helo, id)) = &self.helo_name {
             mail.helo = Some(helo.clone());
             if let Some(reason) = validation_error(&mail, "helo") {
                 outcomes.mark_unsupported(*id, reason);

@@ -14,12 +14,12 @@ use crate::import::statement_results::Outcomes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NotifyScript {
     /// Text from which the script's name in `agent.toml` is derived.
-    pub label: String,
+    pub name_hint: String,
     /// Statement ID of the script's VRRP instance. `None` for the script of a virtual or real server.
-    pub instance_origin: Option<usize>,
+    pub instance_statement_id: Option<usize>,
     /// Statement ID of the top-level block that contains the script.
-    pub block_origin: usize,
-    pub entry: Entry,
+    pub block_statement_id: usize,
+    pub agent_config_entry: Entry,
 }
 
 /// Returns the notify scripts of the VRRP instances. A sync group's scripts are assigned to its first instance.
@@ -57,10 +57,13 @@ pub(super) fn parse_instance_scripts(
                     Some(_) | None => None,
                 };
                 scripts.extend(entry.map(|entry| NotifyScript {
-                    label: format!("{owner_name}{}", node.keyword().trim_start_matches("notify")),
-                    instance_origin: Some(instance.origin),
-                    block_origin: owner.id,
-                    entry: script::with_default_user(entry, blocks.script_user),
+                    name_hint: format!(
+                        "{owner_name}{}",
+                        node.keyword().trim_start_matches("notify")
+                    ),
+                    instance_statement_id: Some(instance.statement_id),
+                    block_statement_id: owner.id,
+                    agent_config_entry: script::with_default_user(entry, blocks.script_user),
                 }));
             }
         }
@@ -77,7 +80,7 @@ pub(super) fn parse_server_scripts(
     outcomes: &mut Outcomes,
 ) -> Vec<NotifyScript> {
     let protocol = server.protocol.unwrap_or(Protocol::Udp).name();
-    let (service, protocol, port) = match server.listens.first() {
+    let (service, protocol, port) = match server.listen_targets.first() {
         Some((Listen::Address(address, port), _)) => {
             (format!("[{address}]:{protocol}:{port}"), protocol, *port)
         }
@@ -89,7 +92,7 @@ pub(super) fn parse_server_scripts(
         let keeps_port =
             port != 0 && forwarding.is_some_and(|(forwarding, _)| forwarding.keeps_ports());
         let port = config.port.filter(|_| !keeps_port).unwrap_or(port);
-        let node = block.children.iter().find(|node| node.id == config.origin)?;
+        let node = block.children.iter().find(|node| node.id == config.statement_id)?;
         Some((node, "notify_", Some(format!("[{}]:{protocol}:{port}", config.address))))
     });
     let mut scripts = Vec::new();
@@ -108,10 +111,10 @@ pub(super) fn parse_server_scripts(
                 ..entry
             };
             scripts.push(NotifyScript {
-                label: format!("{}-{state}", owner.words[1..].join("-")),
-                instance_origin: None,
-                block_origin: block.id,
-                entry: script::with_default_user(entry, blocks.script_user),
+                name_hint: format!("{}-{state}", owner.words[1..].join("-")),
+                instance_statement_id: None,
+                block_statement_id: block.id,
+                agent_config_entry: script::with_default_user(entry, blocks.script_user),
             });
         }
     }

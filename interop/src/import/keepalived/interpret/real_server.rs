@@ -23,8 +23,7 @@ pub(crate) struct RealServerConfig {
     pub lower_threshold: Option<u32>,
     /// Health checks, all of which must pass.
     pub checks: Vec<Check>,
-    /// ID of the statement that defines the real server.
-    pub origin: usize,
+    pub statement_id: usize,
 }
 
 pub(super) fn parse_real_server(
@@ -51,7 +50,7 @@ pub(super) fn parse_real_server(
         upper_threshold: None,
         lower_threshold: None,
         checks: Vec::new(),
-        origin: block.id,
+        statement_id: block.id,
     };
     let mut timing = Timing::default();
     for node in &block.children {

@@ -81,7 +81,8 @@ pub(super) fn with_user(entry: Entry, words: &[String]) -> Entry {
     Entry { user: words.first().cloned().map(User::One), group: words.get(1).cloned(), ..entry }
 }
 
-/// Gives a script without a user keepalived's default: `script_user`, else `keepalived_script` if it exists, else root.
+/// Sets keepalived's default user on a script that has none: `script_user`, else `keepalived_script` if it exists, else
+/// root.
 pub(super) fn with_default_user(entry: Entry, script_user: &[String]) -> Entry {
     let mut entry = with_user(entry, script_user);
     entry.user.get_or_insert_with(|| User::First(vec!["keepalived_script".into(), "root".into()]));

@@ -13,10 +13,10 @@ use crate::import::object_names;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-/// Polling interval for tracked processes, files and interfaces. keepalived gets events for them instead.
+/// Interval at which lvsmesh polls tracked processes, files and interfaces, which keepalived watches through events.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The tracking lists of an instance, each with the top-level keywords that define its items.
+/// Each tracking keyword of a VRRP instance, with the top-level keywords that define the items it refers to.
 const TRACK_KINDS: [(&str, &[&str]); 4] = [
     ("track_script", &["vrrp_script"]),
     ("track_process", &["vrrp_track_process", "track_process"]),
@@ -114,7 +114,7 @@ pub(super) fn build_track_section(
                 };
                 if entry.weight.is_some() {
                     priority = priority.or(Some(instance.vrrp.priority));
-                    report_weight_differences(line, instance, group, outcomes);
+                    report_weight_behaviour_change(line, instance, group, outcomes);
                 }
                 unit.insert((kind, line.keyword()));
                 tracked.entry((kind, line.keyword())).or_insert(entry);
@@ -174,7 +174,7 @@ pub(super) fn build_track_section(
     section
 }
 
-fn report_weight_differences(
+fn report_weight_behaviour_change(
     line: &Node,
     instance: &VrrpInstance,
     group: Option<&Node>,

@@ -7,7 +7,7 @@ use lvsmesh_core::model::{Forwarding, Protocol, Scheduler};
 use super::check::Timing;
 use super::forwarding::parse_forwarding;
 use super::inherited_flags::{InheritedFlag, parse_inherited_flag};
-use super::listen::{Listen, VirtualServerGroups, parse_listens};
+use super::listen::{Listen, VirtualServerGroups, parse_listen_targets};
 use super::real_server::{RealServerConfig, UNUSED_VIRTUALHOST_NOTE, parse_real_server};
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
@@ -18,19 +18,19 @@ use crate::import::statement_results::Outcomes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VirtualServerConfig {
     /// The block's header, such as `virtual_server 10.0.0.1 80`.
-    pub label: String,
+    pub header: String,
     /// The addresses and firewall marks to listen on.
-    pub listens: Vec<(Listen, usize)>,
+    pub listen_targets: Vec<(Listen, usize)>,
     /// `None` if unspecified, in which case keepalived 2.2.7 uses UDP.
     pub protocol: Option<Protocol>,
     pub scheduler: Option<Scheduler>,
     pub forwarding: Option<(Forwarding, usize)>,
-    pub persistence: Option<Duration>,
-    pub netmask: Option<(Netmask, usize)>,
+    pub persistence_timeout: Option<Duration>,
+    pub persistence_netmask: Option<(Netmask, usize)>,
     pub persistence_engine: Option<(String, usize)>,
     /// Scheduler flags, named as in ipvsadm's `-b` option.
-    pub flags: Vec<(String, usize)>,
-    pub one_packet_origin: Option<usize>,
+    pub scheduler_flags: Vec<(String, usize)>,
+    pub one_packet_statement_id: Option<usize>,
     /// Whether `ip_family` is IPv6. Applies to fwmark services only.
     pub ipv6: Option<bool>,
     pub real_servers: Vec<RealServerConfig>,
@@ -38,11 +38,10 @@ pub(crate) struct VirtualServerConfig {
     pub quorum: Option<(u32, usize)>,
     pub hysteresis: Option<(u32, usize)>,
     /// `inhibit_on_failure`: real servers that fail their health check keep their connections.
-    pub inhibit: InheritedFlag,
+    pub inhibit_on_failure: InheritedFlag,
     /// `alpha`: real servers start as down.
     pub alpha: InheritedFlag,
-    /// ID of the statement that defines the virtual server.
-    pub origin: usize,
+    pub statement_id: usize,
 }
 
 /// Persistence granularity.
@@ -60,26 +59,26 @@ pub(super) fn parse_virtual_server(
     groups: &mut VirtualServerGroups<'_>,
     outcomes: &mut Outcomes,
 ) -> Option<VirtualServerConfig> {
-    let listens = parse_listens(block, groups, outcomes)?;
+    let listen_targets = parse_listen_targets(block, groups, outcomes)?;
     let mut config = VirtualServerConfig {
-        label: block.text(),
-        listens,
+        header: block.text(),
+        listen_targets,
         protocol: None,
         scheduler: None,
         forwarding: None,
-        persistence: None,
-        netmask: None,
+        persistence_timeout: None,
+        persistence_netmask: None,
         persistence_engine: None,
-        flags: Vec::new(),
-        one_packet_origin: None,
+        scheduler_flags: Vec::new(),
+        one_packet_statement_id: None,
         ipv6: None,
         real_servers: Vec::new(),
         sorry_server: None,
         quorum: None,
         hysteresis: None,
-        inhibit: parse_inherited_flag(block, "inhibit_on_failure"),
+        inhibit_on_failure: parse_inherited_flag(block, "inhibit_on_failure"),
         alpha: parse_inherited_flag(block, "alpha"),
-        origin: block.id,
+        statement_id: block.id,
     };
     let mut timing = Timing::default();
     let mut weight = 1;
@@ -147,27 +146,28 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
                 None => Some(360),
                 Some(_) => value::parse_number(node, 0, i32::MAX.unsigned_abs(), outcomes),
             };
-            config.persistence = seconds.map(|seconds| Duration::from_secs(seconds.into()));
+            config.persistence_timeout = seconds.map(|seconds| Duration::from_secs(seconds.into()));
         }
         "persistence_granularity" => {
             let text = node.value(1).unwrap_or_default();
-            config.netmask = match (text.parse::<std::net::Ipv4Addr>(), text.parse::<u8>()) {
-                (Ok(mask), _) => Some((Netmask::V4(mask.to_bits()), node.id)),
-                (_, Ok(bits @ 1..=128)) => Some((Netmask::V6(bits), node.id)),
-                _ => {
-                    outcomes.mark_invalid(
-                        node.id,
-                        format!("invalid netmask or prefix length `{text}`"),
-                    );
-                    None
-                }
-            };
+            config.persistence_netmask =
+                match (text.parse::<std::net::Ipv4Addr>(), text.parse::<u8>()) {
+                    (Ok(mask), _) => Some((Netmask::V4(mask.to_bits()), node.id)),
+                    (_, Ok(bits @ 1..=128)) => Some((Netmask::V6(bits), node.id)),
+                    _ => {
+                        outcomes.mark_invalid(
+                            node.id,
+                            format!("invalid netmask or prefix length `{text}`"),
+                        );
+                        None
+                    }
+                };
         }
         "persistence_engine" => match node.value(1) {
             Some(name) => config.persistence_engine = Some((name.to_owned(), node.id)),
             None => outcomes.mark_invalid(node.id, "missing value"),
         },
-        "ops" => config.one_packet_origin = Some(node.id),
+        "ops" => config.one_packet_statement_id = Some(node.id),
         "sorry_server" => {
             config.sorry_server = parse_real_server(node, 1, Timing::default(), None, outcomes);
         }
@@ -186,7 +186,7 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
             config.hysteresis = number.map(|number| (number, node.id));
         }
         flag @ ("flag-1" | "flag-2" | "flag-3" | "sh-port" | "sh-fallback" | "mh-port"
-        | "mh-fallback") => config.flags.push((flag.to_owned(), node.id)),
+        | "mh-fallback") => config.scheduler_flags.push((flag.to_owned(), node.id)),
         "ip_family" => match node.value(1) {
             Some("inet") => config.ipv6 = Some(false),
             Some("inet6") => config.ipv6 = Some(true),

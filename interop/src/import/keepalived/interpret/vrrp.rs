@@ -33,8 +33,7 @@ pub(crate) struct VrrpInstance {
     pub preempt_delay: Option<Duration>,
     pub routes: Vec<VipRoute>,
     pub rules: Vec<VipRule>,
-    /// ID of the statement that defines the instance.
-    pub origin: usize,
+    pub statement_id: usize,
 }
 
 impl VrrpInstance {
@@ -54,8 +53,7 @@ pub(crate) struct VirtualAddress {
     pub interface: Option<String>,
     /// Whether adverts omit the address.
     pub is_excluded: bool,
-    /// ID of the statement that lists the address.
-    pub origin: usize,
+    pub statement_id: usize,
 }
 
 /// Parses a `vrrp_instance` block. Reports the reason and returns `None` if it yields no VIP group.
@@ -191,7 +189,7 @@ pub(super) fn parse_instance(
         preempt_delay,
         routes,
         rules,
-        origin: block.id,
+        statement_id: block.id,
     })
 }
 
@@ -324,6 +322,6 @@ fn parse_virtual_address(
         prefix,
         interface: other_interface,
         is_excluded,
-        origin: line.id,
+        statement_id: line.id,
     })
 }

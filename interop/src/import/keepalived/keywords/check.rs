@@ -3,7 +3,7 @@
 use super::definition::{Context, Keyword, changed, imported, not_needed, unsupported};
 
 const UNSUPPORTED_CHECK_NOTE: &str = "belongs to a health check that lvsmesh does not have";
-const TLS_NOTE: &str = "a connection that closes early counts as a failure";
+const TLS_COMPLIANT_NOTE: &str = "a connection that closes early counts as a failure";
 const SCRIPT_NOTE: &str =
     "the script goes in `checks.script` in `agent.toml`; the document refers to it by name";
 const ROUTING_NOTE: &str = "probes follow the system's routing";
@@ -67,7 +67,7 @@ pub(super) const HTTP: &[Keyword] = &[
     imported("virtualhost", "`pools[].check.host`"),
     not_needed("enable_sni", "SNI is always sent"),
     imported("sni_name", "`pools[].check.host`").newer_versions_only(),
-    not_needed("tls_compliant", TLS_NOTE).newer_versions_only(),
+    not_needed("tls_compliant", TLS_COMPLIANT_NOTE).newer_versions_only(),
 ];
 
 pub(super) const URL: &[Keyword] = &[
@@ -81,7 +81,7 @@ pub(super) const URL: &[Keyword] = &[
     not_needed("regex_stack", "the regular expression engine needs no stack setting"),
     unsupported("regex_min_offset", "the whole body is searched"),
     unsupported("regex_max_offset", "the whole body is searched"),
-    not_needed("tls_compliant", TLS_NOTE).newer_versions_only(),
+    not_needed("tls_compliant", TLS_COMPLIANT_NOTE).newer_versions_only(),
 ];
 
 pub(super) const SMTP: &[Keyword] = &[

@@ -104,8 +104,8 @@ impl Context {
 pub(crate) enum Availability {
     /// Supported by keepalived 2.2.7.
     Current,
-    OlderOnly,
-    NewerOnly,
+    OlderVersionsOnly,
+    NewerVersionsOnly,
 }
 
 /// The content of the block that follows a keyword.
@@ -114,7 +114,7 @@ pub(crate) enum BlockContent {
     NoBlock,
     /// Statements with the keywords of the given context.
     Keywords(Context),
-    /// A list of names, addresses or routes. Every item shares the keyword's outcome.
+    /// A list of names, addresses or routes. Each item is reported with the same import outcome as the keyword.
     List,
 }
 
@@ -122,38 +122,42 @@ pub(crate) enum BlockContent {
 pub(crate) struct Keyword {
     pub name: &'static str,
     /// The import outcome, unless the statement's value causes a different one.
-    pub outcome: Outcome,
+    pub default_outcome: Outcome,
     /// The matching document field if the keyword is imported. Otherwise the reason, or an alternative.
     pub note: &'static str,
-    pub content: BlockContent,
-    pub availability: Availability,
+    pub block_content: BlockContent,
+    pub supported_versions: Availability,
 }
 
 impl Keyword {
-    pub(super) const fn new(name: &'static str, outcome: Outcome, note: &'static str) -> Self {
+    pub(super) const fn new(
+        name: &'static str,
+        default_outcome: Outcome,
+        note: &'static str,
+    ) -> Self {
         Self {
             name,
-            outcome,
+            default_outcome,
             note,
-            content: BlockContent::NoBlock,
-            availability: Availability::Current,
+            block_content: BlockContent::NoBlock,
+            supported_versions: Availability::Current,
         }
     }
 
     pub(super) const fn with_block(self, context: Context) -> Self {
-        Self { content: BlockContent::Keywords(context), ..self }
+        Self { block_content: BlockContent::Keywords(context), ..self }
     }
 
     pub(super) const fn with_list(self) -> Self {
-        Self { content: BlockContent::List, ..self }
+        Self { block_content: BlockContent::List, ..self }
     }
 
     pub(super) const fn older_versions_only(self) -> Self {
-        Self { availability: Availability::OlderOnly, ..self }
+        Self { supported_versions: Availability::OlderVersionsOnly, ..self }
     }
 
     pub(super) const fn newer_versions_only(self) -> Self {
-        Self { availability: Availability::NewerOnly, ..self }
+        Self { supported_versions: Availability::NewerVersionsOnly, ..self }
     }
 }
 

@@ -11,16 +11,16 @@ fn render_reference_page() -> String {
         page +=
             &format!("\n### {}\n\n| keyword | result | note |\n|---|---|---|\n", context.title());
         for keyword in context.keyword_groups().iter().copied().flatten() {
-            let version_suffix = match keyword.availability {
+            let version_suffix = match keyword.supported_versions {
                 Availability::Current => "",
-                Availability::OlderOnly => " (old)",
-                Availability::NewerOnly => " (newer)",
+                Availability::OlderVersionsOnly => " (old)",
+                Availability::NewerVersionsOnly => " (newer)",
             };
             let note = keyword.note.replace('|', "\\|");
             page += &format!(
                 "| `{}`{version_suffix} | {} | {note} |\n",
                 keyword.name,
-                keyword.outcome.label()
+                keyword.default_outcome.label()
             );
         }
     }
@@ -51,10 +51,10 @@ fn keywords_are_unique_per_context_and_have_a_note_unless_imported() {
         let mut seen = BTreeSet::new();
         for keyword in context.keyword_groups().iter().copied().flatten() {
             assert!(seen.insert(keyword.name), "{} has {} twice", context.title(), keyword.name);
-            let lacks_note = keyword.note.is_empty() && keyword.outcome != Outcome::Taken;
+            let lacks_note = keyword.note.is_empty() && keyword.default_outcome != Outcome::Taken;
             assert!(!lacks_note, "{}: {} says nothing", context.title(), keyword.name);
             assert!(
-                !matches!(keyword.outcome, Outcome::Unknown | Outcome::Wrong),
+                !matches!(keyword.default_outcome, Outcome::Unknown | Outcome::Wrong),
                 "{}",
                 keyword.name
             );
@@ -69,7 +69,7 @@ fn every_context_is_reachable_from_top_level() {
         let nested: BTreeSet<Context> = reached
             .iter()
             .flat_map(|context| context.keyword_groups().iter().copied().flatten())
-            .filter_map(|keyword| match keyword.content {
+            .filter_map(|keyword| match keyword.block_content {
                 BlockContent::Keywords(context) => Some(context),
                 BlockContent::NoBlock | BlockContent::List => None,
             })
@@ -98,7 +98,7 @@ fn table_has_every_keyword_of_keepalived_2_2_7() {
         for name in words.split(' ') {
             let keyword = context.find_keyword(name);
             let is_current =
-                keyword.is_some_and(|keyword| keyword.availability == Availability::Current);
+                keyword.is_some_and(|keyword| keyword.supported_versions == Availability::Current);
             assert!(is_current, "{block}: {name}: {keyword:?}");
             count += 1;
         }

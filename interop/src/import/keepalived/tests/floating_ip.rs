@@ -50,7 +50,7 @@ fn conf_with_tracked_script(weight: i32) -> String {
 }
 
 #[test]
-fn priority_255_owner_stays_preferred_and_is_reported_as_not_preemptible() {
+fn priority_255_director_is_imported_as_preferred_with_a_preemption_warning() {
     let imported = import_pair(&instance_conf(1, VIP_BLOCK).replace("1SELF0", "25SELF"), "");
     let vip = &imported.document.vips[0];
     assert_eq!((vip.vrrp.priority, vip.preference.join(" ")), (254, "a b".into()));

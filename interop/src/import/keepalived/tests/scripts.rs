@@ -98,7 +98,7 @@ fn each_real_server_keeps_its_own_check() {
 }
 
 #[test]
-fn preemption_sets_failback_and_vip_without_services_goes_on_interface() {
+fn failback_is_derived_from_preemption_and_attach_mode_from_virtual_servers() {
     let import_pair = |first: &str, second: &str| {
         let sources = [
             director_source(Some("a"), "a", &instance_conf(first)),

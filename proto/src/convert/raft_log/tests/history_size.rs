@@ -102,7 +102,7 @@ fn history_of_200_weight_changes_is_stored_as_small_deltas() {
 }
 
 #[test]
-fn weight_changes_cost_less_than_one_full_document() {
+fn weight_change_deltas_take_less_space_than_one_full_document() {
     let pool = |index: usize| {
         let servers = (1..=10).map(|port| RealServer::new([10, 0, 0, 1].into(), port, 1)).collect();
         Pool::new(&format!("pool-{index}"), servers)

@@ -320,7 +320,7 @@ fn arb_step() -> impl Strategy<Value = Step> {
         8 => Union::new(fleet_commands()).prop_map(Step::Plain),
         2 => arb_document().prop_map(Step::Amend),
         1 => arb_document().prop_map(Step::Try),
-        1 => arb_fate().prop_map(Step::Trial),
+        1 => arb_confirmation_update().prop_map(Step::Trial),
     ];
     (option::weighted(0.2, arb_audit_record()), step).prop_map(|(act, step)| match act {
         Some(act) => Step::Audited(act, Box::new(step)),
@@ -330,7 +330,7 @@ fn arb_step() -> impl Strategy<Value = Step> {
 
 /// Numbers each kind of command. A new kind fails to compile until it is listed here, and fails the test until it is
 /// generated.
-const fn command_kind(command: &Command) -> usize {
+const fn command_kind_index(command: &Command) -> usize {
     match command {
         Command::Apply(_) => 0,
         Command::Amend(_) => 1,
@@ -389,7 +389,7 @@ fn snapshot_round_trips_after_every_entry_of_mixed_log() {
             if !command.is_allowed_at(version_before) {
                 continue;
             }
-            seen_kinds.borrow_mut().insert(command_kind(&command));
+            seen_kinds.borrow_mut().insert(command_kind_index(&command));
             let entry = decode_entry(&encode_entry(&command, "", 1, 1)).unwrap();
             prop_assert_eq!(&entry.command, &command);
             let finalizes = command.level() > version_before;
@@ -447,7 +447,7 @@ fn stale_slow_start_in_previous_release_snapshot_is_dropped() {
 }
 
 #[test]
-fn state_hashes_identify_changed_part_and_ignore_generated_text() {
+fn state_hash_differs_only_for_changed_part_and_not_for_event_text() {
     let state = state_with_node_removed_during_slow_start();
     let differing_parts = |change: fn(&mut internal::Snapshot)| {
         let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
@@ -465,7 +465,7 @@ fn state_hashes_identify_changed_part_and_ignore_generated_text() {
 }
 
 #[test]
-fn level_3_text_markers_decode_to_typed_values() {
+fn fault_and_event_text_of_feature_level_3_decodes_to_typed_fields() {
     let decode_fault = |fault: &str| {
         let (real_server, fault) = ("192.0.2.3:80".to_owned(), Some(fault.to_owned()));
         let wire = internal::HealthChange { real_server, fault, ..Default::default() };
