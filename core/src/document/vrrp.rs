@@ -24,7 +24,7 @@ settings! {
         10ms").default("`1s`") => advert_interval;
     Key::new("priority", Kind::Number(&PRIORITY),
         "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change \
-        at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`") => priority;
+        at a failover with a lease. At least 2 unless `no_quorum` is `strict`").default("`200`") => priority;
     Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2");
     Key::new("checksum", Kind::Word(&CHECKSUM),
         "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`")
