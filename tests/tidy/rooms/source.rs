@@ -1,8 +1,8 @@
 //! Finds which names each file of a crate imports from the others. Parses only enough Rust to resolve `use`
 //! declarations and paths.
 //!
-//! A name is attributed to the file that defines it, not to a re-export. If `a.rs` has `pub use b::Item`, then
-//! using `a::Item` imports `a/b.rs`. So a parent that only declares and re-exports its children imports
+//! A name is attributed to the file that defines it, not to a re-export. If module `a` has `pub use b::Item`, then
+//! using `a::Item` imports the file of `b`. So a parent that only declares and re-exports its children imports
 //! nothing, but one that calls them does. Test-only code is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
