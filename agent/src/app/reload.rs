@@ -83,7 +83,7 @@ impl Reloader {
             None => !next.notify.is_empty(),
         };
         self.notify_results.send_modify(|results| {
-            results.current_failures.retain(|(key, _), _| is_configured(key))
+            results.current_failures.retain(|(key, _), _| is_configured(key));
         });
         self.allowed_programs.reload(&next);
         self.config.send_replace(Arc::new(next));

@@ -111,7 +111,7 @@ impl Lease {
                 self.handle_relinquish(now, from, (term, last_seq), successor);
             }
             Message::Busy { remaining, .. } => {
-                self.delay_campaign_after_deferred_vote(now, remaining)
+                self.delay_campaign_after_deferred_vote(now, remaining);
             }
         }
     }

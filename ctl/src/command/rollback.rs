@@ -27,7 +27,7 @@ pub(crate) struct Rollback {
 
 impl Rollback {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let Self { revision: target_revision, change_options: mut change_options } = self;
+        let Self { revision: target_revision, mut change_options } = self;
         change_options.validate()?;
         let client = options.client()?;
         let document = fetch_revision(&client, target_revision).await?.document;

@@ -64,7 +64,7 @@ impl Target {
                         .extend(nearest.filter(|own| **own != arbiter).map(|own| (arbiter, *own)));
                 }
                 IpAddr::V6(arbiter) => {
-                    target.v6_source_by_arbiter.extend(link_local.map(|own| (arbiter, own)))
+                    target.v6_source_by_arbiter.extend(link_local.map(|own| (arbiter, own)));
                 }
             }
         }

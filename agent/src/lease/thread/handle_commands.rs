@@ -88,7 +88,7 @@ impl LeaseThread {
                     self.kernel.guard.as_ref(),
                 );
                 self.for_each_group(|group, context| {
-                    group.register_in_filter_if_claimed(ifindex, context)
+                    group.register_in_filter_if_claimed(ifindex, context);
                 });
                 self.kernel
                     .egress_filter

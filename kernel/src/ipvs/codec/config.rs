@@ -61,7 +61,7 @@ pub(in crate::ipvs) fn encode_daemon(daemon: &SyncDaemon) -> Attributes {
     }
     match daemon.group {
         Some(IpAddr::V4(group)) => {
-            inner.push(encode_attribute(DAEMON_MCAST_GROUP, &group.octets()))
+            inner.push(encode_attribute(DAEMON_MCAST_GROUP, &group.octets()));
         }
         Some(IpAddr::V6(group)) => {
             inner.push(encode_attribute(DAEMON_MCAST_GROUP6, &nf_inet_addr(group.into())));

@@ -24,7 +24,7 @@ impl GarpSettings {
         let keyword = node.keyword();
         match keyword.strip_prefix("vrrp_").unwrap_or(keyword) {
             "garp_master_repeat" => {
-                self.repeat_count = value::parse_number(node, 1, u32::MAX, outcomes)
+                self.repeat_count = value::parse_number(node, 1, u32::MAX, outcomes);
             }
             "garp_master_delay" => self.second_burst_delay = value::parse_timer(node, outcomes),
             "garp_master_refresh" => {
