@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::IoSliceMut;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -185,16 +185,9 @@ pub struct Capture {
 }
 
 impl Capture {
-    pub(crate) fn start(
-        switch: &Namespace,
-        ports: BTreeMap<u32, String>,
-        tolerated: &[String],
-    ) -> Self {
-        let frames = Arc::new(Mutex::new(Vec::new()));
-        let split_brain_detector = Arc::new(Detector::new(tolerated));
-        let stop = Arc::new(AtomicBool::new(false));
-        // Open the socket before returning, so that no later frame is missed.
-        let socket = switch.run_inside(|| {
+    /// Opens a socket in the switch, which queues frames from now on.
+    pub(crate) fn open_socket(switch: &Namespace) -> OwnedFd {
+        switch.run_inside(|| {
             socket(
                 AddressFamily::Packet,
                 SockType::Raw,
@@ -202,7 +195,17 @@ impl Capture {
                 SockProtocol::EthAll,
             )
             .expect("root may open a packet socket")
-        });
+        })
+    }
+
+    pub(crate) fn start(
+        socket: OwnedFd,
+        ports: BTreeMap<u32, String>,
+        tolerated: &[String],
+    ) -> Self {
+        let frames = Arc::new(Mutex::new(Vec::new()));
+        let split_brain_detector = Arc::new(Detector::new(tolerated));
+        let stop = Arc::new(AtomicBool::new(false));
         setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))
             .expect("a receive timeout can be set");
         // Exceed `net/core/rmem_max`, as root may, so that no frames are lost while the reader waits for a CPU.
@@ -241,6 +244,10 @@ impl Capture {
                     responders = Responders::default();
                 }
                 let (Some(from), length) = (message.address, message.bytes) else { continue };
+                // Frames that were queued before the filter was attached have not passed it.
+                if from.pkttype() == libc::PACKET_OUTGOING {
+                    continue;
+                }
                 let Some(node) =
                     u32::try_from(from.ifindex()).ok().and_then(|port| ports.get(&port))
                 else {
@@ -384,6 +391,34 @@ mod tests {
             (capture.responder_runs(VIP).len() == 2).then_some(())
         });
         assert!(capture.dropped_frames() > 0);
+    }
+
+    #[cfg(feature = "privileged")]
+    #[test]
+    fn reply_queued_before_the_filter_is_attached_counts_once() {
+        use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet};
+        use lvsmesh_kernel::raw::{FrameSender, LinkTarget};
+
+        use crate::document::{CLIENT, LVS_1, VIP};
+
+        let lab = crate::Lab::new(&[LVS_1, CLIENT]);
+        let send = |name: &str, operation, sender, target| {
+            let mac = [2, 0, 0, 0, 0, 1];
+            let packet = Packet { operation, sender_mac: mac, sender, target_mac: mac, target };
+            lab.node(name).namespace.run_inside(|| {
+                let link = LinkTarget::new(nix::net::if_::if_nametoindex("eth0").unwrap()).unwrap();
+                FrameSender::open().unwrap().send(&link, &packet.encode(BROADCAST)).unwrap();
+            });
+        };
+        let socket = lab.open_capture_socket();
+        send(CLIENT.0, Operation::Request, CLIENT.1, VIP);
+        send(LVS_1.0, Operation::Reply, VIP, CLIENT.1);
+        let capture = lab.start_capture_on(socket);
+        timing::eventually("a later frame is captured", Duration::from_secs(20), || {
+            send(CLIENT.0, Operation::Reply, CLIENT.1, VIP);
+            (!capture.responder_runs(CLIENT.1).is_empty()).then_some(())
+        });
+        assert_eq!(capture.responder_runs(VIP), [(LVS_1.0.to_owned(), 1)]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::os::fd::OwnedFd;
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -313,8 +314,16 @@ impl Lab {
     /// Starts recording ARP and VRRP frames as they enter the switch.
     #[must_use]
     pub fn start_capture(&self) -> Capture {
+        self.start_capture_on(self.open_capture_socket())
+    }
+
+    pub(crate) fn open_capture_socket(&self) -> OwnedFd {
+        Capture::open_socket(&self.switch)
+    }
+
+    pub(crate) fn start_capture_on(&self, socket: OwnedFd) -> Capture {
         Capture::start(
-            &self.switch,
+            socket,
             self.nodes.iter().map(|node| (node.switch_port_index, node.name.clone())).collect(),
             &self.double_answers_allowed,
         )
