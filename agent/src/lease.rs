@@ -1,23 +1,22 @@
 //! The lease thread: the only thread that sends ARP, neighbour advertisements and VRRP adverts, and that claims and
-//! releases VIPs. It is a plain OS thread.
+//! releases VIPs. It is a plain OS thread. [`lvsmesh_core::vip_engine`] makes all decisions; the thread moves packets
+//! and calls the kernel.
 //!
 //! *Inputs*: [`LeaseCommand`]s from the rest of the agent, lease datagrams, and packets from the VIPs' segments.
 //! *Outputs*: [`Tenure`] and [`LeaseStatus`], directives to Raft, packets, and address changes.
 //!
 //! | file | contents |
 //! |---|---|
-//! | `thread.rs`, `thread/` | the event loop, and the effects of the state machine ([`lvsmesh_core::lease`]) |
-//! | `vip_group.rs`, `vip_group/` | one VIP group: claim and release, foreign masters, holding without a quorum |
-//! | `sockets.rs`, `interface.rs`, `arp_responder.rs` | a group's sockets and packets |
+//! | `thread.rs`, `thread/` | the event loop: the engine's inputs and effects |
+//! | `vip_group.rs`, `vip_group/` | one VIP group's addresses, packets and warnings |
+//! | `segment.rs`, `interface.rs`, `arp_responder.rs` | the sockets that the groups of an interface share |
 //! | `address_renewal.rs`, `report_inbox.rs` | addresses on interfaces; received fitness reports |
 //! | `egress_filter.rs` | the eBPF filter that enforces the lease's expiry in the kernel |
-//! | `failover_timing.rs` | timestamps of a failover, for its trace |
-//! | `advert_schedule.rs`, `clock.rs` | send times; the clock and suspend detection |
+//! | `failover_timing.rs`, `clock.rs` | timestamps of a failover, for its trace; the clock and suspend detection |
 //! | `persisted_lease_promise.rs`, `realtime.rs` | the promise record; CPU priority |
 
 mod address_renewal;
 mod advert_mismatch;
-mod advert_schedule;
 mod arp_responder;
 mod clock;
 mod commands;
@@ -30,7 +29,7 @@ mod interface;
 mod persisted_lease_promise;
 mod realtime;
 mod report_inbox;
-mod sockets;
+mod segment;
 mod status;
 #[cfg(test)]
 #[cfg(feature = "privileged")]

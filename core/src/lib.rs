@@ -9,8 +9,8 @@
 //!    run.
 //! 5. [`service_health`] and [`failover`] evaluate the result, and [`doctor`] diagnoses a machine.
 //!
-//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`health_probes`],
-//! [`discovery`], [`failback`], [`director_ranking`], [`auto_rollback`], [`events`], [`notify`],
+//! State machines that take `(now, input)` and return effects: [`vip_engine`], [`lease`], [`vrrp`], [`health`],
+//! [`health_probes`], [`discovery`], [`failback`], [`director_ranking`], [`auto_rollback`], [`events`], [`notify`],
 //! [`service_registration`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
 //!
 //! # Stability
@@ -51,6 +51,7 @@ pub mod sole_voter;
 pub mod state;
 pub mod time;
 pub mod version;
+pub mod vip_engine;
 pub mod vrrp;
 
 pub use crate::released_paths::aliases::root::*;

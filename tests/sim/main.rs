@@ -1,5 +1,5 @@
-//! Deterministic simulation of a five-node fleet, without threads, sockets or real clocks. It runs the production lease
-//! state machine, Raft node (on an in-memory log), replicated state, kernel planner and membership logic from one seed.
+//! Deterministic simulation of a five-node fleet, without threads, sockets or real clocks. It runs the production VIP
+//! engine, Raft node (on an in-memory log), replicated state, kernel planner and membership logic from one seed.
 //!
 //! The network loses, delays, duplicates and reorders messages, and cuts links in one or both directions, on one or
 //! both planes. Agents are killed and paused, machines lose power, disks fail, interfaces lose carrier, clocks drift by

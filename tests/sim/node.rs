@@ -1,4 +1,4 @@
-//! A simulated machine: its clock, its disk, and its agent (lease state machine, Raft node and replicated state).
+//! A simulated machine: its clock, its disk, and its agent (VIP engine, Raft node and replicated state).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,10 +10,11 @@ use lvsmesh_agent::raft::storage::{Disk, MemoryStore};
 use lvsmesh_core::auto_rollback::Countdown;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::kernel_planner;
-use lvsmesh_core::lease::{Effects, Faults, Input, Lease, LeaseConfig, RaftView, Standing, Timing};
+use lvsmesh_core::lease::{Faults, Input, Lease, LeaseConfig, RaftView, Standing, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::vip_engine::internal::{Engine, Input as EngineInput};
 use lvsmesh_proto::convert::{self, DecodeError};
 
 use crate::world::{Time, Violation};
@@ -72,13 +73,11 @@ pub(crate) enum DiskBug {
 
 /// In-memory state of a running agent.
 pub(crate) struct Agent {
-    pub(crate) lease: Lease,
-    /// Effect buffer reused by every lease step. Boxed because it is large and moved on each step.
-    pub(crate) effects: Option<Box<Effects>>,
+    pub(crate) engine: Engine,
     pub(crate) raft: Node<MemoryStore>,
     pub(crate) state: State,
     /// Inputs queued until the lease thread wakes up.
-    pub(crate) lease_inbox: VecDeque<Input>,
+    pub(crate) lease_inbox: VecDeque<EngineInput>,
     /// Inputs queued until the Raft thread wakes up.
     pub(crate) raft_inbox: VecDeque<NodeInput>,
     pub(crate) lease_wakeup_scheduled: bool,
@@ -87,8 +86,6 @@ pub(crate) struct Agent {
     pub(crate) busy_until: Time,
     /// Time of the next scheduled lease timer event, or `Time::MAX`.
     pub(crate) next_timer_at: Time,
-    /// Whether the agent has claimed the VIPs under its current lease.
-    pub(crate) claimed: bool,
     pub(crate) last_lease_inputs: LastLeaseInputs,
     pub(crate) entries_since_snapshot: u64,
     /// Rollback countdown of the change that is awaiting confirmation.
@@ -150,8 +147,7 @@ impl Machine {
         let silent_until =
             self.promise_record.unwrap_or_else(|| local.after(self.lease_timing.promise_max));
         self.agent = Some(Agent {
-            lease: Lease::new(config, silent_until),
-            effects: None,
+            engine: Engine::new(config, silent_until),
             raft,
             state: State::default(),
             lease_inbox: VecDeque::new(),
@@ -160,7 +156,6 @@ impl Machine {
             raft_wakeup_scheduled: false,
             busy_until: now,
             next_timer_at: Time::MAX,
-            claimed: false,
             last_lease_inputs: LastLeaseInputs::default(),
             entries_since_snapshot: 0,
             countdown: Countdown::default(),
@@ -178,7 +173,7 @@ impl Machine {
             DiskBug::LosesLastEntry => self.disk.forget_last_entry(),
         }
         if let Some(agent) = self.agent.take() {
-            self.orphaned_leases.push(agent.lease);
+            self.orphaned_leases.push(agent.engine.lease().clone());
         }
     }
 
@@ -193,7 +188,7 @@ impl Machine {
     /// Whether the running agent or an orphaned lease may answer for the VIP.
     pub(crate) fn may_emit(&self, now: Time) -> bool {
         let local = self.clock.local_time(now);
-        let running = self.agent.as_ref().map(|agent| &agent.lease);
+        let running = self.agent.as_ref().map(|agent| agent.engine.lease());
         running.into_iter().chain(&self.orphaned_leases).any(|lease| lease.may_emit(local))
     }
 }
@@ -203,14 +198,14 @@ impl Agent {
     pub(crate) fn queue_raft_status(&mut self, status: &RaftStatus) {
         if self.last_lease_inputs.voters != status.lease_voters() {
             self.last_lease_inputs.voters = status.lease_voters();
-            self.lease_inbox.push_back(Input::Voters(status.lease_voters()));
+            self.lease_inbox.push_back(EngineInput::Lease(Input::Voters(status.lease_voters())));
         }
         let view = RaftView { term: status.term, leader: status.leader, settled: status.settled };
         if self.last_lease_inputs.raft_view != view {
             self.last_lease_inputs.raft_view = view;
-            self.lease_inbox.push_back(Input::Raft(view));
+            self.lease_inbox.push_back(EngineInput::Lease(Input::Raft(view)));
         }
-        self.lease_inbox.push_back(Input::Applied(status.applied));
+        self.lease_inbox.push_back(EngineInput::Lease(Input::Applied(status.applied)));
     }
 
     /// Queues this node's eligibility and election priority for both threads, if they changed.
@@ -221,7 +216,7 @@ impl Agent {
         if self.last_lease_inputs.standing != standing {
             self.last_lease_inputs.standing = standing;
             self.raft_inbox.push_back(NodeInput::SetPriority(priority(standing)));
-            self.lease_inbox.push_back(Input::Standing(standing));
+            self.lease_inbox.push_back(EngineInput::Lease(Input::Standing(standing)));
         }
     }
 

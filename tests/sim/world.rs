@@ -404,7 +404,7 @@ impl World {
                 if agent.next_timer_at == at {
                     agent.next_timer_at = Time::MAX;
                 }
-                self.queue_lease_input(node, Input::Timer);
+                self.wake_lease_thread(node);
             }
             Event::RaftTick { node, incarnation } => {
                 self.schedule(self.now + RAFT_TICK, Event::RaftTick { node, incarnation });

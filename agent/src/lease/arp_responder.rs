@@ -1,21 +1,16 @@
-//! Answers ARP requests and neighbour solicitations for a group's VIPs (`attach: responder`). The VIPs are on `lo`, so
-//! the kernel does not answer for them.
+//! Answers ARP requests and neighbour solicitations for the VIPs with `attach: responder`. They are on `lo`, so the
+//! kernel does not answer for them.
 //!
-//! The sockets receive nothing while the group is not claimed. Each reply carries the interface's current MAC address.
-//! It is built before the lease check, so that nothing happens between that check and `send`. A thread that is
-//! suspended in between sends only that one reply late.
+//! The sockets receive nothing while no group is claimed. A reply is built before the lease check, so that nothing
+//! happens between that check and `send`. A thread that is suspended in between sends only that one reply late.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
-use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::packet::{arp, ndp};
-use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
 use lvsmesh_kernel::raw::NeighbourRequestSocket;
 use lvsmesh_kernel::{Errno, KernelError};
-
-use super::interface::Interface;
 
 /// Receive buffer size: Ethernet and IPv6 headers, a solicitation, and its options (in practice one, of 8 bytes).
 const MAX_REQUEST_LEN: usize = 256;
@@ -26,46 +21,65 @@ pub(super) enum Reply {
     Ndp([u8; ndp::FRAME_LEN]),
 }
 
-/// The ARP and NDP request sockets of one group, one for each address family of its VIPs.
+/// An ARP request or neighbour solicitation.
+pub(super) enum Request {
+    Arp(arp::Packet),
+    Ndp(ndp::Solicitation),
+}
+
+impl Request {
+    pub(super) fn target(&self) -> IpAddr {
+        match self {
+            Self::Arp(packet) => packet.target.into(),
+            Self::Ndp(solicitation) => solicitation.target.into(),
+        }
+    }
+
+    /// Returns the reply, unless the request is an announcement. `is_router` sets NDP's router flag.
+    pub(super) fn reply(&self, mac: arp::Mac, is_router: bool) -> Option<Reply> {
+        match self {
+            Self::Arp(packet) => packet.answer(mac).map(Reply::Arp),
+            Self::Ndp(solicitation) => Some(Reply::Ndp(solicitation.answer(mac, is_router))),
+        }
+    }
+}
+
+/// The ARP and NDP request sockets of one interface, one for each address family of its VIPs.
 #[derive(Debug)]
 pub(super) struct Responder {
     arp_socket: Option<NeighbourRequestSocket>,
     ndp_socket: Option<NeighbourRequestSocket>,
-    /// Whether the interface forwards IPv6, which sets the router flag in neighbour advertisements.
-    is_router: bool,
-    /// The group's VIPs. The socket filter may also pass requests for other addresses.
+    /// The socket filter may also pass requests for other addresses.
     vips: BTreeSet<IpAddr>,
-    /// If set, replies carry this address instead of the interface's MAC address.
-    virtual_mac: Option<arp::Mac>,
+    is_receiving: bool,
+}
+
+/// Splits addresses by family.
+pub(super) fn by_family(addresses: &BTreeSet<IpAddr>) -> (Vec<Ipv4Addr>, Vec<Ipv6Addr>) {
+    let (mut v4, mut v6) = (Vec::new(), Vec::new());
+    for address in addresses {
+        match *address {
+            IpAddr::V4(address) => v4.push(address),
+            IpAddr::V6(address) => v6.push(address),
+        }
+    }
+    (v4, v6)
 }
 
 impl Responder {
-    /// Opens the sockets, or returns `None` unless the group has `attach: responder`.
-    pub(super) fn open(vip: &Vip, interface: &Interface) -> Result<Option<Self>, KernelError> {
-        match vip.attach {
-            Attach::Address | Attach::Routed => return Ok(None),
-            Attach::Responder => {}
-        }
-        let (mut v4, mut v6): (Vec<Ipv4Addr>, Vec<Ipv6Addr>) = (vec![], vec![]);
-        for address in &vip.addresses {
-            match *address {
-                IpAddr::V4(address) => v4.push(address),
-                IpAddr::V6(address) => v6.push(address),
-            }
-        }
+    /// Opens the sockets that `vips` need, which are none if it is empty.
+    pub(super) fn open(ifindex: u32, vips: BTreeSet<IpAddr>) -> Result<Self, KernelError> {
+        let (v4, v6) = by_family(&vips);
         let multicast_groups = v6.iter().copied().map(ndp::solicited_node).collect();
-        let arp = (!v4.is_empty()).then(|| NeighbourRequestSocket::arp(interface.index, &v4));
-        let ndp = (!v6.is_empty())
-            .then(|| NeighbourRequestSocket::ndp(interface.index, &v6, &multicast_groups));
-        let (arp_socket, ndp_socket) = (arp.transpose()?, ndp.transpose()?);
-        let vips = vip.addresses.iter().copied().collect();
-        Ok(Some(Self {
-            arp_socket,
-            ndp_socket,
-            is_router: interface.is_router,
+        let arp = (!v4.is_empty()).then(|| NeighbourRequestSocket::arp(ifindex, &v4));
+        let ndp =
+            (!v6.is_empty()).then(|| NeighbourRequestSocket::ndp(ifindex, &v6, &multicast_groups));
+        Ok(Self {
+            arp_socket: arp.transpose()?,
+            ndp_socket: ndp.transpose()?,
             vips,
-            virtual_mac: vip.virtual_mac(),
-        }))
+            is_receiving: false,
+        })
     }
 
     fn request_sockets(&self) -> impl Iterator<Item = &NeighbourRequestSocket> {
@@ -76,49 +90,40 @@ impl Responder {
         self.request_sockets().map(NeighbourRequestSocket::as_fd)
     }
 
-    pub(super) fn start_receiving(&self) -> Result<(), Errno> {
-        self.request_sockets().try_for_each(NeighbourRequestSocket::listen)
+    /// Starts or stops receiving requests. An error on one socket does not skip the other.
+    pub(super) fn set_receiving(&mut self, is_receiving: bool) -> Result<(), Errno> {
+        if self.is_receiving != is_receiving {
+            let switch = if is_receiving {
+                NeighbourRequestSocket::listen
+            } else {
+                NeighbourRequestSocket::ignore
+            };
+            self.request_sockets().map(switch).fold(Ok(()), Result::and)?;
+            self.is_receiving = is_receiving;
+        }
+        Ok(())
     }
 
-    /// Stops receiving requests and discards the queued ones. An error on one socket does not skip the other.
-    pub(super) fn stop_receiving(&self) -> Result<(), Errno> {
-        self.request_sockets().map(NeighbourRequestSocket::ignore).fold(Ok(()), Result::and)
-    }
-
-    /// Returns the reply to the next request for a served VIP, or `None` if none is queued or `budget` is used up.
-    pub(super) fn next_reply(
-        &self,
-        budget: &mut usize,
-        conflicts: &AddressConflicts,
-    ) -> Result<Option<Reply>, Errno> {
-        let is_served = |vip: IpAddr| self.vips.contains(&vip) && !conflicts.contains(vip);
-        let mut buffer = [0; MAX_REQUEST_LEN];
-        while let Some(remaining) = budget.checked_sub(1) {
-            *budget = remaining;
-            if let Some(socket) = &self.arp_socket
-                && let Some(frame) = socket.receive(&mut buffer)?
-            {
-                let request = arp::Packet::decode(frame).ok();
-                let request = request.filter(|request| is_served(request.target.into()));
-                let Some(request) = request else { continue };
-                let Some(mac) = socket.hardware_address()? else { continue };
-                if let Some(reply) = request.answer(self.virtual_mac.unwrap_or(mac)) {
-                    return Ok(Some(Reply::Arp(reply)));
-                }
-                continue;
-            }
-            let Some(socket) = &self.ndp_socket else { return Ok(None) };
-            let Some(frame) = socket.receive(&mut buffer)? else { return Ok(None) };
-            let request = ndp::Solicitation::decode(frame).ok();
-            let request = request.filter(|request| is_served(request.target.into()));
-            let Some(request) = request else { continue };
-            if let Some(mac) = socket.hardware_address()? {
-                return Ok(Some(Reply::Ndp(
-                    request.answer(self.virtual_mac.unwrap_or(mac), self.is_router),
-                )));
+    /// Returns the requests for the VIPs among the next `limit` frames of each socket.
+    pub(super) fn receive_requests(&self, limit: usize) -> Vec<Request> {
+        let (mut buffer, mut requests) = ([0; MAX_REQUEST_LEN], Vec::new());
+        let arp: fn(&[u8]) -> Option<Request> =
+            |frame| arp::Packet::decode(frame).ok().map(Request::Arp);
+        let ndp: fn(&[u8]) -> Option<Request> =
+            |frame| ndp::Solicitation::decode(frame).ok().map(Request::Ndp);
+        for (socket, decode) in [(&self.arp_socket, arp), (&self.ndp_socket, ndp)] {
+            let Some(socket) = socket else { continue };
+            for _ in 0..limit {
+                let Ok(Some(frame)) = socket.receive(&mut buffer) else { break };
+                requests
+                    .extend(decode(frame).filter(|request| self.vips.contains(&request.target())));
             }
         }
-        Ok(None)
+        requests
+    }
+
+    pub(super) const fn is_receiving(&self) -> bool {
+        self.is_receiving
     }
 
     pub(super) fn send(&self, reply: &Reply) -> Result<(), Errno> {

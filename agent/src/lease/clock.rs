@@ -31,9 +31,15 @@ impl Clock {
         raw_now()
     }
 
+    /// Returns the time for a lease check. After a suspend there is none, until the next loop iteration has released
+    /// all groups.
+    pub(super) fn now_unless_suspended(&self) -> Option<Mono> {
+        (!self.was_suspended()).then(|| self.now())
+    }
+
     /// Whether the machine was suspended since the last [`Self::take_clock_discontinuity`], without resetting that
     /// state.
-    pub(super) fn was_suspended(&self) -> bool {
+    fn was_suspended(&self) -> bool {
         suspend_time_bounds().map_or(true, |(lower_bound, _)| {
             lower_bound > self.max_suspend_time + SUSPEND_THRESHOLD
         })

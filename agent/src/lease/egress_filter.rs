@@ -99,20 +99,6 @@ impl FilterManager {
         }
     }
 
-    /// Requests the filter for an interface, unless it was requested before.
-    pub(super) fn request_attach(&mut self, ifindex: u32) {
-        if self.desired_ifindexes.insert(ifindex) {
-            self.send_job(self.job_for_interface(ifindex));
-        }
-    }
-
-    /// Attaches the filter to an interface again, in case another program removed it.
-    pub(super) fn reattach(&self, ifindex: u32) {
-        if self.desired_ifindexes.contains(&ifindex) {
-            self.send_job(self.job_for_interface(ifindex));
-        }
-    }
-
     /// Returns the job for an interface: attach the filter, or detach a stale one if no filter is loaded.
     fn job_for_interface(&self, ifindex: u32) -> FilterJob {
         if self.filter.is_ok() { FilterJob::Attach(ifindex) } else { FilterJob::Detach(ifindex) }
@@ -295,20 +281,6 @@ impl FilterManager {
                 tracing::warn!(thing = %entry, %error, "cannot remove an address from the eBPF filter");
             }
         }
-    }
-
-    /// Returns the registration for a group that replaces another: its `own` if it has one, else the `predecessor`'s.
-    /// The unused registration is removed from the filter.
-    pub(super) fn inherit_registration(
-        &mut self,
-        own: Option<FilterRegistration>,
-        predecessor: Option<FilterRegistration>,
-    ) -> Option<FilterRegistration> {
-        let Some(kept) = own else { return predecessor };
-        if let Some(unused) = predecessor {
-            self.unregister_group(unused);
-        }
-        Some(kept)
     }
 
     /// Lets a group's announcements pass until `until`.

@@ -1,15 +1,17 @@
 //! Looks up the network interface of a VIP group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::IpAddr;
 
 use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::plan::forwarding::DUMMY;
+use lvsmesh_core::vip_engine::internal::Link;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::gateway::gateways;
-use lvsmesh_kernel::interface::look_up;
+use lvsmesh_kernel::interface::{self, look_up};
 use lvsmesh_kernel::sysctl;
 use nix::errno::Errno;
 
@@ -31,6 +33,15 @@ pub(super) struct Interface {
 }
 
 impl Interface {
+    pub(super) fn link(&self) -> Link {
+        Link {
+            ifindex: self.index,
+            advert_source: self.advert_source,
+            is_numbered: self.netmask.is_some(),
+            has_arbiters: !self.arbiters.is_empty(),
+        }
+    }
+
     /// Whether `address` is in the subnet of the adverts' source address.
     pub(super) fn is_in_subnet(&self, address: IpAddr) -> bool {
         match (self.advert_source, self.netmask, address) {
@@ -61,14 +72,39 @@ impl From<String> for ResolveError {
     }
 }
 
-/// Looks up the group's interface. The fleet's VIPs (`all_vips`) do not count as the interface's own addresses.
-pub(super) fn resolve_interface(
+/// Looks up the interface of each group, with one query for each interface. May block on the kernel's RTNL lock.
+pub(super) fn resolve_interfaces(
+    vips: &[Vip],
+    policy: Policy,
+) -> Vec<Result<Interface, ResolveError>> {
+    let all_vips = vips.iter().flat_map(|vip| vip.addresses.iter().copied()).collect();
+    let mut lookups: BTreeMap<&str, Lookup> = BTreeMap::new();
+    let mut interfaces = Vec::new();
+    for vip in vips {
+        let name = vip.interface.as_str();
+        let lookup =
+            lookups.entry(name).or_insert_with(|| Lookup { found: look_up(name), gateways: None });
+        interfaces.push(resolve_interface(vip, &all_vips, policy, lookup));
+    }
+    interfaces
+}
+
+/// The kernel's answers for one interface.
+struct Lookup {
+    found: io::Result<interface::Interface>,
+    /// Read when the first group needs them.
+    gateways: Option<Vec<IpAddr>>,
+}
+
+/// The fleet's VIPs (`all_vips`) do not count as the interface's own addresses.
+fn resolve_interface(
     vip: &Vip,
     all_vips: &BTreeSet<IpAddr>,
     policy: Policy,
+    lookup: &mut Lookup,
 ) -> Result<Interface, ResolveError> {
     let (group, name) = (&vip.name, vip.interface.as_str());
-    let found = look_up(name).map_err(|error| {
+    let found = lookup.found.as_ref().map_err(|error| {
         if error.raw_os_error() == Some(Errno::ENODEV as i32) {
             ResolveError::Unusable(format!("vips/{group}: this machine has no interface {name}"))
         } else {
@@ -106,7 +142,9 @@ pub(super) fn resolve_interface(
     let is_router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards_ipv6(name);
     let arbiters = match policy {
         Policy::Strict => Vec::new(),
-        Policy::Sticky | Policy::Vrrp if vip.arbiters.is_empty() => gateways(name),
+        Policy::Sticky | Policy::Vrrp if vip.arbiters.is_empty() => {
+            lookup.gateways.get_or_insert_with(|| gateways(name)).clone()
+        }
         Policy::Sticky | Policy::Vrrp => vip.arbiters.clone(),
     };
     Ok(Interface { index, mac, advert_source, netmask, is_router, arbiters })
@@ -123,4 +161,64 @@ fn source_for_unnumbered_interface(vips: &BTreeSet<IpAddr>) -> Option<IpAddr> {
 fn forwards_ipv6(interface: &str) -> bool {
     let name = Sysctl(format!("net/ipv6/conf/{interface}/forwarding"));
     sysctl::read(&name).is_ok_and(|value| value.is_some_and(|value| value != 0))
+}
+
+/// Returns the destinations of unicast adverts: the `listed` peers, and each director's addresses in this subnet. A
+/// director with none there contributes all its addresses of the adverts' family.
+pub(super) fn unicast_destinations(
+    interface: &Interface,
+    directors: &[BTreeSet<IpAddr>],
+    listed: &[IpAddr],
+) -> BTreeSet<IpAddr> {
+    let source = interface.advert_source;
+    let is_usable = |address: &&IpAddr| match address {
+        IpAddr::V4(_) => source.is_ipv4(),
+        IpAddr::V6(address) => source.is_ipv6() && !address.is_unicast_link_local(),
+    };
+    let mut destinations: BTreeSet<IpAddr> = listed.iter().copied().collect();
+    for director in directors {
+        let in_subnet = |address: &&IpAddr| interface.is_in_subnet(**address);
+        let usable = || director.iter().filter(is_usable);
+        if usable().any(|address| in_subnet(&address)) {
+            destinations.extend(usable().filter(in_subnet));
+        } else {
+            destinations.extend(usable());
+        }
+    }
+    destinations.remove(&source);
+    destinations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn addresses(texts: &[&str]) -> BTreeSet<IpAddr> {
+        texts.iter().map(|text| text.parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn unicast_adverts_prefer_director_addresses_in_the_same_subnet() {
+        let mut interface = Interface {
+            index: 2,
+            mac: [2, 0, 0, 0, 0, 1],
+            advert_source: "192.168.3.101".parse().unwrap(),
+            netmask: Some("255.255.255.0".parse().unwrap()),
+            is_router: false,
+            arbiters: vec![],
+        };
+        let directors = [
+            addresses(&["192.168.3.101"]),
+            addresses(&["10.0.0.2", "192.168.3.102", "fd00:3::102"]),
+            addresses(&["10.0.0.4", "10.1.0.4"]),
+        ];
+        let listed = ["192.168.3.9".parse().unwrap()];
+        let over_ipv4 = addresses(&["192.168.3.9", "192.168.3.102", "10.0.0.4", "10.1.0.4"]);
+        assert_eq!(unicast_destinations(&interface, &directors, &listed), over_ipv4);
+
+        interface.advert_source = "fd00:3::101".parse().unwrap();
+        interface.netmask = Some("ffff:ffff:ffff:ffff::".parse().unwrap());
+        assert_eq!(unicast_destinations(&interface, &directors, &[]), addresses(&["fd00:3::102"]));
+        assert_eq!(unicast_destinations(&interface, &directors[..1], &[]), BTreeSet::new());
+    }
 }

@@ -3,16 +3,20 @@
 //! Only this thread emits packets for the VIPs and claims them, and it checks the lease against the clock before each
 //! emission (ADR 0002 rule 4). It never waits for a disk, name resolution, a script or another thread.
 //!
-//! Each of these files uses only the ones before it: `state.rs`, `hold_without_quorum.rs`, `state_machine_step.rs`,
-//! `vip_group_setup.rs`, `handle_commands.rs`. `socket_opener.rs` and `interface_poller.rs` run blocking calls on other
-//! threads.
+//! | file | contents |
+//! |---|---|
+//! | `state.rs` | the thread's resources |
+//! | `effects.rs` | steps the engine and performs its effects |
+//! | `handle_commands.rs`, `receive.rs` | turn commands, datagrams and packets into the engine's inputs |
+//! | `vip_group_setup.rs` | follows the desired groups and their interfaces |
+//! | `socket_opener.rs`, `interface_poller.rs` | run blocking calls on other threads |
 
+mod effects;
 mod handle_commands;
-mod hold_without_quorum;
 mod interface_poller;
+mod receive;
 mod socket_opener;
 mod state;
-mod state_machine_step;
 mod vip_group_setup;
 
 use std::io;
@@ -22,27 +26,21 @@ use std::sync::mpsc::TryRecvError;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use lvsmesh_core::lease::{Input, Message};
+use lvsmesh_core::lease;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
+use lvsmesh_core::vip_engine::internal::Input;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 
 use self::state::{DirectiveSink, LeaseThread};
-use self::state_machine_step::Release;
 use super::commands::{LeaseCommand, LeaseReceiver};
 use super::config::{LeaseStartError, LeaseThreadConfig};
 use super::handle::LeaseHandle;
 use super::realtime::{self, RealTimeHandle};
+use super::segment::Segment;
 use super::status::{LeaseStatus, Tenure};
-use super::vip_group::Group;
+use super::vip_group::VipGroup;
 use crate::raft::RaftHandle;
-use crate::transport::lease_hmac::DatagramError;
-
-/// Limit on datagrams read in one loop iteration, so that a flood cannot starve the timers.
-const MAX_DATAGRAMS_PER_ITERATION: usize = 64;
-/// Receive buffer size, larger than any lease message or fitness report.
-const MAX_DATAGRAM_LEN: usize = 1500;
 
 /// Pause when the deadline is overdue twice in a row and no input is ready. Otherwise a faulty deadline would make the
 /// thread spin, which freezes the machine at real-time priority.
@@ -101,11 +99,11 @@ impl LeaseThread {
             self.run_iteration();
         }
         // Release all VIPs, whatever ended the loop.
-        self.for_each_group(Group::release_unleased_on_shutdown);
-        self.release_vips(Release::Immediate);
-        self.for_each_group(Group::remove_leftover_addresses);
+        self.step(Input::Stop);
+        self.for_each_group(VipGroup::remove_leftover_addresses);
+        self.publish_status_if_changed();
         // If a VIP could not be removed from its interface, the egress filter stays attached and keeps fencing it.
-        if self.groups.iter().all(|group| group.filter_registration().is_none()) {
+        if !self.groups.values().any(VipGroup::is_registered_in_filter) {
             self.kernel.egress_filter.detach_all(self.kernel.guard.as_ref());
         }
     }
@@ -118,10 +116,7 @@ impl LeaseThread {
         }
         if self.clock.take_clock_discontinuity() {
             tracing::warn!("the machine was suspended; giving up the lease");
-            self.step_lease(Input::Suspended);
-            self.for_each_group(|group, context| {
-                group.step_no_quorum_fallback(FallbackInput::Suspended, context);
-            });
+            self.step(Input::Suspended);
         }
         // Reset the eventfd. The non-blocking read fails harmlessly if no wake-up is pending.
         let _ = self.command_receiver.wake.read();
@@ -136,86 +131,17 @@ impl LeaseThread {
             }
         }
         self.receive_datagrams();
-        self.step_lease(Input::Timer);
-        self.receive_group_packets();
+        self.step(Input::Lease(lease::Input::Timer));
+        let polled_at = self.clock.now();
+        self.receive_packets();
+        self.step(Input::Timer { polled_at });
         // Answer only after reading everything that could show that another node is now the holder.
-        self.for_each_group(Group::answer_arp_and_ndp_requests);
-        if self.hold_state.is_holding_with_lease {
-            self.for_each_group(|group, context| {
-                group.step_no_quorum_fallback(FallbackInput::Lease, context);
-            });
-        } else if self.lease.lease_until().is_some() {
-            self.notify_groups_of_quorum();
-        }
-        self.run_periodic_checks();
-        self.update_release_margin(&[]);
-        self.run_group_timers();
-        self.publish_unleased_tenure();
-        self.update_election_rank();
+        self.answer_requests();
         self.for_each_group(|group, context| group.extend_filter_deadline(context));
-        self.exit_if_shutdown_complete();
-    }
-
-    fn receive_datagrams(&mut self) {
-        let mut buffer = [0; MAX_DATAGRAM_LEN];
-        for _ in 0..MAX_DATAGRAMS_PER_ITERATION {
-            let length = match self.transport.socket.recv_from(&mut buffer) {
-                Ok((length, _)) => length,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                // ICMP errors caused by earlier sends are reported by later calls.
-                Err(_) => continue,
-            };
-            if let Some(report) = self.transport.authenticator.read_report(&buffer[..length]) {
-                self.outputs.counters.report_inbox.push(report);
-                continue;
-            }
-            match self.transport.authenticator.read_lease_message(&buffer[..length]) {
-                Ok((from, message)) => {
-                    self.outputs.counters.datagrams_received.add();
-                    let had_promise = self.has_promise_to(from);
-                    self.step_lease(Input::Datagram { from, message });
-                    if let (Message::Hold { .. }, Some(promise)) = (message, self.lease.promise())
-                        && promise.to == from
-                    {
-                        self.outputs.takeover_recorder.record_heartbeat(
-                            from,
-                            self.clock.now(),
-                            promise.until,
-                        );
-                    }
-                    if had_promise && let Message::Relinquish { term, by, .. } = message {
-                        self.record_relinquish(from, term, by);
-                    }
-                }
-                Err(DatagramError::Unauthenticated) => self.outputs.counters.auth_failures.add(),
-                Err(DatagramError::Malformed) => {
-                    match self.transport.authenticator.read_probe(&buffer[..length]) {
-                        Some(from) => self.outputs.counters.probe_senders.record(from),
-                        None => self.outputs.counters.malformed.add(),
-                    }
-                }
-            }
-        }
-    }
-
-    fn run_group_timers(&mut self) {
-        let mut changed = false;
-        self.for_each_group(|group, context| changed |= group.run_timers(context));
-        if changed {
-            self.publish_status();
-        }
-        self.publish_holding_after_probes();
+        self.run_periodic_checks();
+        self.publish_status_if_changed();
         self.publish_takeover_timing();
-    }
-
-    fn receive_group_packets(&mut self) {
-        let members = std::mem::take(&mut self.fleet.member_addresses);
-        let mut changed = false;
-        self.for_each_group(|group, context| changed |= group.receive_packets(&members, context));
-        self.fleet.member_addresses = members;
-        if changed {
-            self.publish_status();
-        }
+        self.exit_if_shutdown_complete();
     }
 
     /// During shutdown, ends the loop after the RELINQUISH retransmission period, or once the lease has no timer left.
@@ -224,23 +150,21 @@ impl LeaseThread {
         let relinquish_period =
             self.timing.relinquish_every * u32::from(self.timing.relinquish_times);
         let has_elapsed = self.clock.now() >= since.after(relinquish_period);
-        self.timers.should_exit = has_elapsed || self.lease.deadline() == Mono(u64::MAX);
+        self.timers.should_exit = has_elapsed || self.engine.lease().deadline() == Mono(u64::MAX);
     }
 
     fn wait_for_events(&mut self) {
         let now = self.clock.now();
-        let groups_deadline = self.groups.iter().filter_map(Group::next_timer_deadline).min();
         let shutdown_deadline =
             self.timers.stopping_since.map(|since| since.after(self.timing.relinquish_every));
         // A holder without a lease has nothing to renew, but must keep looping or the guard considers it hung.
         let liveness_deadline = self
-            .hold_state
-            .is_holding
-            .then(|| now.after(self.lease.status(now).in_force.lease / 2));
+            .engine
+            .is_holding()
+            .then(|| now.after(self.engine.lease().status(now).in_force.lease / 2));
         let mut deadline = [
-            Some(self.lease.deadline()),
+            Some(self.engine.deadline()),
             Some(self.timers.next_periodic_check_at),
-            groups_deadline,
             shutdown_deadline,
             liveness_deadline,
         ]
@@ -257,7 +181,7 @@ impl LeaseThread {
             PollFd::new(self.transport.socket.as_fd(), PollFlags::POLLIN),
             PollFd::new(self.command_receiver.wake.as_fd(), PollFlags::POLLIN),
         ];
-        let sockets = self.groups.iter().flat_map(Group::socket_fds);
+        let sockets = self.segments.values().flat_map(Segment::socket_fds);
         fds.extend(sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)));
         let ready_count = poll::until(&mut fds, Some(deadline)).unwrap_or_else(|error| {
             tracing::error!(%error, "the lease thread cannot poll its sockets");

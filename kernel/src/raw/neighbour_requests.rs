@@ -20,6 +20,9 @@ use crate::error::KernelError;
 /// Receive buffer size, enough for a few hundred requests. A longer backlog would be stale, and senders retry.
 const RECEIVE_BUFFER_SIZE: usize = 64 << 10;
 
+/// Multicast memberships count against a socket's `net.core.optmem_max`, which has room for a few hundred.
+const MAX_GROUPS_PER_SOCKET: usize = 128;
+
 // <linux/bpf_common.h>, <linux/filter.h>
 const LD_W_ABS: u16 = 0x20;
 const LD_H_ABS: u16 = 0x28;
@@ -42,7 +45,7 @@ pub struct NeighbourRequestSocket {
     link_address: SockAddr,
     filter: Vec<SockFilter>,
     /// Keeps the interface in the addresses' solicited-node multicast groups.
-    _multicast_membership: Option<Socket>,
+    _multicast_memberships: Vec<Socket>,
 }
 
 impl NeighbourRequestSocket {
@@ -53,7 +56,7 @@ impl NeighbourRequestSocket {
     /// `ENODEV` if there is no such interface, `EPERM` without CAP_NET_RAW.
     pub fn arp(ifindex: u32, addresses: &[Ipv4Addr]) -> Result<Self, KernelError> {
         let filters = [arp_filter(addresses), match_arp_requests().accept_all()];
-        Self::open(ifindex, ETH_P_ARP, filters, None)
+        Self::open(ifindex, ETH_P_ARP, filters, Vec::new())
     }
 
     /// Opens a socket for neighbour solicitations, and joins `groups`, the solicited-node multicast groups of
@@ -67,7 +70,7 @@ impl NeighbourRequestSocket {
         addresses: &[Ipv6Addr],
         groups: &BTreeSet<Ipv6Addr>,
     ) -> Result<Self, KernelError> {
-        let joined = || {
+        let join = |groups: &[&Ipv6Addr]| {
             // The socket is not bound to a port, so it never queues anything.
             let socket = Socket::new(Domain::IPV6, Type::DGRAM.cloexec(), None)?;
             for group in groups {
@@ -75,19 +78,22 @@ impl NeighbourRequestSocket {
             }
             Ok(socket)
         };
-        let joined = joined().map_err(|error| {
+        let groups: Vec<&Ipv6Addr> = groups.iter().collect();
+        let joined: std::io::Result<Vec<Socket>> =
+            groups.chunks(MAX_GROUPS_PER_SOCKET).map(join).collect();
+        let joined = joined.map_err(|error| {
             let object = format!("multicast groups on the interface with index {ifindex}");
             KernelError::from_io("join", object, &error)
         })?;
         let filters = [ndp_filter(addresses), match_solicitations().accept_all()];
-        Self::open(ifindex, ETH_P_IPV6, filters, Some(joined))
+        Self::open(ifindex, ETH_P_IPV6, filters, joined)
     }
 
     fn open(
         ifindex: u32,
         protocol: u16,
         filters: [Vec<SockFilter>; 2],
-        groups: Option<Socket>,
+        groups: Vec<Socket>,
     ) -> Result<Self, KernelError> {
         let open_error = |error: std::io::Error| {
             let object = format!(
@@ -109,7 +115,7 @@ impl NeighbourRequestSocket {
         let filter = if socket.attach_filter(&exact).is_ok() { exact } else { coarse };
         socket.attach_filter(&DROP_ALL).map_err(open_error)?;
         socket.bind(&link_address).map_err(open_error)?;
-        Ok(Self { socket, link_address, filter, _multicast_membership: groups })
+        Ok(Self { socket, link_address, filter, _multicast_memberships: groups })
     }
 
     /// Starts receiving requests. If the addresses do not fit in a filter, requests for other addresses are received

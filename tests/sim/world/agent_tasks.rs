@@ -8,7 +8,7 @@ use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 
 use super::controllers::FailoverState;
-use super::segments::Group;
+use super::segments::Interface;
 use super::{Event, MS, Time, World};
 use crate::fleet::CHECKED_REAL_SERVER;
 use crate::site::{DiskFault, NETWORK_COUNT, Site};
@@ -45,9 +45,9 @@ pub(super) struct LivenessState {
     pub(super) agents: Vec<Option<AgentTasks>>,
 }
 
-/// Controller and VIP group state of one running agent.
+/// Controller and kernel state of one running agent.
 pub(super) struct AgentTasks {
-    pub(super) groups: [Group; NETWORK_COUNT],
+    pub(super) interfaces: [Interface; NETWORK_COUNT],
     pub(super) failover: FailoverState,
     pub(super) next_step_at: Time,
     journal: Journal,
@@ -99,14 +99,7 @@ impl World {
         };
         let local = machine.clock.local_time(self.now);
         liveness_state.agents[node] = Some(AgentTasks {
-            groups: std::array::from_fn(|_| {
-                Group::new(
-                    &liveness_state.site,
-                    node,
-                    machine.lease_timing.longest().promise,
-                    local,
-                )
-            }),
+            interfaces: Default::default(),
             failover: FailoverState::new(machine.id, local, self.now),
             next_step_at: self.now + self.rng.in_range(0..CONTROLLER_INTERVAL),
             journal: Journal::default(),
@@ -114,18 +107,17 @@ impl World {
             forwards_to_real_server: true,
             blocked_write: None,
         });
+        self.configure_groups(node);
+    }
+
+    pub(super) fn wake_failover_controller(&mut self, node: usize) {
+        if self.liveness_state.is_some() {
+            self.tasks_mut(node).next_step_at = 0;
+        }
     }
 
     pub(super) fn has_lease(&self, node: usize) -> bool {
         self.machines[node].agent.is_some() && self.machines[node].may_emit(self.now)
-    }
-
-    /// Whether the node claims the network's VIP group, with or without a lease.
-    pub(super) fn claims_group(&self, node: usize, network: usize) -> bool {
-        let tasks = self.liveness_state().agents[node]
-            .as_ref()
-            .filter(|_| self.machines[node].agent.is_some());
-        tasks.is_some_and(|tasks| tasks.groups[network].is_claimed(self.has_lease(node)))
     }
 
     pub(super) fn step_agent_tasks(&mut self) {
@@ -134,7 +126,6 @@ impl World {
                 continue;
             }
             self.retry_write(node);
-            self.step_groups(node);
             self.step_handover(node);
             if self.now >= self.tasks_mut(node).next_step_at {
                 self.tasks_mut(node).next_step_at = self.now + CONTROLLER_INTERVAL;

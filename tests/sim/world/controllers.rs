@@ -15,9 +15,9 @@ use lvsmesh_core::failover::{
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::{Mono, nanos};
+use lvsmesh_core::vip_engine::internal::{Group, GroupState, Input as EngineInput};
 use raft::Storage as _;
 
-use super::segments::Group;
 use super::{DisabledRule, MS, NODE_COUNT, Time, World, node_index};
 use crate::network::Plane;
 use crate::site::{Accident, DiskFault, NETWORK_COUNT};
@@ -118,8 +118,15 @@ impl World {
             (0..site.voters).filter(|other| self.can_reach(Plane::Raft, node, *other)).collect();
         let (has_lease, log_error) =
             (self.has_lease(node), self.has_log_failed(node).then(String::new));
-        let tasks = self.tasks_mut(node);
-        let (failover, groups) = (&mut tasks.failover, &tasks.groups);
+        let engine = self.engine(node);
+        let unleased = if engine.groups().any(Group::is_held_without_lease) {
+            Hold::Unleased
+        } else {
+            Hold::No
+        };
+        let yielding = engine.groups().any(|group| group.state() == GroupState::Yielding);
+        let rival = engine.groups().filter_map(|group| group.rival(local)).max();
+        let failover = &mut self.tasks_mut(node).failover;
         let mut fitness = Fitness { log: log_error, ..Fitness::default() };
         for network in 0..NETWORK_COUNT {
             if site.reaches_gateway(node, network) {
@@ -141,15 +148,10 @@ impl World {
         }
         reachable.into_iter().for_each(|other| failover.peer_reached_at[other] = now);
         failover.reports.expire(local);
-        let unleased = if groups.iter().any(|group| group.is_claimed(false)) {
-            Hold::Unleased
-        } else {
-            Hold::No
-        };
         let own_view = NodeView {
             ineligible: (fitness.unclaimable.len() == NETWORK_COUNT).then(String::new),
             hold: if has_lease { Hold::Leased } else { unleased },
-            yielding: groups.iter().any(Group::is_yielding),
+            yielding,
             unreachable: voters
                 .iter()
                 .copied()
@@ -164,14 +166,7 @@ impl World {
         };
         let deaf =
             failover.last_received_at.iter().any(|at| now >= at + NO_RECEPTION_DETECTION_TIME);
-        (
-            own_view,
-            Local {
-                leader,
-                deaf,
-                rival: groups.iter().filter_map(|group| group.foreign_vrrp_master(local)).max(),
-            },
-        )
+        (own_view, Local { leader, deaf, rival })
     }
 
     pub(super) fn step_failover_controller(&mut self, node: usize) {
@@ -201,10 +196,11 @@ impl World {
         let posture = decision.posture;
         if posture != self.tasks_mut(node).failover.posture {
             self.trace_event(node, || format!("{posture:?}"));
+            self.queue_engine_input(node, EngineInput::Posture(posture.clone()));
         }
-        self.apply_takeover_policy(node, &posture, eligible);
-        self.set_carrier(node, eligible && !posture.defers);
-        // Deferring does not change Raft's priority, and holding without a lease raises it.
+        self.report_networks_to_engine(node, &own_view);
+        self.set_carrier(node, eligible);
+        // Holding without a lease raises Raft's priority.
         let standing =
             self.machines[node].agent.as_ref().expect("it runs").last_lease_inputs.standing;
         let base_priority = priority(Standing { eligible, ..standing });
@@ -233,6 +229,22 @@ impl World {
         self.send_reports(node, &(id, now.0, own_view.clone()), &view);
         let failover = &mut self.tasks_mut(node).failover;
         (failover.posture, failover.status) = (posture, own_view);
+    }
+
+    fn report_networks_to_engine(&mut self, node: usize, own_view: &NodeView) {
+        let down_groups = &own_view.fitness.unclaimable;
+        if *down_groups != self.tasks_mut(node).failover.status.fitness.unclaimable {
+            self.queue_engine_input(
+                node,
+                EngineInput::DownGroups(down_groups.keys().cloned().collect()),
+            );
+        }
+        // Clients keep sending.
+        let receiving = (0..NETWORK_COUNT)
+            .filter(|network| self.liveness_state().site.can_receive(node, *network));
+        let receiving = receiving.map(|network| network.to_string()).collect();
+        let since = self.local_time(node).before(Duration::from_millis(400));
+        self.queue_engine_input(node, EngineInput::FramesReceived(receiving, since));
     }
 
     fn send_reports(&mut self, node: usize, own_report: &Report, view: &FleetView) {

@@ -109,6 +109,6 @@ impl World {
 fn current_holder(machines: &[Machine], now: Time) -> Option<usize> {
     machines.iter().position(|machine| {
         let local = machine.clock.local_time(now);
-        machine.agent.as_ref().is_some_and(|agent| agent.lease.may_emit(local))
+        machine.agent.as_ref().is_some_and(|agent| agent.engine.lease().may_emit(local))
     })
 }

@@ -44,7 +44,7 @@ impl World {
             let machine = &self.machines[node];
             let agent = machine.agent.as_ref().expect("it leads");
             let local = machine.clock.local_time(self.now);
-            let has_lease = agent.lease.lease_until().is_some_and(|until| until > local);
+            let has_lease = agent.engine.lease().lease_until().is_some_and(|until| until > local);
             let settled = agent.last_lease_inputs.raft_view.settled
                 && agent.last_lease_inputs.raft_view.leader == Some(machine.id);
             if settled && (has_lease || self.reads_without_lease) {
@@ -62,7 +62,8 @@ impl World {
         for node in self.leaders() {
             let local = self.machines[node].clock.local_time(self.now);
             let agent = self.machines[node].agent.as_ref().expect("it leads");
-            let (view, confirmed) = (agent.raft.view(), agent.lease.status(local).confirmed);
+            let (view, confirmed) =
+                (agent.raft.view(), agent.engine.lease().status(local).confirmed);
             let change = membership::next_change(
                 agent.state.members(),
                 view.configuration(),

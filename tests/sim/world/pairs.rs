@@ -5,7 +5,7 @@
 //! - A node can be stopped without an outage if `can-stop`, run on any node, approves it.
 
 use lvsmesh_core::failover::{Handover, Hold, Loss, Route};
-use lvsmesh_core::lease::Input;
+use lvsmesh_core::vip_engine::internal::Input;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use super::liveness::POLL_INTERVAL;
@@ -272,13 +272,8 @@ impl World {
                 world.raft_status(1 - node).voters.len() == 1
             })?;
         }
-        self.queue_lease_input(node, Input::Abdicate { successor: None });
+        self.queue_engine_input(node, Input::Stop);
         self.advance_one_interval()?;
-        for network in 0..NETWORK_COUNT {
-            if self.claims_group(node, network) {
-                self.send_advert(node, network, 0);
-            }
-        }
         self.add_fault(Accident::Off { node })?;
         Ok(downtime)
     }

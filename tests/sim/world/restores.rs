@@ -246,8 +246,8 @@ impl World {
             agent.raft.view().configuration(),
             &pair.away,
         );
-        if let Some(change) =
-            change.filter(|_| agent.lease.status(machine.clock.local_time(self.now)).confirmed)
+        if let Some(change) = change
+            .filter(|_| agent.engine.lease().status(machine.clock.local_time(self.now)).confirmed)
         {
             self.trace_event(node, || format!("{change:?}"));
             self.last_request_id += 1;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::StoreError;
 use lvsmesh_core::lease::wire::{self, Header, MAX_LEN};
-use lvsmesh_core::lease::{Effect, Input, Message};
+use lvsmesh_core::lease::{Effect, Input};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::vrrp::no_quorum_fallback;
+use lvsmesh_core::vip_engine::internal::{Effect as EngineEffect, Input as EngineInput, Tenure};
 use lvsmesh_proto::convert;
 
 use super::{ENTRIES_PER_SNAPSHOT, Event, MS, Time, Violation, World, node_index};
@@ -17,6 +17,10 @@ use crate::site::DiskFault;
 
 impl World {
     pub(super) fn queue_lease_input(&mut self, node: usize, input: Input) {
+        self.queue_engine_input(node, EngineInput::Lease(input));
+    }
+
+    pub(super) fn queue_engine_input(&mut self, node: usize, input: EngineInput) {
         if let Some(agent) = self.machines[node].agent.as_mut() {
             agent.lease_inbox.push_back(input);
             self.wake_lease_thread(node);
@@ -46,28 +50,31 @@ impl World {
         let agent = self.machines[node].agent.as_mut().expect("checked above");
         agent.lease_wakeup_scheduled = false;
         let inputs = std::mem::take(&mut agent.lease_inbox);
-        for input in inputs {
+        for input in inputs.into_iter().chain([EngineInput::Timer { polled_at: local }]) {
             let machine = &mut self.machines[node];
             let agent = machine.agent.as_mut().expect("only events kill");
-            let mut effects = agent.effects.take().unwrap_or_default();
-            if let Input::Standing(standing) = &input {
+            if let EngineInput::Lease(Input::Standing(standing)) = &input {
                 agent.last_lease_inputs.processed_standing = *standing;
             }
-            let old_promise = agent.lease.span().promise;
-            agent.lease.step(local, input, &mut effects);
-            let new_promise = agent.lease.span().promise;
+            let (old_promise, mut effects) = (agent.engine.lease().span().promise, Vec::new());
+            agent.engine.step(local, input, &mut effects);
+            let new_promise = agent.engine.lease().span().promise;
             self.summary.promise_increases += u64::from(new_promise > old_promise);
             self.summary.promise_decreases += u64::from(new_promise < old_promise);
-            machine.promise_record = Some(agent.lease.bound_until());
-            for effect in &*effects {
-                self.handle_lease_effect(node, *effect)?;
+            machine.promise_record = Some(agent.engine.lease().bound_until());
+            for effect in effects {
+                match effect {
+                    EngineEffect::Lease(effect) => self.handle_lease_effect(node, effect)?,
+                    EngineEffect::Group(id, effect) => self.handle_group_effect(node, id.0, effect),
+                    EngineEffect::Tenure(tenure) => self.handle_tenure(node, tenure),
+                    EngineEffect::Holding(_) | EngineEffect::StatusChanged => {}
+                }
             }
-            let agent = self.machines[node].agent.as_mut().expect("only events kill");
-            agent.effects = Some(effects);
         }
+        self.extend_filter_deadlines(node);
         let machine = &mut self.machines[node];
         let agent = machine.agent.as_mut().expect("only events kill");
-        let deadline = machine.clock.true_time(agent.lease.deadline());
+        let deadline = machine.clock.true_time(agent.engine.deadline());
         if let Some(at) = deadline.filter(|at| *at < agent.next_timer_at) {
             agent.next_timer_at = at;
             let incarnation = machine.incarnation;
@@ -76,16 +83,20 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn handle_lease_effect(
-        &mut self,
-        node: usize,
-        effect: Effect,
-    ) -> Result<(), Violation> {
+    /// Models the reconciler and the failover controller, which both follow the tenure.
+    fn handle_tenure(&mut self, node: usize, tenure: Tenure) {
+        if let Tenure::Preparing { epoch } = tenure {
+            let slow = if self.rng.chance_permille(50) { 100 * MS } else { 0 };
+            let at = self.now + self.rng.in_range(MS / 10..10 * MS) + slow;
+            let incarnation = self.machines[node].incarnation;
+            self.schedule(at, Event::TableReady { node, incarnation, epoch });
+        }
+        self.wake_failover_controller(node);
+    }
+
+    fn handle_lease_effect(&mut self, node: usize, effect: Effect) -> Result<(), Violation> {
         match effect {
             Effect::Send { to, message } => {
-                if let Message::Ack { .. } = message {
-                    self.step_all_fallbacks(node, no_quorum_fallback::Input::Asked);
-                }
                 let machine = &self.machines[node];
                 let header = Header {
                     fleet: wire::fleet_hash("sim"),
@@ -111,29 +122,21 @@ impl World {
             Effect::HandOver { term, to } => {
                 self.queue_raft_input(node, NodeInput::HandOver { term, to });
             }
-            Effect::Prepare { epoch } => {
-                let slow = if self.rng.chance_permille(50) { 100 * MS } else { 0 };
-                let at = self.now + self.rng.in_range(MS / 10..10 * MS) + slow;
-                let incarnation = self.machines[node].incarnation;
-                self.schedule(at, Event::TableReady { node, incarnation, epoch });
-            }
             Effect::Claim { epoch, .. } => {
                 self.trace_event(node, || format!("claims, epoch {epoch}"));
                 self.summary.claims += 1;
-                let agent = self.machines[node].agent.as_mut().expect("it just stepped");
-                agent.claimed = true;
+                let agent = self.machines[node].agent.as_ref().expect("it just stepped");
                 if !agent.last_lease_inputs.processed_standing.eligible {
                     return Err(Violation(format!("node {} claims and may not hold", node + 1)));
                 }
-                self.on_lease_acquired(node);
             }
-            Effect::Extend { .. } | Effect::Lapse | Effect::Resume { .. } => {}
+            Effect::Prepare { .. }
+            | Effect::Extend { .. }
+            | Effect::Lapse
+            | Effect::Resume { .. } => {}
             Effect::Release { epoch, why: reason } => {
                 self.trace_event(node, || format!("releases, epoch {epoch}: {reason:?}"));
-                let agent = self.machines[node].agent.as_mut().expect("it just stepped");
-                if std::mem::take(&mut agent.claimed) {
-                    self.on_lease_lost(node, reason);
-                }
+                self.wake_failover_controller(node);
             }
         }
         Ok(())
@@ -240,10 +243,7 @@ impl World {
                     }
                 }
                 NodeEffect::Gate(request) => self.queue_lease_input(node, Input::Gate(request)),
-                NodeEffect::LeaderHeard => {
-                    self.step_all_fallbacks(node, no_quorum_fallback::Input::Contact);
-                    self.queue_lease_input(node, Input::LeaderHeard);
-                }
+                NodeEffect::LeaderHeard => self.queue_lease_input(node, Input::LeaderHeard),
                 NodeEffect::Restore { data, .. } => {
                     agent.restore_snapshot(&data)?;
                     self.checker.check_restored_state(node, &agent.state)?;

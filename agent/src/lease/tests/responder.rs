@@ -8,10 +8,9 @@ use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::packet::ndp::{self, Advertisement};
 use lvsmesh_kernel::clock::raw_now;
 
-use super::super::interface::resolve_interface;
 use super::without_quorum::policy_command;
 use super::*;
-use crate::lease::arp_responder::{Reply, Responder};
+use crate::lease::arp_responder::{Request, Responder};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 100);
 const VIP6: &str = "fd00:3::64";
@@ -198,25 +197,19 @@ fn request_for_a_non_vip_is_ignored_even_if_the_socket_filter_passes_it() {
     let client = Client::new();
     // More addresses than fit into a socket filter.
     let extra_vips = (1..=1500).map(|n: u16| Ipv4Addr::from(0x0a00_0000 + u32::from(n)).into());
-    let group = Vip { addresses: extra_vips.chain([VIP.into()]).collect(), ..responder_group() };
-    let vips = group.addresses.iter().copied().collect();
-    let interface = resolve_interface(&group, &vips, Policy::Strict).unwrap();
-    let responder = Responder::open(&group, &interface).unwrap().unwrap();
-    responder.start_receiving().unwrap();
+    let vips = extra_vips.chain([VIP.into()]).collect();
+    let mut responder = Responder::open(if_nametoindex("eth0").unwrap(), vips).unwrap();
+    responder.set_receiving(true).unwrap();
     client.broadcast_arp_request(Ipv4Addr::new(192, 168, 3, 77));
     client.broadcast_arp_request(VIP);
-    let next_reply = || responder.next_reply(&mut 10, &Default::default()).unwrap();
     let deadline = Instant::now() + TIMEOUT;
-    let first = loop {
-        match next_reply() {
-            Some(next_reply) => break next_reply,
-            None => assert!(Instant::now() < deadline, "nothing was heard"),
-        }
+    let mut targets: Vec<IpAddr> = Vec::new();
+    while targets.is_empty() {
+        assert!(Instant::now() < deadline, "no request was received");
         std::thread::sleep(Duration::from_millis(5));
-    };
-    let Reply::Arp(frame) = first else { panic!("it was asked by ARP") };
-    assert_eq!(Packet::decode(&frame).unwrap().sender, VIP);
-    assert!(next_reply().is_none());
+        targets.extend(responder.receive_requests(10).iter().map(Request::target));
+    }
+    assert_eq!(targets, [IpAddr::V4(VIP)]);
 }
 
 #[test]

@@ -1,40 +1,27 @@
 //! Handles the commands that the rest of the agent sends to the lease thread.
 
-use lvsmesh_core::lease::Input;
-use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
+use lvsmesh_core::lease;
+use lvsmesh_core::vip_engine::internal::Input;
 
 use super::state::LeaseThread;
-use crate::lease::commands::LeaseCommand;
-use crate::lease::vip_group::Group;
+use crate::lease::commands::{LeaseCommand, WithoutQuorum};
 
 impl LeaseThread {
     pub(super) fn handle_command(&mut self, command: LeaseCommand) {
         match command {
-            LeaseCommand::Input(Input::Standing(standing)) => {
-                self.fleet.reported_eligibility_and_rank = standing;
-                self.update_election_rank();
-                self.update_fallback_config();
+            LeaseCommand::Input(input) => {
+                if let lease::Input::Voters(voters) = &input {
+                    self.fleet.voters.clone_from(voters);
+                    self.send_voters_to_guard();
+                }
+                self.step(Input::Lease(input));
             }
-            LeaseCommand::Input(Input::TableReady { epoch }) => {
-                self.handle_unleased_table_ready(epoch);
-                self.step_lease(Input::TableReady { epoch });
+            LeaseCommand::WithoutQuorum(WithoutQuorum { policy, rank, directors }) => {
+                self.step(Input::NoQuorumPolicy { policy, rank, other_directors: directors });
+                // Poll the interfaces now, because the policy determines the arbiters.
+                self.timers.next_periodic_check_at = self.clock.now();
             }
-            LeaseCommand::Input(Input::LeaderHeard) => {
-                self.step_lease(Input::LeaderHeard);
-                self.notify_groups_of_quorum();
-            }
-            LeaseCommand::Input(Input::Voters(voters)) => {
-                self.fleet.voters.clone_from(&voters);
-                self.send_voters_to_guard();
-                self.step_lease(Input::Voters(voters));
-                self.update_fallback_config();
-            }
-            LeaseCommand::Input(input) => self.step_lease(input),
-            LeaseCommand::WithoutQuorum(command) => self.set_no_quorum_policy(command),
-            LeaseCommand::Down(groups) => {
-                self.fleet.fallback_config.down_groups = groups;
-                self.update_fallback_config();
-            }
+            LeaseCommand::Down(groups) => self.step(Input::DownGroups(groups)),
             LeaseCommand::Vips(vips) => self.set_desired_vips(vips),
             LeaseCommand::Probe => {
                 let others = self
@@ -59,22 +46,11 @@ impl LeaseThread {
                     let _sent = self.transport.socket.send_to(&datagram, address);
                 }
             }
-            LeaseCommand::Posture(posture) => {
-                self.fleet.fallback_config.failover_directives = posture;
-                self.update_fallback_config();
-                self.publish_status();
+            LeaseCommand::Posture(posture) => self.step(Input::Posture(posture)),
+            LeaseCommand::Received(groups, since) => {
+                self.step(Input::FramesReceived(groups, since));
             }
-            LeaseCommand::Received(groups, since) => self.for_each_group(|group, context| {
-                if groups.contains(&group.vip.name) {
-                    group.step_no_quorum_fallback(FallbackInput::Received(since), context);
-                }
-            }),
-            LeaseCommand::OtherMaster => {
-                self.for_each_group(|group, context| {
-                    group.record_other_master(context.clock.now());
-                });
-                self.publish_status();
-            }
+            LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
             LeaseCommand::Opened => self.handle_opened_groups(),
             LeaseCommand::InterfacesPolled => self.handle_polled_interfaces(),
             LeaseCommand::Peers(peers) => {
@@ -87,36 +63,27 @@ impl LeaseThread {
                     outcome,
                     self.kernel.guard.as_ref(),
                 );
-                self.for_each_group(|group, context| {
-                    group.register_in_filter_if_claimed(ifindex, context);
-                });
+                self.for_each_group(|group, context| group.on_filter_attached(ifindex, context));
                 self.kernel
                     .egress_filter
                     .report_protection_to_guard(ifindex, self.kernel.guard.as_ref());
-                self.publish_status();
+                self.outputs.is_status_outdated = true;
             }
             LeaseCommand::Keys(keys) => self.set_keys(&keys),
-            LeaseCommand::Members(members) => self.fleet.member_addresses = members,
+            LeaseCommand::Members(members) => self.step(Input::MemberAddresses(members)),
             LeaseCommand::Directors(directors) => {
-                for group in &mut self.groups {
-                    group.update_advert_destinations(&directors, self.kernel.guard.as_ref());
-                }
                 self.fleet.director_addresses = directors;
-                self.publish_status();
+                self.for_each_group(|group, context| group.register_priority_zero_adverts(context));
+                self.outputs.is_status_outdated = true;
             }
             LeaseCommand::Refresh => {
                 self.timers.next_periodic_check_at = self.clock.now();
-                let now = self.clock.now();
-                for group in &mut self.groups {
-                    group.reassert_claim(now);
-                }
+                self.step(Input::AddressRemoved);
             }
             LeaseCommand::Stop => {
                 if self.timers.stopping_since.is_none() {
                     self.timers.stopping_since = Some(self.clock.now());
-                    self.step_lease(Input::Abdicate { successor: None });
-                    self.for_each_group(Group::release_unleased_on_shutdown);
-                    self.update_fallback_config();
+                    self.step(Input::Stop);
                 }
             }
         }

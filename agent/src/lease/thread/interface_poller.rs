@@ -5,21 +5,20 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 
 use lvsmesh_core::model::Vip;
+use lvsmesh_core::vip_engine::internal::LocalAddresses;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan;
 
 use crate::lease::commands::{LeaseCommand, LeaseInputs};
-use crate::lease::interface::{Interface, ResolveError, resolve_interface};
-use crate::lease::vip_group::LocalAddresses;
+use crate::lease::interface::{Interface, ResolveError, resolve_interfaces};
 
 /// A snapshot of the kernel's state of the groups' interfaces.
 pub(super) struct InterfaceSnapshot {
-    /// One result for each group, in the groups' order.
+    /// One result for each group, in the order of the request.
     pub(super) group_interfaces: Vec<Result<Interface, ResolveError>>,
     pub(super) addresses: LocalAddresses,
 }
@@ -27,10 +26,10 @@ pub(super) struct InterfaceSnapshot {
 impl InterfaceSnapshot {
     /// Queries the kernel. May block on the RTNL lock.
     pub(super) fn read(vips: &[Vip], policy: Policy) -> Self {
-        let all = all_vips(vips);
-        let group_interfaces =
-            vips.iter().map(|vip| resolve_interface(vip, &all, policy)).collect();
-        Self { group_interfaces, addresses: local_addresses(vips) }
+        Self {
+            group_interfaces: resolve_interfaces(vips, policy),
+            addresses: local_addresses(vips),
+        }
     }
 }
 
@@ -79,8 +78,4 @@ pub(super) fn local_addresses(vips: &[Vip]) -> LocalAddresses {
         addresses.map(|address| (vip.interface.clone(), address.addr()))
     });
     listed.chain(on_macvlans).collect()
-}
-
-pub(super) fn all_vips(vips: &[Vip]) -> BTreeSet<IpAddr> {
-    vips.iter().flat_map(|vip| vip.addresses.iter().copied()).collect()
 }

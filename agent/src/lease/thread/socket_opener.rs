@@ -1,60 +1,103 @@
-//! Opens the sockets of changed VIP groups on a separate thread. On a busy machine, opening a packet socket can block
-//! for longer than a lease. So a holder keeps its current groups until the new ones are ready.
+//! Resolves the groups' interfaces and opens their sockets. On a busy machine that can block for longer than a lease,
+//! so a holder does it on a separate thread, and keeps its current groups until the new ones are ready.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use lvsmesh_core::model::Vip;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use crate::lease::commands::{LeaseCommand, LeaseInputs};
-use crate::lease::vip_group::Group;
+use crate::lease::interface::{Interface, ResolveError, resolve_interfaces};
+use crate::lease::segment::{Segment, SegmentKey, SegmentSpec};
 
-/// Opens VIP groups in the background, and queues the results.
-pub(super) struct SocketOpener {
-    lease_inputs: LeaseInputs,
-    /// Incremented for each new list of groups from the applied state. Results for older lists are obsolete.
-    generation: u64,
-    results_tx: Sender<OpenedGroups>,
-    results_rx: Receiver<OpenedGroups>,
+/// The groups to set up.
+#[derive(Clone)]
+pub(super) struct SetupRequest {
+    pub(super) vips: Vec<Vip>,
+    pub(super) policy: Policy,
+    /// The segments that are already open.
+    pub(super) open_segments: BTreeMap<SegmentKey, SegmentSpec>,
 }
 
-pub(super) struct OpenedGroups {
+/// The groups with their interfaces, and the sockets that they need in addition to the open ones.
+pub(super) struct Setup {
+    pub(super) groups: Vec<(Vip, Result<Interface, ResolveError>)>,
+    pub(super) new_segments: BTreeMap<SegmentKey, Result<Segment, String>>,
+}
+
+impl SetupRequest {
+    pub(super) fn run(self) -> Setup {
+        let interfaces = resolve_interfaces(&self.vips, self.policy);
+        let groups: Vec<_> = self.vips.into_iter().zip(interfaces).collect();
+        let usable =
+            groups.iter().filter_map(|(vip, interface)| Some((vip, interface.as_ref().ok()?)));
+        let changed = SegmentSpec::for_groups(usable)
+            .into_iter()
+            .filter(|(key, spec)| self.open_segments.get(key) != Some(spec));
+        Setup {
+            new_segments: changed.map(|(key, spec)| (key, Segment::open(key, spec))).collect(),
+            groups,
+        }
+    }
+}
+
+/// Runs setup requests in the background.
+pub(super) struct SocketOpener {
+    lease_inputs: LeaseInputs,
+    /// Incremented for each request. The results of older requests are obsolete.
     generation: u64,
-    pub(super) desired_vips: Vec<Vip>,
-    /// The new or changed groups of that list, with open sockets.
-    pub(super) groups: Vec<Group>,
+    is_pending: bool,
+    results_tx: Sender<(u64, Setup)>,
+    results_rx: Receiver<(u64, Setup)>,
 }
 
 impl SocketOpener {
     pub(super) fn new(lease_inputs: LeaseInputs) -> Self {
         let (results_tx, results_rx) = channel();
-        Self { lease_inputs, generation: 0, results_tx, results_rx }
+        Self { lease_inputs, generation: 0, is_pending: false, results_tx, results_rx }
     }
 
-    pub(super) fn invalidate_pending_results(&mut self) {
-        self.generation += 1;
+    pub(super) const fn is_pending(&self) -> bool {
+        self.is_pending
     }
 
-    /// Runs `open` on a new thread. [`LeaseCommand::Opened`] signals completion.
-    pub(super) fn open_groups_in_background(
-        &self,
-        desired_vips: Vec<Vip>,
-        open: impl FnOnce() -> Vec<Group> + Send + 'static,
-    ) -> io::Result<()> {
+    pub(super) const fn cancel(&mut self) {
+        (self.generation, self.is_pending) = (self.generation + 1, false);
+    }
+
+    /// Runs `request` on a new thread. [`LeaseCommand::Opened`] signals completion.
+    pub(super) fn start(&mut self, request: SetupRequest) -> io::Result<()> {
         let (generation, results_tx, inputs) =
             (self.generation, self.results_tx.clone(), self.lease_inputs.clone());
-        let work = move || {
-            if results_tx.send(OpenedGroups { generation, desired_vips, groups: open() }).is_ok() {
+        std::thread::Builder::new().name("opener".to_owned()).spawn(move || {
+            if results_tx.send((generation, request.run())).is_ok() {
                 inputs.send_command(LeaseCommand::Opened);
             }
-        };
-        std::thread::Builder::new().name("opener".to_owned()).spawn(work).map(drop)
+        })?;
+        self.is_pending = true;
+        Ok(())
     }
 
-    /// Returns the next result, and whether it belongs to the current list of groups.
-    pub(super) fn next_result(&self) -> Option<(OpenedGroups, bool)> {
-        let opened = self.results_rx.try_recv().ok()?;
-        let is_current = opened.generation == self.generation;
-        Some((opened, is_current))
+    /// Returns the result of the newest request if it is ready, and closes obsolete ones.
+    pub(super) fn take_result(&mut self) -> Option<Setup> {
+        for (generation, setup) in self.results_rx.try_iter() {
+            if generation == self.generation {
+                self.is_pending = false;
+                return Some(setup);
+            }
+            close_in_background(setup);
+        }
+        None
+    }
+}
+
+/// Closes sockets on another thread, because each packet socket takes about 15 ms (an RCU grace period).
+pub(super) fn close_in_background(sockets: impl Send + 'static) {
+    let closer = std::thread::Builder::new().name("closer".to_owned()).stack_size(64 * 1024);
+    if let Err(error) = closer.spawn(move || drop(sockets)) {
+        // The failed spawn has already dropped the sockets, on this thread.
+        tracing::debug!(%error, "cannot start a thread to close the VIP sockets; lease heartbeats may be delayed briefly");
     }
 }

@@ -6,13 +6,14 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::lease::{Effects, Lease, LeaseConfig, Standing, Timing};
+use lvsmesh_core::lease::{LeaseConfig, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_core::vip_engine::internal::{Engine, GroupId, LocalAddresses};
 use tokio::sync::watch;
 
 use super::interface_poller::InterfacePoller;
+use super::receive::Dispatch;
 use super::socket_opener::SocketOpener;
 use crate::crash_guard::{Credentials, Guard, SharedMemory};
 use crate::lease::address_renewal::AddressManager;
@@ -23,8 +24,9 @@ use crate::lease::counters::Counters;
 use crate::lease::egress_filter::FilterManager;
 use crate::lease::failover_timing::{Takeover, TakeoverRecorder};
 use crate::lease::persisted_lease_promise::{PromiseRecord, PromiseState, RECORD_FILE};
+use crate::lease::segment::{Segment, SegmentKey};
 use crate::lease::status::{LeaseStatus, Tenure};
-use crate::lease::vip_group::{Group, GroupContext, NodeFallbackConfig};
+use crate::lease::vip_group::{GroupContext, VipGroup};
 use crate::raft::Directive;
 use crate::transport::lease_hmac::{Authenticator, LeaseKey};
 
@@ -38,18 +40,22 @@ pub(crate) type DirectiveSink = Box<dyn Fn(Directive) + Send>;
 
 pub(super) struct LeaseThread {
     pub(super) clock: Clock,
-    pub(super) lease: Lease,
+    pub(super) engine: Engine,
     pub(super) timing: Timing,
-    pub(super) effects: Effects,
     pub(super) promise_record: PromiseRecord,
     pub(super) command_receiver: LeaseReceiver,
     pub(super) transport: LeaseTransport,
-    pub(super) groups: Vec<Group>,
+    pub(super) groups: BTreeMap<GroupId, VipGroup>,
+    pub(super) segments: BTreeMap<SegmentKey, Segment>,
+    pub(super) dispatch: Dispatch,
+    /// The arbiters that have been probed for the current step's effects.
+    pub(super) probed_arbiters: BTreeSet<(SegmentKey, IpAddr)>,
     pub(super) socket_opener: SocketOpener,
     pub(super) interface_poller: InterfacePoller,
     pub(super) kernel: KernelHandles,
     pub(super) fleet: FleetView,
-    pub(super) hold_state: HoldState,
+    /// Whether an earlier run may have left VIPs on their interfaces.
+    pub(super) may_have_leftover_vips: bool,
     pub(super) outputs: Outputs,
     pub(super) timers: LoopTimers,
 }
@@ -70,49 +76,15 @@ pub(super) struct KernelHandles {
     pub(super) address_manager: AddressManager,
     pub(super) egress_filter: FilterManager,
     pub(super) guard: Option<Guard>,
-    /// When the last gratuitous ARP or neighbour advertisement was sent on each interface.
-    pub(super) last_announced_at_by_ifindex: BTreeMap<u32, Mono>,
 }
 
 /// The lease thread's view of the fleet, as reported by the rest of the agent.
 pub(super) struct FleetView {
     pub(super) voters: BTreeSet<NodeId>,
-    /// All IP addresses of all members.
-    pub(super) member_addresses: BTreeSet<IpAddr>,
     /// The IP addresses of each other director.
     pub(super) director_addresses: Vec<BTreeSet<IpAddr>>,
-    pub(super) fallback_config: NodeFallbackConfig,
-    /// This node's eligibility and election rank before the lease thread adjusts them.
-    pub(super) reported_eligibility_and_rank: Standing,
-    /// The eligibility and rank last passed to the lease state machine, adjusted to elect a holder without a lease.
-    pub(super) effective_eligibility_and_rank: Standing,
-}
-
-/// Whether and how this node holds the VIPs.
-pub(super) struct HoldState {
-    /// Whether any VIPs are claimed, with or without a lease.
-    pub(super) is_holding: bool,
-    pub(super) is_holding_with_lease: bool,
-    /// When the lease expired, while the holder tries to renew it.
-    pub(super) lapsed_since: Option<Mono>,
-    /// Epoch of a claim that has not been published as [`Tenure::Holding`] yet.
-    pub(super) unpublished_claim_epoch: Option<u64>,
-    /// Set while any group is held without a lease, or probes before such a claim.
-    pub(super) unleased_tenure: Option<UnleasedTenure>,
-    /// Whether an earlier run may have left VIPs on their interfaces.
-    pub(super) may_have_leftover_vips: bool,
-    /// How long before lease expiry the VIPs are released, as last passed to the lease state machine.
-    pub(super) release_margin: Duration,
-}
-
-/// The tenure shared by all groups that are held or probing without a lease.
-#[derive(Clone, Copy)]
-pub(super) struct UnleasedTenure {
-    /// Identifies the tenure to the reconciler. No lease of this node has this epoch.
-    pub(super) epoch: u64,
-    /// Whether the IPVS table is programmed. Cached because the reconciler reports it only during preparation, but a
-    /// group may start probing at any time.
-    pub(super) table_ready: bool,
+    /// The VIPs that other programs on this machine have, as last passed to the engine.
+    pub(super) local_conflicts: LocalAddresses,
 }
 
 /// The channels, counters and shared memory through which the lease thread reports.
@@ -120,7 +92,10 @@ pub(super) struct Outputs {
     pub(super) directive_sink: DirectiveSink,
     pub(super) tenure_tx: watch::Sender<Tenure>,
     pub(super) status_tx: watch::Sender<LeaseStatus>,
+    pub(super) is_status_outdated: bool,
     pub(super) counters: Arc<Counters>,
+    /// When the lease expired, while the holder tries to renew it.
+    pub(super) lapsed_since: Option<Mono>,
     pub(super) takeover_recorder: TakeoverRecorder,
     pub(super) takeover_tx: watch::Sender<Option<Takeover>>,
     /// Memory shared with the guard: the thread's iteration count, and the tenure to relinquish after a crash.
@@ -173,9 +148,8 @@ impl LeaseThread {
         let incarnation = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, nanos);
         let lease_config = LeaseConfig::new(config.own, config.timing, config.term);
         let thread = Self {
-            lease: Lease::new(lease_config, restart_wait_until),
+            engine: Engine::new(lease_config, restart_wait_until),
             timing: config.timing,
-            effects: Effects::new(),
             promise_record,
             command_receiver,
             transport: LeaseTransport {
@@ -191,32 +165,26 @@ impl LeaseThread {
                 socket,
                 member_lease_addresses: BTreeMap::new(),
             },
-            groups: vec![],
+            groups: BTreeMap::new(),
+            segments: BTreeMap::new(),
+            dispatch: Dispatch::default(),
+            probed_arbiters: BTreeSet::new(),
             socket_opener: SocketOpener::new(config.inputs.clone()),
             interface_poller: InterfacePoller::start(config.inputs.clone())
                 .map_err(system_error("thread"))?,
             fleet: FleetView {
                 voters: BTreeSet::new(),
-                member_addresses: BTreeSet::new(),
                 director_addresses: vec![],
-                fallback_config: NodeFallbackConfig::initial(config.timing.longest().promise),
-                reported_eligibility_and_rank: Standing::default(),
-                effective_eligibility_and_rank: Standing::default(),
+                local_conflicts: LocalAddresses::new(),
             },
-            hold_state: HoldState {
-                is_holding: false,
-                is_holding_with_lease: false,
-                lapsed_since: None,
-                unpublished_claim_epoch: None,
-                unleased_tenure: None,
-                may_have_leftover_vips: previous_run.is_some_and(|state| state.may_hold_vips),
-                release_margin: config.timing.release_margin,
-            },
+            may_have_leftover_vips: previous_run.is_some_and(|state| state.may_hold_vips),
             outputs: Outputs {
                 directive_sink,
                 tenure_tx,
                 status_tx,
+                is_status_outdated: false,
                 counters: Arc::new(Counters::default()),
+                lapsed_since: None,
                 takeover_recorder: TakeoverRecorder::default(),
                 takeover_tx: watch::Sender::new(None),
                 guard_memory: config.guard.as_ref().map(Guard::page),
@@ -225,7 +193,6 @@ impl LeaseThread {
                 address_manager,
                 egress_filter: FilterManager::load(config.gate, &config.inputs),
                 guard: config.guard,
-                last_announced_at_by_ifindex: BTreeMap::new(),
             },
             timers: LoopTimers {
                 next_periodic_check_at: clock.now(),
@@ -259,69 +226,48 @@ impl LeaseThread {
         });
     }
 
-    pub(super) fn for_each_group(
-        &mut self,
-        mut action: impl FnMut(&mut Group, &mut GroupContext<'_>),
-    ) {
-        let mut context = GroupContext {
-            lease: &self.lease,
+    fn groups_and_context(&mut self) -> (&mut BTreeMap<GroupId, VipGroup>, GroupContext<'_>) {
+        let context = GroupContext {
+            engine: &self.engine,
             clock: &self.clock,
+            segments: &self.segments,
             address_manager: &mut self.kernel.address_manager,
             egress_filter: &mut self.kernel.egress_filter,
             counters: &self.outputs.counters,
             guard: self.kernel.guard.as_ref(),
             status_tx: &self.outputs.status_tx,
-            last_announced_at_by_ifindex: &mut self.kernel.last_announced_at_by_ifindex,
+            directors: &self.fleet.director_addresses,
+            probed_arbiters: &mut self.probed_arbiters,
         };
-        for group in &mut self.groups {
-            action(group, &mut context);
-        }
+        (&mut self.groups, context)
     }
 
-    pub(super) fn with_group_at(
+    pub(super) fn for_each_group(
         &mut self,
-        index: usize,
-        mut action: impl FnMut(&mut Group, &mut GroupContext<'_>),
+        mut action: impl FnMut(&mut VipGroup, &mut GroupContext<'_>),
     ) {
-        let mut current_index = 0;
-        self.for_each_group(|group, context| {
-            if current_index == index {
-                action(group, context);
-            }
-            current_index += 1;
-        });
+        let (groups, mut context) = self.groups_and_context();
+        groups.values_mut().for_each(|group| action(group, &mut context));
     }
 
-    pub(super) fn publish_status(&mut self) {
-        let now = self.clock.now();
-        let mut new_status = LeaseStatus::default();
-        for group in &self.groups {
-            group.add_to_status(now, &self.kernel.egress_filter, &mut new_status);
-        }
-        self.outputs.status_tx.send_if_modified(|status| {
-            let changed = *status != new_status;
-            *status = new_status;
-            changed
-        });
-    }
-
-    pub(super) fn set_holding_vips(&mut self, holding: bool) {
-        self.hold_state.is_holding = holding;
-        if let Some(page) = self.outputs.guard_memory {
-            page.set_holding(holding);
-        }
-        if let (true, Some(guard)) = (holding, &self.kernel.guard) {
-            guard.start_hang_detection();
+    pub(super) fn with_group(
+        &mut self,
+        id: GroupId,
+        action: impl FnOnce(&mut VipGroup, &mut GroupContext<'_>),
+    ) {
+        let (groups, mut context) = self.groups_and_context();
+        if let Some(group) = groups.get_mut(&id) {
+            action(group, &mut context);
         }
     }
 
     /// Saves the time before which this node must not vote after a restart: the end of its promise or lease, or
     /// `at_least` if later. Call it before sending an ACK (ADR 0002 rule 7). Returns whether the write succeeded.
     pub(super) fn persist_promise_record(&mut self, at_least: Mono, holding: bool) -> bool {
-        let bound_until = self.lease.bound_until().max(at_least);
+        let bound_until = self.engine.lease().bound_until().max(at_least);
         match self.promise_record.store(PromiseState {
             bound_until,
-            may_hold_vips: holding || self.hold_state.may_have_leftover_vips,
+            may_hold_vips: holding || self.may_have_leftover_vips,
         }) {
             Ok(()) => true,
             Err(error) => {
@@ -329,20 +275,5 @@ impl LeaseThread {
                 false
             }
         }
-    }
-
-    /// Whether this node has an unexpired promise to `node`.
-    pub(super) fn has_promise_to(&self, node: NodeId) -> bool {
-        let now = self.clock.now();
-        self.lease.promise().is_some_and(|promise| promise.to == node && promise.until > now)
-    }
-
-    /// Whether no other director can hold VIPs without a lease, because the `no_quorum` policy is strict or all of them
-    /// have acknowledged this node's lease. See also [`Group::on_lease_acquired`].
-    pub(super) fn is_only_possible_holder(&self) -> bool {
-        let now = self.clock.now();
-        let directors: &BTreeSet<NodeId> = &self.fleet.fallback_config.other_directors;
-        self.fleet.fallback_config.policy == Policy::Strict
-            || directors.iter().all(|director| self.lease.has_promised(*director, now))
     }
 }

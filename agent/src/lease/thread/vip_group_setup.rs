@@ -1,20 +1,21 @@
 //! Keeps the VIP groups in sync with the applied state and the network interfaces.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::lease::Input;
-use lvsmesh_core::model::{Attach, Vip};
+use lvsmesh_core::model::Vip;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_core::vip_engine::internal::{GroupId, Input, LocalAddresses};
 
-use super::interface_poller::{all_vips, local_addresses};
+use super::interface_poller::local_addresses;
+use super::receive::Dispatch;
+use super::socket_opener::{Setup, SetupRequest, close_in_background};
 use super::state::{FILTER_REATTACH_INTERVAL, LeaseThread, PERIODIC_CHECK_INTERVAL};
-use crate::lease::interface::resolve_interface;
-use crate::lease::vip_group::Group;
+use crate::lease::interface::{Interface, ResolveError};
+use crate::lease::segment::{SegmentKey, segment_key};
+use crate::lease::vip_group::VipGroup;
 
 impl LeaseThread {
-    /// Checks for changes that cause no event: new or changed interfaces, and foreign masters that timed out.
+    /// Checks for changes that cause no event: new or changed interfaces, and routers that have timed out.
     pub(super) fn run_periodic_checks(&mut self) {
         let now = self.clock.now();
         if now < self.timers.next_periodic_check_at {
@@ -22,9 +23,9 @@ impl LeaseThread {
         }
         self.timers.next_periodic_check_at = now.after(PERIODIC_CHECK_INTERVAL);
         if !self.groups.is_empty() {
-            self.interface_poller.request_snapshot(self.vips(), self.fleet.fallback_config.policy);
+            self.interface_poller.request_snapshot(self.vips(), self.engine.policy());
         }
-        self.for_each_group(Group::remove_leftover_addresses);
+        self.for_each_group(VipGroup::remove_leftover_addresses);
         if now >= self.timers.next_filter_reattach_at {
             self.timers.next_filter_reattach_at = now.after(FILTER_REATTACH_INTERVAL);
             self.sync_filter_interfaces();
@@ -32,209 +33,179 @@ impl LeaseThread {
             self.kernel.egress_filter.detach_stale_filters_once();
         }
         self.outputs.counters.stopped.set(self.kernel.egress_filter.dropped_packets());
-        self.publish_status();
+        self.outputs.is_status_outdated = true;
     }
 
-    /// Reopens the groups whose interface has changed, and updates local VIP conflicts, if the poller found a change.
+    /// Follows the changes that the poller has found. It queries again, because groups may have been claimed, released
+    /// or replaced since the snapshot.
     pub(super) fn handle_polled_interfaces(&mut self) {
         let Some(polled) = self.interface_poller.take_latest_snapshot() else { return };
-        let has_changed = |(group, resolved): (&Group, _)| {
-            group.needs_reopen(resolved) || group.has_local_conflict_changed(&polled.addresses)
-        };
-        if !self.groups.iter().zip(&polled.group_interfaces).any(has_changed) {
-            return;
+        if self.vips_of_other_programs(&polled.addresses) != self.fleet.local_conflicts {
+            self.update_local_conflicts();
         }
-        // Query again, because groups may have been claimed, released or replaced since the snapshot.
-        let (vips, now) = (self.vips(), self.clock.now());
-        let all = all_vips(&vips);
-        for (index, vip) in vips.iter().enumerate() {
-            let resolved = resolve_interface(vip, &all, self.fleet.fallback_config.policy);
-            if !self.groups[index].needs_reopen(&resolved) {
-                continue;
-            }
-            let reopened = Group::new(
-                vip.clone(),
-                &all,
-                &self.fleet.director_addresses,
-                &self.fleet.fallback_config,
-                now,
-            );
-            if reopened.ifindex().is_none()
-                && resolved.is_ok_and(|found| self.groups[index].ifindex() == Some(found.index))
-            {
-                // The new sockets could not be opened, and the old ones still work.
-                continue;
-            }
-            let mut old = std::mem::replace(&mut self.groups[index], reopened);
-            self.take_over_from_old_group(index, &mut old);
-            close_in_background(old);
-            if let Some(ifindex) = self.groups[index].ifindex() {
-                // An interface that was recreated with the same index has lost its egress filter.
-                self.kernel.egress_filter.reattach(ifindex);
-            }
+        let is_outdated = self
+            .groups
+            .values()
+            .zip(&polled.group_interfaces)
+            .any(|(group, found)| group.is_outdated(found));
+        if is_outdated && !self.socket_opener.is_pending() {
+            self.set_up_groups(self.vips());
         }
-        self.for_each_group(Group::remove_leftover_addresses);
-        let local = local_addresses(&vips);
-        for group in &mut self.groups {
-            group.update_local_conflict(&local);
-        }
-        self.publish_status();
     }
 
     fn vips(&self) -> Vec<Vip> {
-        self.groups.iter().map(|group| group.vip.clone()).collect()
+        self.groups.values().map(|group| group.vip.clone()).collect()
+    }
+
+    /// Returns the VIPs among `local` that this agent has not added.
+    fn vips_of_other_programs(&self, local: &LocalAddresses) -> LocalAddresses {
+        let others = self.groups.values().flat_map(|group| {
+            let addresses =
+                group.vip.addresses.iter().filter(|address| !group.has_added(**address));
+            addresses.map(|address| (group.vip.interface.clone(), *address))
+        });
+        others.filter(|entry| local.contains(entry)).collect()
+    }
+
+    fn update_local_conflicts(&mut self) {
+        self.fleet.local_conflicts = self.vips_of_other_programs(&local_addresses(&self.vips()));
+        self.step(Input::LocalAddresses(self.fleet.local_conflicts.clone()));
     }
 
     /// Keeps the egress filter attached to exactly the groups' interfaces.
     fn sync_filter_interfaces(&mut self) {
-        let used = self.groups.iter().filter_map(Group::ifindex).collect();
+        let used = self.groups.values().filter_map(VipGroup::ifindex).collect();
         self.kernel.egress_filter.sync_interfaces(&used, self.kernel.guard.as_ref());
     }
 
-    /// Applies the desired VIP groups: immediately on a standby, and on a holder once the new sockets are open.
     pub(super) fn set_desired_vips(&mut self, vips: Vec<Vip>) {
-        self.socket_opener.invalidate_pending_results();
-        let is_changed = |vip: &&Vip| !self.groups.iter().any(|open_group| open_group.vip == **vip);
-        let changed: Vec<Vip> = vips.iter().filter(is_changed).cloned().collect();
-        if !self.hold_state.is_holding || changed.is_empty() {
-            self.replace_groups(vips, Vec::new());
-            return;
+        self.socket_opener.cancel();
+        let is_installed = |vip: &Vip| self.groups.values().any(|group| group.vip == *vip);
+        if vips.len() != self.groups.len() || !vips.iter().all(is_installed) {
+            self.set_up_groups(vips);
         }
-        let (all, now) = (all_vips(&vips), self.clock.now());
-        let (directors, config) =
-            (self.fleet.director_addresses.clone(), self.fleet.fallback_config.clone());
-        let open = move || {
-            let open_group = |vip| Group::new(vip, &all, &directors, &config, now);
-            changed.into_iter().map(open_group).collect()
-        };
-        if let Err(error) = self.socket_opener.open_groups_in_background(vips.clone(), open) {
+    }
+
+    /// Sets up the groups: immediately on a standby, and on a holder once the new sockets are open.
+    fn set_up_groups(&mut self, vips: Vec<Vip>) {
+        let open_segments =
+            self.segments.iter().map(|(key, segment)| (*key, segment.spec.clone())).collect();
+        let request = SetupRequest { vips, policy: self.engine.policy(), open_segments };
+        if self.engine.is_holding() {
+            let Err(error) = self.socket_opener.start(request.clone()) else { return };
             tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");
-            self.replace_groups(vips, Vec::new());
         }
+        self.install(request.run());
     }
 
-    /// Installs the groups that were opened in the background, unless a newer list has superseded them.
     pub(super) fn handle_opened_groups(&mut self) {
-        while let Some((opened, is_current)) = self.socket_opener.next_result() {
-            if is_current {
-                self.replace_groups(opened.desired_vips, opened.groups);
-            } else {
-                opened.groups.into_iter().for_each(close_in_background);
-            }
+        while let Some(setup) = self.socket_opener.take_result() {
+            self.install(setup);
         }
     }
 
-    /// Replaces the groups with `vips`. Unchanged groups are kept, and those in `opened` already have sockets.
-    fn replace_groups(&mut self, vips: Vec<Vip>, opened: Vec<Group>) {
-        let mut opened: BTreeMap<String, Group> =
-            opened.into_iter().map(|group| (group.vip.name.clone(), group)).collect();
-        if self.groups.iter().map(|group| &group.vip).eq(&vips) {
-            return;
-        }
-        // The margin must be set before any of the new VIPs is added to an interface.
-        self.update_release_margin(&vips);
-        let (all, now) = (all_vips(&vips), self.clock.now());
-        let mut old: BTreeMap<String, Group> =
-            self.groups.drain(..).map(|group| (group.vip.name.clone(), group)).collect();
-        let mut added = Vec::new();
-        for vip in vips {
-            match old.remove(&vip.name) {
-                Some(group) if group.vip == vip => self.groups.push(group),
-                predecessor => {
-                    added.push((self.groups.len(), predecessor));
-                    let (directors, config) =
-                        (&self.fleet.director_addresses, &self.fleet.fallback_config);
-                    let group = match opened.remove(&vip.name) {
-                        Some(mut group) => {
-                            group.apply_missed_updates(directors, config, now);
-                            group
-                        }
-                        None => Group::new(vip, &all, directors, config, now),
-                    };
-                    self.groups.push(group);
-                }
-            }
-        }
+    fn install(&mut self, setup: Setup) {
         // Release removed groups first, because one of their addresses may now belong to another group.
-        let mut removed: Vec<Group> = old.into_values().collect();
-        std::mem::swap(&mut self.groups, &mut removed);
-        self.for_each_group(Group::release_with_priority_zero);
-        std::mem::swap(&mut self.groups, &mut removed);
-        removed.into_iter().for_each(close_in_background);
+        let names: BTreeSet<&String> = setup.groups.iter().map(|(vip, _)| &vip.name).collect();
+        let removed: Vec<GroupId> = self
+            .groups
+            .values()
+            .filter(|it| !names.contains(&it.vip.name))
+            .map(|it| it.id)
+            .collect();
+        for id in removed {
+            self.step(Input::RemoveGroup(id));
+            self.groups.remove(&id);
+        }
+        // Nothing that is queued in the old sockets may be lost.
+        self.receive_packets();
+        let (mut open_errors, mut closed) = (BTreeMap::new(), Vec::new());
+        for (key, outcome) in setup.new_segments {
+            match outcome {
+                Ok(segment) => closed.extend(self.segments.insert(key, segment)),
+                Err(error) => open_errors.extend([(key, error)]),
+            }
+        }
         self.kernel.egress_filter.clear_registration_errors();
-        for (index, predecessor) in &mut added {
-            match predecessor {
-                Some(predecessor) => {
-                    self.with_group_at(*index, |group, context| {
-                        group.inherit_from(predecessor, context);
-                    });
-                }
-                // Remove an earlier run's VIPs before its egress filter, which still fences them, is replaced.
-                None if self.hold_state.may_have_leftover_vips
-                    && !self.hold_state.is_holding_with_lease =>
-                {
-                    self.with_group_at(*index, Group::remove_addresses);
-                }
-                None => {}
-            }
+        let changed: Vec<GroupId> = setup
+            .groups
+            .into_iter()
+            .filter_map(|(vip, found)| self.install_group(vip, found, &open_errors))
+            .collect();
+        let used: BTreeSet<SegmentKey> =
+            self.groups.values().filter_map(VipGroup::segment_key).collect();
+        closed.extend(
+            self.segments.extract_if(.., |key, _| !used.contains(key)).map(|(_, segment)| segment),
+        );
+        if !closed.is_empty() {
+            close_in_background(closed);
         }
-        // A VIP that is still on an interface now belongs to a continuing group or to another program. Check before
-        // anything is claimed below.
-        let local = local_addresses(&self.vips());
-        for (index, predecessor) in &added {
-            if predecessor.is_none() {
-                self.groups[*index].update_local_conflict(&local);
-            }
-        }
-        for (index, predecessor) in added {
-            self.activate_group(index);
-            predecessor.into_iter().for_each(close_in_background);
-        }
+        self.dispatch = Dispatch::new(self.groups.values());
+        // A VIP that is still on an interface belongs to a continuing group or to another program.
+        self.update_local_conflicts();
+        changed.into_iter().for_each(|id| self.pass_group_to_engine(id));
+        self.update_responders();
         self.sync_filter_interfaces();
-        self.hold_state.may_have_leftover_vips = false;
-        self.persist_promise_record(Mono(0), self.hold_state.is_holding);
-        for fault in self.groups.iter().filter_map(Group::unclaimable_reason) {
+        self.may_have_leftover_vips = false;
+        self.persist_promise_record(Mono(0), self.engine.is_holding());
+        self.outputs.is_status_outdated = true;
+    }
+
+    /// Adds or changes one group. Returns its ID unless it is unchanged.
+    fn install_group(
+        &mut self,
+        vip: Vip,
+        found: Result<Interface, ResolveError>,
+        open_errors: &BTreeMap<SegmentKey, String>,
+    ) -> Option<GroupId> {
+        let existing = self.groups.values().find(|group| group.vip.name == vip.name);
+        let unchanged = existing.filter(|group| group.vip == vip);
+        let interface = match found {
+            // The old sockets still work if the lookup has failed, or if the new ones cannot be opened.
+            Err(ResolveError::LookupFailed(_)) if unchanged.is_some() => return None,
+            Err(error) => Err(error.to_string()),
+            Ok(interface) => {
+                let key = segment_key(&interface);
+                let is_covered =
+                    self.segments.get(&key).is_some_and(|segment| segment.spec.covers(&vip));
+                match open_errors.get(&key).filter(|_| !is_covered) {
+                    None => Ok(interface),
+                    Some(_)
+                        if unchanged
+                            .is_some_and(|group| group.ifindex() == Some(interface.index)) =>
+                    {
+                        return None;
+                    }
+                    Some(error) => {
+                        Err(format!("vips/{}: {} cannot be used: {error}", vip.name, vip.interface))
+                    }
+                }
+            }
+        };
+        if unchanged.is_some_and(|group| group.interface == interface) {
+            return None;
+        }
+        if let Some(id) = existing.map(|group| group.id) {
+            self.with_group(id, |group, context| group.reconfigure(vip, interface, context));
+            return Some(id);
+        }
+        let id = GroupId(self.groups.last_key_value().map_or(0, |(last, _)| last.0 + 1));
+        self.groups.insert(id, VipGroup::new(id, vip, interface));
+        // Remove an earlier run's VIPs before its egress filter, which still fences them, is replaced.
+        if self.may_have_leftover_vips {
+            self.with_group(id, VipGroup::remove_addresses_of_earlier_run);
+        }
+        Some(id)
+    }
+
+    fn pass_group_to_engine(&mut self, id: GroupId) {
+        let Some(group) = self.groups.get(&id) else { return };
+        let (vip, link) =
+            (Box::new(group.vip.clone()), group.interface.as_ref().ok().map(Interface::link));
+        self.step(Input::SetGroup { id, vip, link });
+        let both = self.groups.get(&id).zip(self.engine.group(id));
+        if let Some(fault) = both.and_then(|(group, state)| group.unclaimable_reason(state)) {
             tracing::warn!(%fault, "cannot claim a VIP group on this node");
         }
-        self.publish_status();
-    }
-
-    /// Sets how long before lease expiry the VIPs are released. Time is needed to remove addresses, or to switch to
-    /// holding without a lease. If neither the current groups nor `new_vips` need that, the margin is zero, and the
-    /// holder can wait for a renewal until expiry (ADR 0002 rule 5).
-    pub(super) fn update_release_margin(&mut self, new_vips: &[Vip]) {
-        let groups = self.groups.iter().map(|group| &group.vip);
-        let has_address_mode = groups.chain(new_vips).any(|vip| vip.attach == Attach::Address);
-        let needs_margin = has_address_mode || self.fleet.fallback_config.policy != Policy::Strict;
-        let margin = if needs_margin { self.timing.release_margin } else { Duration::ZERO };
-        if std::mem::replace(&mut self.hold_state.release_margin, margin) != margin {
-            self.step_lease(Input::ReleaseMargin(margin));
-        }
-    }
-
-    fn take_over_from_old_group(&mut self, index: usize, old: &mut Group) {
-        self.with_group_at(index, |group, context| group.inherit_from(old, context));
-        self.activate_group(index);
-    }
-
-    /// Requests the egress filter for a new group, and claims the group if this node has the lease.
-    fn activate_group(&mut self, index: usize) {
-        let (leased, is_only_possible_holder) =
-            (self.hold_state.is_holding_with_lease, self.is_only_possible_holder());
-        self.with_group_at(index, |group, context| {
-            group.request_filter_attachment(context);
-            if leased {
-                group.on_lease_acquired(is_only_possible_holder, context);
-            }
-        });
-    }
-}
-
-/// Closes a group's sockets on another thread, because each packet socket takes about 15 ms (an RCU grace period).
-fn close_in_background(group: Group) {
-    let closer = std::thread::Builder::new().name("closer".to_owned()).stack_size(64 * 1024);
-    if let Err(error) = closer.spawn(move || drop(group)) {
-        // The failed spawn has already dropped the group, on this thread.
-        tracing::debug!(%error, "cannot start a thread to close the VIP sockets; lease heartbeats may be delayed briefly");
     }
 }

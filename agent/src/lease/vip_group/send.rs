@@ -1,151 +1,174 @@
-//! Sends a claimed group's adverts, announcements and ARP or NDP replies. [`GroupContext::may_emit`] is checked
-//! immediately before each packet.
+//! Sends a group's adverts, announcements, probes and ARP or NDP replies. The permission is checked immediately before
+//! each packet that claims an address.
 
-use crate::lease::advert_schedule::DueActions;
+use std::net::IpAddr;
 
-use super::send_context::GroupContext;
-use super::state::{Group, PendingAnnouncement};
+use lvsmesh_core::model::Peers;
+use lvsmesh_core::vip_engine::internal::AdvertKind;
+use lvsmesh_core::vrrp::packet::frame;
+use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, group};
 
-/// Limit on ARP and NDP requests handled in one loop iteration, so that a flood cannot delay adverts.
-const MAX_REQUESTS_PER_ITERATION: usize = 32;
+use super::{GroupContext, Operation, VipGroup};
+use crate::crash_guard::Goodbye;
+use crate::lease::arp_responder::Request;
+use crate::lease::interface::unicast_destinations;
 
-impl Group {
-    /// Performs the address refreshes, adverts and announcements that are due.
-    pub(super) fn perform_due_actions(&mut self, context: &mut GroupContext<'_>) {
-        let (Some(schedule), Ok(segment)) = (&mut self.send_schedule, &mut self.segment) else {
+impl VipGroup {
+    /// Returns the destinations of the group's adverts. `None` is the multicast group.
+    fn advert_destinations(&self, context: &GroupContext<'_>) -> Vec<Option<IpAddr>> {
+        let Ok(interface) = &self.interface else { return Vec::new() };
+        match &self.vip.vrrp.peers {
+            Peers::Multicast => vec![None],
+            Peers::Unicast(listed) => unicast_destinations(interface, context.directors, listed)
+                .into_iter()
+                .map(Some)
+                .collect(),
+        }
+    }
+
+    /// Encodes an advert for one destination, because the VRRPv3 checksum covers the destination address.
+    fn encode(&self, advert: &Advert, source: IpAddr, destination: Option<IpAddr>) -> Vec<u8> {
+        advert.encode(source, destination.unwrap_or_else(|| group(source)), self.vip.vrrp.checksum)
+    }
+
+    /// Gives the guard the priority-0 adverts that it sends if the agent dies, if the group is claimed.
+    pub(in crate::lease) fn register_priority_zero_adverts(&self, context: &GroupContext<'_>) {
+        let (Some(guard), Some((ifindex, source)), true) =
+            (context.guard, self.segment_key(), self.is_claimed(context))
+        else {
             return;
         };
-        if self.no_quorum_fallback.is_master()
-            && !self.no_quorum_fallback.may_emit(context.clock.now())
-        {
-            // The actions stay due until the next iteration, which first reads from the segment.
+        let advert = Advert::from_vip(&self.vip).goodbye();
+        let goodbye = |to: Option<IpAddr>| Goodbye {
+            group: self.vip.name.clone(),
+            interface: self.vip.interface.clone(),
+            ifindex,
+            source,
+            to,
+            advert: self.encode(&advert, source, to),
+        };
+        guard.register_priority_zero_adverts(
+            &self.vip.name,
+            self.advert_destinations(context).into_iter().map(goodbye).collect(),
+        );
+    }
+
+    pub(super) fn advertise(
+        &mut self,
+        advert: &Advert,
+        kind: AdvertKind,
+        context: &GroupContext<'_>,
+    ) {
+        let (Some(segment), Some((_, source))) = (self.segment(context), self.segment_key()) else {
             return;
-        }
-        let due =
-            schedule.take_due_actions(context.clock.now(), self.pending_announcement.is_some());
-        let mut failure = None;
-        if due.refresh_addresses {
-            // Never due with `attach: responder`.
-            self.address_refresh_error = None;
-            for address in segment
-                .addresses
-                .iter_mut()
-                .filter(|it| !self.address_conflicts.contains(it.address()))
-            {
-                if !context.may_emit(&self.no_quorum_fallback, self.filter_registration.as_ref()) {
-                    return;
-                }
-                match context.address_manager.claim(address, self.filter_registration.is_some()) {
-                    Ok(()) => context.counters.address_refreshes.add(),
-                    Err(error) => failure = Some(format!("adding {}: {error}", address.address())),
-                }
-            }
-            self.address_refresh_error.clone_from(&failure);
-        }
-        if due.send_advert {
-            if !context.may_emit(&self.no_quorum_fallback, self.filter_registration.as_ref()) {
+        };
+        // Only a holder's adverts come from the virtual MAC, because others would draw traffic to this node.
+        let virtual_mac = self.vip.virtual_mac().filter(|_| kind == AdvertKind::Holder);
+        let mut outcome = Ok(());
+        for destination in self.advert_destinations(context) {
+            let message = self.encode(advert, source, destination);
+            let whole_frame = virtual_mac
+                .filter(|_| destination.is_none())
+                .map(|mac| frame(mac, source, &message));
+            let is_permitted = match kind {
+                AdvertKind::Holder => self.may_emit(context),
+                AdvertKind::Contest => self.has_valid_lease(context),
+                AdvertKind::Notice => true,
+            };
+            if !is_permitted {
                 return;
             }
-            self.last_advert_at = context.clock.now();
-            match segment.send_holder_advert() {
-                Ok(()) => context.counters.adverts_sent.add(),
-                Err(error) => failure = Some(format!("sending an advert: {error}")),
-            }
-        }
-        if due.send_announcement {
-            self.pending_announcement =
-                Some(PendingAnnouncement { next_address_index: 0, due_at: context.clock.now() });
-        }
-        let is_announcement_due =
-            self.pending_announcement.is_some_and(|pending| pending.due_at <= context.clock.now());
-        if is_announcement_due && let Some(fault) = self.continue_announcement(context) {
-            failure = Some(fault);
-        }
-        if due == DueActions::default() && !is_announcement_due {
-            return;
-        }
-        if let Some(failure) = &failure {
-            self.report_send_error(failure, context);
-        }
-        self.last_send_error = failure;
-    }
-
-    /// Announces the remaining VIPs, as fast as the interface's GARP interval allows. Returns the last error.
-    fn continue_announcement(&mut self, context: &mut GroupContext<'_>) -> Option<String> {
-        let Ok(segment) = &self.segment else { return None };
-        let min_interval = self.vip.garp.interval;
-        let mut failure = None;
-        while let Some(PendingAnnouncement { next_address_index, .. }) =
-            self.pending_announcement.take()
-        {
-            let Some(address) = segment.addresses.get(next_address_index) else { break };
-            if self.address_conflicts.contains(address.address()) {
-                self.pending_announcement = Some(PendingAnnouncement {
-                    next_address_index: next_address_index + 1,
-                    due_at: context.clock.now(),
-                });
-                continue;
-            }
-            let now = context.clock.now();
-            let last_sent_at = context.last_announced_at_by_ifindex.get(&segment.interface.index);
-            let next_allowed_at =
-                last_sent_at.map_or(now, |last_sent_at| last_sent_at.after(min_interval));
-            if !min_interval.is_zero() && next_allowed_at > now {
-                self.pending_announcement =
-                    Some(PendingAnnouncement { next_address_index, due_at: next_allowed_at });
-                break;
-            }
-            if !context.may_emit(&self.no_quorum_fallback, self.filter_registration.as_ref()) {
-                break;
-            }
-            match segment.send_announcement(next_address_index) {
-                Ok(()) => context.counters.garps_sent.add(),
-                Err(error) => failure = Some(format!("announcing {}: {error}", address.address())),
-            }
-            context.last_announced_at_by_ifindex.insert(segment.interface.index, now);
-            self.pending_announcement = Some(PendingAnnouncement {
-                next_address_index: next_address_index + 1,
-                due_at: now,
+            // An unreachable router must not keep the advert from the others.
+            outcome = outcome.and(match whole_frame {
+                Some(whole_frame) => segment.send_advert_frame(&whole_frame),
+                None => segment.send_advert(&message, destination),
             });
         }
-        failure
-    }
-
-    /// Counts an emission error, and logs it unless it repeats the previous one.
-    pub(super) fn report_send_error(&self, message: &str, context: &GroupContext<'_>) {
-        context.counters.emission_errors.add();
-        if self.last_send_error.as_deref() != Some(message) {
-            tracing::error!(vip = %self.vip.name, interface = %self.vip.interface, error = %message, "cannot claim or announce a VIP, or answer ARP or NDP requests for it");
-        }
-    }
-
-    /// Answers ARP and NDP requests for the VIPs. Requests beyond the limit wait for the next iteration.
-    pub(crate) fn answer_arp_and_ndp_requests(&mut self, context: &mut GroupContext<'_>) {
-        let (true, Ok(segment)) = (self.is_claimed(), &self.segment) else { return };
-        let Some(responder) = &segment.responder else { return };
-        let mut budget = MAX_REQUESTS_PER_ITERATION;
-        let mut failure = None;
-        while budget > 0 {
-            let sent = match responder.next_reply(&mut budget, &self.address_conflicts) {
-                Ok(None) => break,
-                Ok(Some(reply)) => {
-                    if !context
-                        .may_emit(&self.no_quorum_fallback, self.filter_registration.as_ref())
-                    {
-                        return;
-                    }
-                    responder.send(&reply)
-                }
-                Err(error) => Err(error),
-            };
-            match sent {
-                Ok(()) => context.counters.answers_sent.add(),
-                Err(error) => failure = Some(format!("answering for the VIPs: {error}")),
+        match outcome {
+            Ok(()) if advert.priority == PRIORITY_GOODBYE => {}
+            Ok(()) => {
+                context.counters.adverts_sent.add();
+                // The interface works, and the next announcement may be far off.
+                self.errors.retain(|operation, _| matches!(operation, Operation::AddAddress(_)));
+            }
+            Err(error) if kind == AdvertKind::Holder => {
+                self.record_error(
+                    Operation::Advertise,
+                    format!("sending an advert: {error}"),
+                    context,
+                );
+            }
+            Err(error) => {
+                tracing::debug!(vip = %self.vip.name, %error, "cannot send a VRRP advert");
             }
         }
-        if let Some(failure) = failure {
-            self.report_send_error(&failure, context);
-            self.last_send_error = Some(failure);
+    }
+
+    pub(super) fn announce(&mut self, address: IpAddr, context: &GroupContext<'_>) {
+        let (Some(segment), Ok(interface)) = (self.segment(context), &self.interface) else {
+            return;
+        };
+        let mac = self.vip.virtual_mac().unwrap_or_else(|| segment.current_mac());
+        if self.may_emit(context) {
+            match segment.send_announcement(address, mac, interface.is_router) {
+                Ok(()) => context.counters.garps_sent.add(),
+                Err(error) => self.record_error(
+                    Operation::SendFrame,
+                    format!("announcing {address}: {error}"),
+                    context,
+                ),
+            }
+        }
+    }
+
+    /// Answers an ARP request or neighbour solicitation for one of the group's addresses, if this node serves it.
+    pub(in crate::lease) fn answer(&mut self, request: &Request, context: &GroupContext<'_>) {
+        let (Some(segment), Ok(interface)) = (self.segment(context), &self.interface) else {
+            return;
+        };
+        if !context.engine.group(self.id).is_some_and(|group| group.answers_for(request.target())) {
+            return;
+        }
+        let mac = self.vip.virtual_mac().unwrap_or_else(|| segment.current_mac());
+        if let Some(reply) = request.reply(mac, interface.is_router)
+            && self.may_emit(context)
+        {
+            match segment.responder.send(&reply) {
+                Ok(()) => context.counters.answers_sent.add(),
+                Err(error) => self.record_error(
+                    Operation::SendFrame,
+                    format!("answering for the VIPs: {error}"),
+                    context,
+                ),
+            }
+        }
+    }
+
+    /// Reports that the segment's sockets do not receive the requests for this group.
+    pub(in crate::lease) fn record_listen_error(
+        &mut self,
+        error: impl std::fmt::Display,
+        context: &GroupContext<'_>,
+    ) {
+        self.record_error(
+            Operation::SendFrame,
+            format!("cannot listen for ARP and NDP requests: {error}"),
+            context,
+        );
+    }
+
+    pub(super) fn probe(&self, address: IpAddr, context: &GroupContext<'_>) {
+        if let Some(Err(error)) = self.segment(context).map(|segment| segment.send_probe(address)) {
+            tracing::debug!(vip = %self.vip.name, %address, %error, "cannot send an ARP or NDP probe");
+        }
+    }
+
+    pub(super) fn probe_arbiters(&self, context: &mut GroupContext<'_>) {
+        let (Some(key), Ok(interface)) = (self.segment_key(), &self.interface) else { return };
+        for &arbiter in &interface.arbiters {
+            if context.probed_arbiters.insert((key, arbiter)) {
+                self.probe(arbiter, context);
+            }
         }
     }
 }

@@ -19,6 +19,14 @@ impl Fallback {
         self.config.policy == Policy::Vrrp && self.eligible
     }
 
+    /// Whether there is no quorum, and a takeover depends on an arbiter's reply.
+    pub(crate) fn awaits_arbiter(&self, now: Mono) -> bool {
+        self.config.policy == Policy::Vrrp
+            && self.needs_arbiter()
+            && !self.is_master()
+            && self.is_quorum_lost(now)
+    }
+
     pub(super) const fn may_take_over_despite_leader(&self) -> bool {
         match self.takeover_policy.takeover {
             Takeover::Forbidden => false,

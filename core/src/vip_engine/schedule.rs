@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::model::Garp;
-use lvsmesh_core::time::Mono;
+use crate::model::Garp;
+use crate::time::Mono;
 
 /// Times after a claim at which announcements (gratuitous ARP, unsolicited neighbour advertisements) are sent. The
 /// first are close together, because clients reach the new holder only after one arrives. Another waits out Linux's
@@ -24,9 +24,6 @@ const ANNOUNCEMENT_OFFSETS: [Duration; 9] = [
 const EXTRA_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Lifetime of a VIP address, in whole seconds. It can last a second longer, as the kernel checks once a second.
-pub(super) const ADDRESS_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The actions that are due. Perform them in field order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

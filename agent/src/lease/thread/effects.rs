@@ -1,0 +1,181 @@
+//! Steps the engine and performs its effects.
+
+use std::time::Duration;
+
+use lvsmesh_core::lease::wire::MAX_LEN;
+use lvsmesh_core::lease::{Effect as LeaseEffect, Message, Span};
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::time::Mono;
+use lvsmesh_core::vip_engine::internal::{self as engine, Effect, Group, GroupEffect, Input};
+
+use super::state::LeaseThread;
+use crate::lease::status::{LeaseStatus, Tenure};
+use crate::raft::Directive;
+
+/// The state before a step, against which its effects are logged and counted.
+#[derive(Clone, Copy)]
+struct Before {
+    lease_until: Option<Mono>,
+    has_lease: bool,
+    is_holding: bool,
+}
+
+impl LeaseThread {
+    /// Steps the engine, updates the guard and the promise record, and then performs the effects.
+    pub(super) fn step(&mut self, input: Input) {
+        let (now, lease) = (self.clock.now(), self.engine.lease());
+        let (previous_bound, previous_span) = (lease.bound_until(), lease.span());
+        let before = Before {
+            lease_until: lease.lease_until(),
+            has_lease: self.engine.has_lease(),
+            is_holding: self.engine.is_holding(),
+        };
+        let mut effects = Vec::new();
+        self.engine.step(now, input, &mut effects);
+        let status = self.engine.lease().status(now);
+        self.outputs.counters.lease_expires_at.set(status.until);
+        if let Some(page) = self.outputs.guard_memory {
+            // Update the guard before this step's HOLD is sent. VIPs that are still claimed after a tenure are about to
+            // be released, or are kept without a lease. For those, the guard keeps the last lease duration.
+            if status.phase.is_some() || !before.is_holding {
+                page.set_lease(status.in_force.lease);
+            }
+            page.set_tenure(status.phase.map(|_| (status.epoch, status.last_seq)));
+        }
+        self.report_lease_durations(previous_span, status.span);
+        // After giving up a lease, this node stays bound until its addresses are removed, which happens below.
+        let is_persisted = self.persist_promise_record(previous_bound, before.is_holding);
+        self.probed_arbiters.clear();
+        let is_claim_or_release = |effect: &Effect| {
+            matches!(effect, Effect::Group(_, GroupEffect::Claim | GroupEffect::Release))
+        };
+        if effects.iter().any(is_claim_or_release) {
+            self.update_responders();
+        }
+        for effect in effects {
+            match effect {
+                Effect::Lease(effect) => self.perform_lease_effect(effect, before, is_persisted),
+                Effect::Group(id, effect) => {
+                    self.with_group(id, |group, context| group.perform(effect, context));
+                }
+                Effect::Holding(is_holding) => self.set_holding(is_holding),
+                Effect::Tenure(tenure) => self.publish_tenure(tenure),
+                Effect::StatusChanged => self.outputs.is_status_outdated = true,
+            }
+        }
+    }
+
+    /// Updates the promise duration gauge, and logs a change of the requested durations.
+    fn report_lease_durations(&self, previous: Span, current: Span) {
+        self.outputs.counters.promise.set(current.promise);
+        if current != previous {
+            tracing::info!(promise = ?current.promise, lease = ?current.lease, beat = ?current.beat, before = ?previous.promise, "changing the lease duration");
+        }
+    }
+
+    /// Unless the promise record `is_persisted`, ACKs and votes are suppressed (ADR 0002 rule 7).
+    fn perform_lease_effect(&mut self, effect: LeaseEffect, before: Before, is_persisted: bool) {
+        let direct = &self.outputs.directive_sink;
+        match effect {
+            LeaseEffect::Send { message: Message::Ack { .. }, .. } if !is_persisted => {}
+            LeaseEffect::Send { to, message } => self.send_message(to, &message),
+            LeaseEffect::Pass(ticket) if is_persisted => direct(Directive::Pass(ticket)),
+            LeaseEffect::Pass(ticket) | LeaseEffect::Drop(ticket) => {
+                direct(Directive::Drop(ticket));
+            }
+            LeaseEffect::Campaign => direct(Directive::Campaign),
+            LeaseEffect::StepDown { term } => direct(Directive::StepDown { term }),
+            LeaseEffect::HandOver { term, to } => direct(Directive::HandOver { term, to }),
+            LeaseEffect::Prepare { epoch } => {
+                self.outputs.takeover_recorder.record_lease_won(self.clock.now());
+                tracing::info!(epoch, "lease acquired; programming the IPVS table");
+            }
+            LeaseEffect::Claim { epoch, .. } => {
+                self.outputs.counters.claims.add();
+                self.outputs.takeover_recorder.record_claim(self.clock.now());
+                tracing::info!(epoch, groups = self.groups.len(), "holding");
+            }
+            // Nothing to do: each emission checks the lease itself.
+            LeaseEffect::Extend { .. } => {}
+            LeaseEffect::Lapse => self.outputs.lapsed_since = before.lease_until,
+            LeaseEffect::Resume { .. } => {
+                let silent = self.take_time_since_lease_expiry();
+                tracing::info!(?silent, "the lease expired and was renewed; keeping the VIPs");
+                self.outputs.counters.lapses.add();
+            }
+            LeaseEffect::Release { epoch, why } => {
+                let silent = self.take_time_since_lease_expiry();
+                tracing::info!(epoch, held = before.is_holding, ?silent, "lease lost: {why}");
+                if before.has_lease {
+                    self.outputs.counters.releases.add();
+                }
+            }
+        }
+    }
+
+    /// Returns how long ago the lease expired, if a renewal was pending, and clears that state.
+    fn take_time_since_lease_expiry(&mut self) -> Duration {
+        self.outputs
+            .lapsed_since
+            .take()
+            .map(|since| self.clock.now().since(since))
+            .unwrap_or_default()
+    }
+
+    fn send_message(&mut self, to: NodeId, message: &Message) {
+        let Some(address) = self.transport.member_lease_addresses.get(&to) else { return };
+        let mut buffer = [0; MAX_LEN];
+        let Some(length) = self.transport.authenticator.write_lease_message(message, &mut buffer)
+        else {
+            return;
+        };
+        // A failed send is like a lost datagram, which the protocol tolerates.
+        match self.transport.socket.send_to(&buffer[..length], address) {
+            Ok(_) => self.outputs.counters.datagrams_sent.add(),
+            Err(error) => tracing::trace!(%to, %error, "cannot send a lease heartbeat"),
+        }
+    }
+
+    fn set_holding(&mut self, is_holding: bool) {
+        // Record for the next run that VIPs may be left. On failure claim anyway, because the addresses expire.
+        self.persist_promise_record(Mono(0), is_holding);
+        if let Some(page) = self.outputs.guard_memory {
+            page.set_holding(is_holding);
+        }
+        if let (true, Some(guard)) = (is_holding, &self.kernel.guard) {
+            guard.start_hang_detection();
+        }
+    }
+
+    fn publish_tenure(&mut self, tenure: engine::Tenure) {
+        self.publish_status_if_changed();
+        self.outputs.tenure_tx.send_replace(match tenure {
+            engine::Tenure::None => Tenure::None,
+            engine::Tenure::Preparing { epoch } => Tenure::Preparing { epoch },
+            engine::Tenure::Holding { epoch } => Tenure::Holding { epoch },
+        });
+    }
+
+    pub(super) fn publish_status_if_changed(&mut self) {
+        if !std::mem::take(&mut self.outputs.is_status_outdated) {
+            return;
+        }
+        let (now, mut new_status) = (self.clock.now(), LeaseStatus::default());
+        self.for_each_group(|group, context| group.add_to_status(now, context, &mut new_status));
+        self.outputs.status_tx.send_if_modified(|status| {
+            let changed = *status != new_status;
+            *status = new_status;
+            changed
+        });
+    }
+
+    /// Publishes the timestamps of a failover to this node, once its last announcement has been sent.
+    pub(super) fn publish_takeover_timing(&mut self) {
+        let recorder = &mut self.outputs.takeover_recorder;
+        if recorder.is_announcing() && !self.engine.groups().any(Group::is_claim_in_progress) {
+            self.outputs
+                .takeover_tx
+                .send_replace(recorder.finish_recording(self.engine.last_announced_at()));
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! A group's kernel state: its addresses, and its registrations with the egress filter and the guard.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use lvsmesh_core::model::Attach;
+use lvsmesh_kernel::egress_filter::Guarded;
+use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
+
+use super::{GroupContext, Operation, VipGroup};
+use crate::crash_guard;
+
+/// Lifetime of a VIP address, in whole seconds. It can last a second longer, as the kernel checks once a second.
+const ADDRESS_LIFETIME: Duration = Duration::from_secs(2);
+
+impl VipGroup {
+    pub(super) fn claim(&mut self, context: &mut GroupContext<'_>) {
+        self.register_priority_zero_adverts(context);
+        self.register_in_filter(context);
+    }
+
+    pub(super) fn release(&mut self, context: &mut GroupContext<'_>) {
+        // Expire the filter's deadline first, so that the kernel drops all further announcements.
+        if let Some(registration) = &self.filter_registration {
+            context.egress_filter.expire_deadline(registration);
+        }
+        if let Some(guard) = context.guard {
+            guard.unregister_priority_zero_adverts(&self.vip.name);
+        }
+        self.errors.clear();
+        self.clean_up(context);
+    }
+
+    /// Removes all addresses, and then the group from the egress filter.
+    fn clean_up(&mut self, context: &mut GroupContext<'_>) {
+        self.remove_addresses(|_, _| true, context);
+        // The kernel answers for any address that remains, so the filter must then stay armed.
+        if let Some(registration) =
+            self.filter_registration.take_if(|_| self.added_addresses.is_empty())
+        {
+            context.egress_filter.unregister_group(registration);
+        }
+    }
+
+    /// Retries a release that failed.
+    pub(in crate::lease) fn remove_leftover_addresses(&mut self, context: &mut GroupContext<'_>) {
+        if !self.added_addresses.is_empty() && !self.is_claimed(context) {
+            self.clean_up(context);
+        }
+    }
+
+    /// Removes the group's addresses from its interface, where an earlier run of the agent may have left them.
+    pub(in crate::lease) fn remove_addresses_of_earlier_run(
+        &mut self,
+        context: &mut GroupContext<'_>,
+    ) {
+        let Some(ifindex) = self.ifindex() else { return };
+        let prepare = |address: &IpAddr| {
+            ((ifindex, *address), PreparedAddress::new(ifindex, *address, ADDRESS_LIFETIME))
+        };
+        self.added_addresses.extend(self.vip.addresses.iter().map(prepare));
+        self.clean_up(context);
+    }
+
+    /// Removes the addresses that the current configuration does not put on the current interface.
+    pub(super) fn remove_unwanted_addresses(&mut self, context: &mut GroupContext<'_>) {
+        let ifindex = self.ifindex().filter(|_| self.vip.attach != Attach::Responder);
+        let wanted: BTreeSet<IpAddr> = self.vip.addresses.iter().copied().collect();
+        self.remove_addresses(
+            |index, address| Some(index) != ifindex || !wanted.contains(&address),
+            context,
+        );
+    }
+
+    /// Whether this agent has put `address` on the interface.
+    pub(in crate::lease) fn has_added(&self, address: IpAddr) -> bool {
+        self.ifindex().is_some_and(|ifindex| self.added_addresses.contains_key(&(ifindex, address)))
+    }
+
+    pub(in crate::lease) const fn is_registered_in_filter(&self) -> bool {
+        self.filter_registration.is_some()
+    }
+
+    /// Whether the egress filter keeps the kernel from answering for the addresses after the deadline.
+    fn is_fenced(&self, context: &GroupContext<'_>) -> bool {
+        self.is_registered_in_filter()
+            && self
+                .ifindex()
+                .is_some_and(|ifindex| context.egress_filter.interface_fault(ifindex).is_none())
+    }
+
+    pub(super) fn add_address(&mut self, address: IpAddr, context: &mut GroupContext<'_>) {
+        let (Some(ifindex), is_fenced) = (self.ifindex(), self.is_fenced(context)) else { return };
+        // The guard must know the address before the kernel has it.
+        self.added_addresses.entry((ifindex, address)).or_insert_with(|| {
+            context
+                .guard
+                .inspect(|guard| guard.register_vips([crash_guard::Vip { ifindex, address }]));
+            PreparedAddress::new(ifindex, address, ADDRESS_LIFETIME)
+        });
+        if !self.may_emit(context) {
+            return;
+        }
+        let Some(prepared) = self.added_addresses.get_mut(&(ifindex, address)) else { return };
+        match context.address_manager.claim(prepared, is_fenced) {
+            Ok(()) => {
+                context.counters.address_refreshes.add();
+                self.errors.remove(&Operation::AddAddress(address));
+            }
+            Err(error) => self.record_error(
+                Operation::AddAddress(address),
+                format!("adding {address}: {error}"),
+                context,
+            ),
+        }
+    }
+
+    /// Removes the added addresses that `is_selected` accepts, by interface index and address. That needs no lease.
+    pub(super) fn remove_addresses(
+        &mut self,
+        is_selected: impl Fn(u32, IpAddr) -> bool,
+        context: &mut GroupContext<'_>,
+    ) {
+        self.added_addresses.retain(|&(ifindex, address), prepared| {
+            if !is_selected(ifindex, address) {
+                return true;
+            }
+            // Publish the removal first, so that the reconciler does not report it as drift.
+            context.status_tx.send_if_modified(|status| status.attached.remove(&address));
+            if let Err(error) = context.address_manager.release(prepared) {
+                // The address's lifetime expires soon anyway.
+                tracing::error!(vip = %address, %error, "cannot remove a VIP");
+                return true;
+            }
+            context
+                .guard
+                .inspect(|guard| guard.unregister_vips([crash_guard::Vip { ifindex, address }]));
+            false
+        });
+    }
+
+    /// Registers an already claimed group in the egress filter, after the filter was attached to its interface.
+    pub(in crate::lease) fn on_filter_attached(
+        &mut self,
+        ifindex: u32,
+        context: &mut GroupContext<'_>,
+    ) {
+        if self.ifindex() == Some(ifindex)
+            && self.is_claimed(context)
+            && !self.is_registered_in_filter()
+        {
+            self.register_in_filter(context);
+        }
+    }
+
+    /// Registers the group's addresses and its virtual router.
+    fn register_in_filter(&mut self, context: &mut GroupContext<'_>) {
+        let Some((ifindex, source)) = self.segment_key() else { return };
+        let router = Guarded::Router { ifindex, vrid: self.vip.vrrp.vrid, ipv6: source.is_ipv6() };
+        let addresses = self
+            .vip
+            .addresses
+            .iter()
+            .map(|address| Guarded::Address { address: *address, ifindex });
+        let until = context
+            .clock
+            .now_unless_suspended()
+            .and_then(|now| context.engine.may_emit_until(self.id, now));
+        let (previous, entries) =
+            (self.filter_registration.take(), addresses.chain([router]).collect());
+        self.filter_registration =
+            context.egress_filter.register_group(previous, until, ifindex, entries, context.guard);
+    }
+}

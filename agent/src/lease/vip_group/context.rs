@@ -1,0 +1,85 @@
+//! The resources that VIP groups share, and the check that permits an emission.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use lvsmesh_core::time::Mono;
+use lvsmesh_core::vip_engine::internal::{Engine, Group};
+use tokio::sync::watch;
+
+use super::VipGroup;
+use crate::crash_guard::Guard;
+use crate::lease::address_renewal::AddressManager;
+use crate::lease::clock::Clock;
+use crate::lease::counters::Counters;
+use crate::lease::egress_filter::FilterManager;
+use crate::lease::segment::{Segment, SegmentKey};
+use crate::lease::status::LeaseStatus;
+
+/// The parts of the lease thread that a group borrows in order to send packets and change kernel state.
+pub(in crate::lease) struct GroupContext<'a> {
+    pub(in crate::lease) engine: &'a Engine,
+    pub(in crate::lease) clock: &'a Clock,
+    pub(in crate::lease) segments: &'a BTreeMap<SegmentKey, Segment>,
+    pub(in crate::lease) address_manager: &'a mut AddressManager,
+    pub(in crate::lease) egress_filter: &'a mut FilterManager,
+    pub(in crate::lease) counters: &'a Counters,
+    pub(in crate::lease) guard: Option<&'a Guard>,
+    pub(in crate::lease) status_tx: &'a watch::Sender<LeaseStatus>,
+    /// The IP addresses of each other director.
+    pub(in crate::lease) directors: &'a [BTreeSet<IpAddr>],
+    /// The arbiters that have been probed for the current step's effects. All groups receive the reply.
+    pub(in crate::lease) probed_arbiters: &'a mut BTreeSet<(SegmentKey, IpAddr)>,
+}
+
+impl VipGroup {
+    pub(super) fn segment<'a>(&self, context: &GroupContext<'a>) -> Option<&'a Segment> {
+        context.segments.get(&self.segment_key()?)
+    }
+
+    pub(super) fn is_claimed(&self, context: &GroupContext<'_>) -> bool {
+        context.engine.group(self.id).is_some_and(Group::is_claimed)
+    }
+
+    /// Whether a packet that claims an address may be sent now. Reads the clock and asks the engine (ADR 0002 rule 4).
+    pub(super) fn may_emit(&self, context: &GroupContext<'_>) -> bool {
+        self.is_permitted(|now| context.engine.may_emit_until(self.id, now), context)
+    }
+
+    /// Whether the lease is valid now, for a packet that precedes a claim.
+    pub(super) fn has_valid_lease(&self, context: &GroupContext<'_>) -> bool {
+        self.is_permitted(|now| context.engine.leased_until(now), context)
+    }
+
+    fn is_permitted(
+        &self,
+        permitted_until: impl Fn(Mono) -> Option<Mono>,
+        context: &GroupContext<'_>,
+    ) -> bool {
+        let is_permitted = self.set_filter_deadline(permitted_until, context);
+        if !is_permitted {
+            context.counters.withheld.add();
+        }
+        is_permitted
+    }
+
+    /// Sets the egress filter's deadline to the end of the group's permission to emit.
+    pub(in crate::lease) fn extend_filter_deadline(&self, context: &GroupContext<'_>) {
+        if self.filter_registration.is_some() {
+            self.set_filter_deadline(|now| context.engine.may_emit_until(self.id, now), context);
+        }
+    }
+
+    /// Returns whether there is a permission now.
+    fn set_filter_deadline(
+        &self,
+        permitted_until: impl Fn(Mono) -> Option<Mono>,
+        context: &GroupContext<'_>,
+    ) -> bool {
+        let until = context.clock.now_unless_suspended().and_then(permitted_until);
+        if let (Some(until), Some(registration)) = (until, &self.filter_registration) {
+            context.egress_filter.set_deadline(registration, until);
+        }
+        until.is_some()
+    }
+}

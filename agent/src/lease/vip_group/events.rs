@@ -1,0 +1,61 @@
+//! Logs and counts the events of a group.
+
+use lvsmesh_core::vip_engine::internal::{AddressClaim, AdvertFault, Event};
+
+use super::warnings::DisplayMac;
+use super::{GroupContext, VipGroup};
+use crate::lease::advert_mismatch::Reason;
+
+impl VipGroup {
+    pub(super) fn report(&mut self, event: Event, context: &GroupContext<'_>) {
+        let (vip, counters) = (&self.vip.name, context.counters);
+        match event {
+            Event::HeldWithoutLease { priority, is_takeover } => {
+                tracing::warn!(%vip, priority, "holding the VIPs without a quorum");
+                if is_takeover {
+                    counters.claims.add();
+                    counters.takeovers.add();
+                }
+            }
+            Event::ReleasedWithoutLease => {
+                tracing::warn!(%vip, "released the VIPs that were held without a quorum");
+                counters.releases.add();
+            }
+            Event::BlockedByForeignMaster(state) => {
+                let state = state.name();
+                tracing::warn!(%vip, state, "an external VRRP master is active; keeping the lease but not claiming the VIPs");
+            }
+            Event::YieldedToForeignMaster => {
+                tracing::warn!(%vip, "yielding to an external VRRP master until it stops sending adverts");
+            }
+            Event::Preempted => tracing::warn!(%vip, "preempted by a healthier director"),
+            Event::HandedBack => {
+                tracing::warn!(%vip, "releasing the VIPs so that an external VRRP backup can take over");
+            }
+            Event::PriorityChanged(priority) => {
+                tracing::info!(%vip, priority, "changing the VRRP priority");
+            }
+            Event::ForeignAdvert { source, priority } => {
+                counters.foreign_adverts.add();
+                if self.logged_foreign_masters.insert(source) {
+                    tracing::warn!(%vip, %source, priority, "received a VRRP advert from outside the fleet");
+                }
+            }
+            Event::InvalidAdvert { source, fault, description: text } => {
+                let reason = match fault {
+                    AdvertFault::Malformed => Reason::Malformed,
+                    AdvertFault::Ttl => Reason::Ttl,
+                    AdvertFault::Mismatch(mismatch) => mismatch.into(),
+                };
+                counters.odd_adverts(reason).add();
+                if self.advert_mismatches.record(context.clock.now(), source, reason, &text) {
+                    tracing::warn!(%vip, %source, reason = reason.name(), text, "received an invalid VRRP advert");
+                }
+            }
+            Event::AddressClaimed => counters.sightings.add(),
+            Event::AddressDefended(AddressClaim { address, mac }) => {
+                tracing::warn!(%vip, %address, mac = %DisplayMac(mac), "another machine announced a VIP; announcing it again");
+            }
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The VIP engine: every decision about the VIP groups of one director, as a pure state machine. The lease thread and
+//! the simulator both drive it.
+//!
+//! *Inputs*: the configuration, lease datagrams, Raft's state, packets from the groups' segments, and the time.
+//! *Outputs*: packets to send, addresses to add and remove, and directives to Raft.
+//!
+//! [`Engine`](internal::Engine) owns the [lease](crate::lease) and one [`Group`](internal::Group) for each VIP group. A
+//! group keeps all its state itself, and is in one [`GroupState`](internal::GroupState):
+//!
+//! ```text
+//!                      a lease is won, or a takeover is due         a foreign master, or an address in use
+//!   ┌───────────┐     ┌─────────┐ ───────────────────▶ ┌─────────┐ ───────────────────▶ ┌──────────┐
+//!   │ releasing │ ──▶ │ Standby │ ◀─────────────────── │ Probing │ ◀─────────────────── │ Yielding │
+//!   └───────────┘     └─────────┘   a holder is seen   └─────────┘     it has gone      └──────────┘
+//!         ▲                                                 │ nobody answers                  ▲
+//!         │                                                 ▼                                 │
+//!         │   a handover, a fault,     ┌─────────────────────────────────────────┐            │
+//!         ├─── or a better holder ──── │ HoldingWithLease ◀─▶ HoldingWithoutLease│ ─ outranked┘
+//!         │                            └─────────────────────────────────────────┘
+//!         │                          the lease has expired │           ▲ nobody has taken over
+//!         │                                                ▼           │
+//!         │                                              ┌───────────────┐
+//!         └──────────── another holder is seen ───────── │   Verifying   │
+//!                                                        └───────────────┘
+//! ```
+//!
+//! Releasing takes one step: the engine emits [`GroupEffect::Release`](internal::GroupEffect::Release) before any
+//! effect that lets another node claim.
+//!
+//! A group combines three parts:
+//!
+//! | part | decides |
+//! |---|---|
+//! | [`Coexist`](crate::vrrp::Coexist), in `group/leased.rs` | under a lease: whether to probe, claim or yield |
+//! | [`Fallback`](crate::vrrp::Fallback), in `group/unleased.rs` | without a lease: whether to take over or keep it |
+//! | the claim, in `group/claim.rs` | what the kernel has, and what is sent when |
+//!
+//! The engine only schedules emissions. The caller must read the clock and ask
+//! [`Engine::may_emit_until`](internal::Engine::may_emit_until) immediately before each (ADR 0002 rule 4).
+
+mod context;
+mod effect;
+mod engine;
+mod group;
+mod input;
+mod schedule;
+mod settings;
+mod tenure;
+#[cfg(test)]
+mod tests;
+
+/// The engine's interface, which may change between releases.
+pub mod internal {
+    pub use super::effect::{AdvertFault, AdvertKind, Effect, Event, GroupEffect};
+    pub use super::engine::Engine;
+    pub use super::group::{Group, GroupState, UnrelatedRouter};
+    pub use super::input::{
+        AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert,
+    };
+    pub use super::tenure::Tenure;
+}

@@ -1,0 +1,309 @@
+//! The engine's entry points, and the settings and timers of its groups.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::context::Context;
+use super::effect::Effect;
+use super::group::Group;
+use super::input::{GroupId, Input, Link};
+use super::settings::NodeSettings;
+use super::tenure::TenureState;
+use crate::lease::{self, Lease, LeaseConfig, Standing};
+use crate::model::{Attach, Vip};
+use crate::time::Mono;
+use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
+
+/// The egress filter's timeout without a lease. The caller renews it at least every half lease.
+const UNLEASED_FILTER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum number of groups whose timers run in one step. The others stay due, so that the caller renews the lease
+/// between the claims of many groups.
+const MAX_GROUPS_PER_STEP: usize = 16;
+
+/// The lease and the VIP groups of one node.
+#[derive(Debug)]
+pub struct Engine {
+    pub(super) lease: Lease,
+    /// Effect buffer of the lease. Boxed because it is large, and moved out during a step.
+    pub(super) lease_effects: Option<Box<lease::Effects>>,
+    pub(super) groups: BTreeMap<GroupId, Group>,
+    pub(super) settings: NodeSettings,
+    pub(super) tenure: TenureState,
+    /// This node's eligibility and election rank, before the engine adjusts them.
+    pub(super) reported_standing: Standing,
+    is_stopping: bool,
+    /// The release margin of the timing profile, and the one in use.
+    release_margins: (Duration, Duration),
+    /// The group whose timers run first in the next step, so that none starves.
+    next_group: GroupId,
+    /// When the last gratuitous ARP or neighbour advertisement was scheduled on each interface.
+    last_announced_at_by_ifindex: BTreeMap<u32, Mono>,
+}
+
+impl Engine {
+    /// Creates an engine without groups. The arguments are those of [`Lease::new`].
+    #[must_use]
+    pub fn new(config: LeaseConfig, restart_wait_until: Mono) -> Self {
+        Self {
+            lease: Lease::new(config, restart_wait_until),
+            lease_effects: None,
+            groups: BTreeMap::new(),
+            settings: NodeSettings::initial(config.timing.longest().promise),
+            tenure: TenureState::default(),
+            reported_standing: Standing::default(),
+            is_stopping: false,
+            release_margins: (config.timing.release_margin, config.timing.release_margin),
+            next_group: GroupId(0),
+            last_announced_at_by_ifindex: BTreeMap::new(),
+        }
+    }
+
+    #[must_use]
+    pub const fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    #[must_use]
+    pub fn group(&self, id: GroupId) -> Option<&Group> {
+        self.groups.get(&id)
+    }
+
+    pub fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.groups.values()
+    }
+
+    #[must_use]
+    pub const fn policy(&self) -> Policy {
+        self.settings.policy
+    }
+
+    /// Returns when the last announcement of any group was scheduled.
+    #[must_use]
+    pub fn last_announced_at(&self) -> Option<Mono> {
+        self.last_announced_at_by_ifindex.values().max().copied()
+    }
+
+    /// Returns until when packets that claim the group's addresses may be sent if nothing changes, or `None` if none
+    /// may be sent at `now`. Call it with a fresh clock reading before each packet (ADR 0002 rule 4).
+    #[must_use]
+    pub fn may_emit_until(&self, id: GroupId, now: Mono) -> Option<Mono> {
+        let group = self.groups.get(&id).filter(|group| group.is_serving())?;
+        self.leased_until(now)
+            .or_else(|| group.fallback().may_emit(now).then(|| now.after(UNLEASED_FILTER_TIMEOUT)))
+    }
+
+    /// Returns the expiry of the lease, if the lease permits emissions at `now`.
+    #[must_use]
+    pub fn leased_until(&self, now: Mono) -> Option<Mono> {
+        self.lease.lease_until().filter(|_| self.lease.may_emit(now))
+    }
+
+    /// Returns when the next [`Input::Timer`] is due, or `Mono(u64::MAX)` if none is needed.
+    #[must_use]
+    pub fn deadline(&self) -> Mono {
+        let groups = self.groups.values().filter_map(Group::deadline);
+        groups.chain(self.tenure.renewed_at).fold(self.lease.deadline(), Mono::min)
+    }
+
+    /// Processes one input, and appends the effects to `out`.
+    pub fn step(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
+        match input {
+            Input::Timer { polled_at } => self.run_timers(now, polled_at, out),
+            Input::Lease(input) => self.handle_lease_input(now, input, out),
+            // The timer input that follows updates the tenure.
+            Input::Packet(id, packet) => {
+                return self
+                    .with_group(id, now, out, |group, context| group.receive(packet, context));
+            }
+            Input::SetGroup { id, vip, link } => self.set_group(now, id, *vip, link, out),
+            Input::RemoveGroup(id) => {
+                self.with_group(id, now, out, Group::resign);
+                self.groups.remove(&id);
+                self.update_release_margin(now, out);
+            }
+            Input::NoQuorumPolicy { policy, rank, other_directors } => {
+                (self.settings.policy, self.settings.rank) = (policy, rank);
+                self.settings.other_directors = other_directors;
+                self.apply_settings(now, out);
+                self.update_release_margin(now, out);
+            }
+            Input::Posture(posture) => {
+                self.settings.posture = posture;
+                self.apply_settings(now, out);
+            }
+            Input::DownGroups(groups) => {
+                self.settings.down_groups = groups;
+                self.apply_settings(now, out);
+            }
+            Input::MemberAddresses(addresses) => self.settings.member_addresses = addresses,
+            Input::LocalAddresses(addresses) => {
+                self.settings.local_addresses = addresses;
+                self.for_each_group(now, out, |group, context| {
+                    group.update_local_conflict(context.settings);
+                });
+            }
+            Input::FramesReceived(names, since) => {
+                self.for_each_group(now, out, |group, context| {
+                    if names.contains(&group.vip().name) {
+                        group.step_fallback(FallbackInput::Received(since), context);
+                    }
+                });
+            }
+            Input::OtherMaster => {
+                self.for_each_group(now, out, |group, _| group.record_other_master(now));
+            }
+            Input::AddressRemoved => self.for_each_group(now, out, |group, _| group.reassert(now)),
+            Input::Suspended => {
+                self.step_lease(now, lease::Input::Suspended, out);
+                self.step_fallbacks(now, FallbackInput::Suspended, out);
+            }
+            Input::Stop => self.stop(now, out),
+        }
+        self.update_tenure(now, out);
+        self.update_election_rank(now, out);
+    }
+
+    fn handle_lease_input(&mut self, now: Mono, input: lease::Input, out: &mut Vec<Effect>) {
+        if let lease::Input::Standing(standing) = input {
+            self.reported_standing = standing;
+            self.update_election_rank(now, out);
+            return self.apply_settings(now, out);
+        }
+        if let lease::Input::TableReady { epoch } = input {
+            self.tenure.record_table_ready(epoch);
+        }
+        let is_leader_heard = input == lease::Input::LeaderHeard;
+        let voters =
+            if let lease::Input::Voters(voters) = &input { Some(voters.clone()) } else { None };
+        self.step_lease(now, input, out);
+        if is_leader_heard {
+            self.step_fallbacks(now, FallbackInput::Contact, out);
+        }
+        if let Some(voters) = voters {
+            self.settings.voters = voters;
+            self.apply_settings(now, out);
+        }
+    }
+
+    fn stop(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        if !std::mem::replace(&mut self.is_stopping, true) || self.tenure.has_lease {
+            self.step_lease(now, lease::Input::Abdicate { successor: None }, out);
+        }
+        self.for_each_group(now, out, |group, context| {
+            if group.is_held_without_lease() {
+                group.send_priority_zero(context);
+            }
+        });
+        self.apply_settings(now, out);
+    }
+
+    fn set_group(
+        &mut self,
+        now: Mono,
+        id: GroupId,
+        vip: Vip,
+        link: Option<Link>,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.groups.contains_key(&id) {
+            self.with_group(id, now, out, |group, context| group.reconfigure(vip, link, context));
+        } else {
+            self.groups.insert(id, Group::new(vip, link, &self.settings, now));
+        }
+        // The margin must be set before any of the new VIPs is added to an interface.
+        self.update_release_margin(now, out);
+        if self.tenure.has_lease {
+            let is_alone = self.is_only_possible_holder(now);
+            self.with_group(id, now, out, |group, context| {
+                group.on_lease_acquired(is_alone, context);
+            });
+        }
+        out.push(Effect::StatusChanged);
+    }
+
+    fn apply_settings(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        let Standing { eligible, witness, .. } = self.reported_standing;
+        let is_voter = self.settings.voters.contains(&self.lease.id());
+        self.settings.is_eligible = eligible && !witness && is_voter && !self.is_stopping;
+        self.for_each_group(now, out, Group::apply_settings);
+        out.push(Effect::StatusChanged);
+    }
+
+    /// Sets how long before lease expiry the VIPs are released. Time is needed to remove addresses, or to switch to
+    /// holding without a lease. Otherwise the holder can wait for a renewal until expiry (ADR 0002 rule 5).
+    fn update_release_margin(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        let needs_margin = self.settings.policy != Policy::Strict
+            || self.groups().any(|group| group.vip().attach == Attach::Address);
+        let (configured, in_use) = &mut self.release_margins;
+        let margin = if needs_margin { *configured } else { Duration::ZERO };
+        if std::mem::replace(in_use, margin) != margin {
+            self.step_lease(now, lease::Input::ReleaseMargin(margin), out);
+        }
+    }
+
+    fn run_timers(&mut self, now: Mono, polled_at: Mono, out: &mut Vec<Effect>) {
+        self.step_lease(now, lease::Input::Timer, out);
+        // A foreign backup may have taken over while the lease was expired, so its adverts had to be read first.
+        if self.tenure.renewed_at.take_if(|renewed_at| *renewed_at <= polled_at).is_some() {
+            self.claim_groups(now, out);
+        }
+        let lease_input = match self.lease.lease_until() {
+            _ if self.tenure.has_lease => Some(FallbackInput::Lease),
+            Some(_) => Some(FallbackInput::Contact),
+            None => self.tenure.is_unleased_table_ready().then_some(FallbackInput::Ready),
+        };
+        for (id, group) in &mut self.groups {
+            let context = &mut Context { now, settings: &self.settings, id: *id, out };
+            group.record_poll(polled_at, context);
+            if let Some(input) = lease_input {
+                group.step_fallback(input, context);
+            }
+        }
+        let in_turn =
+            self.groups.range(self.next_group..).chain(self.groups.range(..self.next_group));
+        let due =
+            in_turn.filter(|(_, group)| group.deadline().is_some_and(|deadline| deadline <= now));
+        let due: Vec<GroupId> = due.map(|(id, _)| *id).take(MAX_GROUPS_PER_STEP).collect();
+        let mut last_announced_at = std::mem::take(&mut self.last_announced_at_by_ifindex);
+        for id in due {
+            self.with_group(id, now, out, |group, context| {
+                group.run_timers(&mut last_announced_at, context);
+            });
+            self.next_group = GroupId(id.0 + 1);
+        }
+        self.last_announced_at_by_ifindex = last_announced_at;
+    }
+
+    pub(super) fn step_fallbacks(
+        &mut self,
+        now: Mono,
+        input: FallbackInput,
+        out: &mut Vec<Effect>,
+    ) {
+        self.for_each_group(now, out, |group, context| group.step_fallback(input, context));
+    }
+
+    pub(super) fn for_each_group(
+        &mut self,
+        now: Mono,
+        out: &mut Vec<Effect>,
+        mut action: impl FnMut(&mut Group, &mut Context<'_>),
+    ) {
+        for (id, group) in &mut self.groups {
+            group.change(&mut Context { now, settings: &self.settings, id: *id, out }, &mut action);
+        }
+    }
+
+    fn with_group(
+        &mut self,
+        id: GroupId,
+        now: Mono,
+        out: &mut Vec<Effect>,
+        action: impl FnOnce(&mut Group, &mut Context<'_>),
+    ) {
+        if let Some(group) = self.groups.get_mut(&id) {
+            group.change(&mut Context { now, settings: &self.settings, id, out }, action);
+        }
+    }
+}

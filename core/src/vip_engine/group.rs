@@ -1,0 +1,153 @@
+//! The state machine of one VIP group on one director. The [engine](super) has its diagram.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `claim.rs` | claiming and releasing, and the adverts and announcements of a claimed group |
+//! | `leased.rs`, `unleased.rs` | the decisions with and without a lease |
+//! | `addresses.rs` | individual addresses that another host or program uses |
+//! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
+//! | `status.rs` | what is reported |
+
+mod addresses;
+mod adverts;
+mod claim;
+mod leased;
+mod routers;
+mod status;
+mod unleased;
+
+use std::collections::BTreeMap;
+
+use self::addresses::Addresses;
+use self::claim::Claim;
+use self::routers::Routers;
+pub use self::routers::UnrelatedRouter;
+pub use self::status::GroupState;
+use super::context::Context;
+use super::effect::Event;
+use super::input::{Link, Packet};
+use super::settings::NodeSettings;
+use crate::model::{Vip, Vrrp};
+use crate::time::Mono;
+use crate::vrrp::no_quorum_fallback::Input as FallbackInput;
+use crate::vrrp::{Coexist, Fallback, foreign_master_coexistence};
+
+/// One VIP group on this node.
+#[derive(Debug)]
+pub struct Group {
+    vip: Vip,
+    /// `None` if the group's interface is missing or unusable.
+    link: Option<Link>,
+    claim: Claim,
+    coexist: Coexist,
+    fallback: Fallback,
+    addresses: Addresses,
+    routers: Routers,
+    /// Since when this node has had the lease for this group.
+    leased_since: Option<Mono>,
+    /// The advert priority under a lease.
+    leased_priority: u8,
+    /// Whether the interface is down, or another fault keeps this node from serving the group.
+    is_down: bool,
+}
+
+impl Group {
+    pub(super) fn new(vip: Vip, link: Option<Link>, settings: &NodeSettings, now: Mono) -> Self {
+        let config = settings.fallback_config(&vip, link);
+        let (Vrrp { coexist, version, advert_interval, .. }, leased_priority) =
+            (&vip.vrrp, settings.leased_priority(&vip));
+        let mut coexist =
+            Coexist::new(*coexist, leased_priority, *version, *advert_interval, config.source);
+        if vip.probed().is_empty() {
+            coexist.listen_first(now);
+        }
+        let is_down = settings.down_groups.contains(&vip.name);
+        let mut fallback = Fallback::new(config, now);
+        for input in [
+            FallbackInput::Stance(settings.takeover_policy(&vip)),
+            FallbackInput::Fit(settings.is_eligible && !is_down),
+        ] {
+            let _none_while_idle = fallback.step(now, input);
+        }
+        let mut group = Self {
+            routers: Routers::new(now, *advert_interval),
+            vip,
+            link,
+            claim: Claim::Released,
+            coexist,
+            fallback,
+            addresses: Addresses::default(),
+            leased_since: None,
+            leased_priority,
+            is_down,
+        };
+        group.update_local_conflict(settings);
+        group
+    }
+
+    /// Changes the configuration or the link. A claimed group stays claimed unless the change rules that out.
+    pub(super) fn reconfigure(&mut self, vip: Vip, link: Option<Link>, context: &mut Context<'_>) {
+        let old = std::mem::replace(self, Self::new(vip, link, context.settings, context.now));
+        let virtual_router = |vip: &Vip| (vip.interface.clone(), vip.vrrp.vrid, vip.is_ipv6_only());
+        let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
+        (self.claim, self.leased_since) = (old.claim, old.leased_since);
+        self.routers.other_masters = old.routers.other_masters;
+        if old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip) {
+            self.coexist.inherit_from(&old.coexist);
+            if !was_claimed
+                && self.vip.addresses.iter().any(|address| !old.vip.addresses.contains(address))
+            {
+                // The current holder's adverts do not show who has the new addresses, so probe before claiming.
+                self.coexist.require_probes();
+            }
+            self.addresses.conflicts = old.addresses.conflicts;
+            self.routers.learned_member_sources = old.routers.learned_member_sources;
+        }
+        if link.is_none() {
+            self.release(context);
+        } else if was_claimed && self.coexist.should_hand_back() {
+            context.report(Event::HandedBack);
+            self.send_priority_zero(context);
+            self.release(context);
+        } else if was_held_without_lease {
+            self.fallback = old.fallback;
+            self.apply_settings(context);
+            if self.is_serving() {
+                self.serve(context.now);
+            }
+        }
+    }
+
+    pub(super) fn receive(&mut self, packet: Packet, context: &mut Context<'_>) {
+        match packet {
+            Packet::Advert(received) => self.receive_advert(received, context),
+            Packet::AddressClaim(claim) => self.receive_address_claim(claim, context),
+            Packet::FromArbiter => self.step_fallback(FallbackInput::Arbiter, context),
+        }
+    }
+
+    /// Returns when [`Self::run_timers`] next has something to do.
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        [
+            self.claim.deadline(),
+            self.coexist.deadline(),
+            self.fallback.deadline(),
+            self.address_probe_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// Runs the timers, and emits what is due. `last_announced_at` paces the announcements of each interface.
+    pub(super) fn run_timers(
+        &mut self,
+        last_announced_at: &mut BTreeMap<u32, Mono>,
+        context: &mut Context<'_>,
+    ) {
+        self.step_coexist(foreign_master_coexistence::Input::Timer, context);
+        self.step_fallback(FallbackInput::Timer, context);
+        self.probe_doubtful_addresses(context);
+        self.send_due(last_announced_at, context);
+    }
+}

@@ -1,0 +1,202 @@
+//! Classifies received adverts: from a member's agent, from a foreign master, from an unrelated router, or invalid.
+//!
+//! Another program on a member's machine sends from the same address as the agent, so agents mark their adverts.
+
+use std::net::IpAddr;
+
+use super::Group;
+use super::routers::UnrelatedRouter;
+use super::unleased::Sender;
+use crate::model::Peers;
+use crate::time::Mono;
+use crate::vip_engine::context::Context;
+use crate::vip_engine::effect::{AdvertFault, Event};
+use crate::vip_engine::input::ReceivedAdvert;
+use crate::vrrp::foreign_master_coexistence::{Foreign, Input, State};
+use crate::vrrp::no_quorum_fallback::Policy;
+use crate::vrrp::packet::Received;
+use crate::vrrp::{Advert, Mismatch, PRIORITY_GOODBYE, TTL};
+
+/// Limit on learned member addresses, so that forged adverts cannot fill the memory.
+const MAX_LEARNED_SOURCES: usize = 32;
+
+impl Group {
+    pub(super) fn receive_advert(&mut self, packet: ReceivedAdvert, context: &mut Context<'_>) {
+        let (now, source) = (context.now, packet.source);
+        if self.link.is_none_or(|link| link.advert_source == source) {
+            return;
+        }
+        let is_listed_member = context.settings.member_addresses.contains(&source);
+        let advert = packet.decoded.as_ref().ok().map(|received| &received.advert);
+        let is_from_agent = packet.marked && (is_listed_member || self.is_learned_source(source));
+        if let Some(advert) =
+            advert.filter(|advert| !is_from_agent && self.shares_only_vrid(advert))
+        {
+            self.routers.unrelated =
+                Some(UnrelatedRouter { source, priority: advert.priority, last_advert_at: now });
+            let (fault, description) =
+                (AdvertFault::Mismatch(Mismatch::Addresses), UnrelatedRouter::DESCRIPTION.into());
+            return context.report(Event::InvalidAdvert { source, fault, description });
+        }
+        self.routers.last_advert_at = now;
+        if packet.marked
+            && !is_listed_member
+            && advert.is_some_and(|advert| self.is_from_unleased_holder(advert))
+        {
+            self.learn_source(source);
+        }
+        if (is_listed_member || self.is_learned_source(source))
+            && self.receive_member_advert(&packet, context)
+        {
+            return;
+        }
+        // Configured peers may be several hops away, as with keepalived's unicast peers.
+        let peers = &self.vip.vrrp.peers;
+        let is_peer =
+            peers.listed().contains(&source) || (*peers != Peers::Multicast && is_listed_member);
+        if packet.ttl != TTL && !is_peer {
+            let description = format!("TTL {} instead of {TTL}", packet.ttl);
+            return context.report(Event::InvalidAdvert {
+                source,
+                fault: AdvertFault::Ttl,
+                description,
+            });
+        }
+        match packet.decoded {
+            Ok(Received { advert, .. })
+                if (packet.marked || source.is_ipv6())
+                    && self.recognize_member(source, &advert) =>
+            {
+                self.coexist.require_probes();
+                self.pass_advert_to_fallback((advert.priority, source), Sender::Member, context);
+            }
+            Ok(received) => self.receive_foreign_advert(source, &received, context),
+            Err(error) => {
+                context.report(Event::InvalidAdvert {
+                    source,
+                    fault: AdvertFault::Malformed,
+                    description: error.to_string(),
+                });
+            }
+        }
+    }
+
+    fn receive_foreign_advert(
+        &mut self,
+        source: IpAddr,
+        received: &Received,
+        context: &mut Context<'_>,
+    ) {
+        let advert = &received.advert;
+        if let Some((mismatch, description)) = Advert::from_vip(&self.vip).mismatch(advert) {
+            context.report(Event::InvalidAdvert {
+                source,
+                fault: AdvertFault::Mismatch(mismatch),
+                description,
+            });
+        }
+        context.report(Event::ForeignAdvert { source, priority: advert.priority });
+        self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
+        self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
+    }
+
+    /// Handles an advert from a member's address. Returns whether the member's agent, not another program, sent it.
+    fn receive_member_advert(
+        &mut self,
+        packet: &ReceivedAdvert,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let (now, source, is_strict) =
+            (context.now, packet.source, context.settings.policy == Policy::Strict);
+        let advert = packet.decoded.as_ref().ok().map(|received| &received.advert);
+        if !packet.marked
+            && source.is_ipv4()
+            && advert.is_some_and(|advert| !self.is_from_older_agent(now, source, advert))
+        {
+            return false;
+        }
+        let is_unleased =
+            |advert: &&Advert| !is_strict && (1..self.vip.vrrp.priority).contains(&advert.priority);
+        if let Some(advert) = advert.filter(is_unleased) {
+            self.step_coexist(
+                Input::Heard(Foreign { member: true, ..Foreign::from_advert(advert, source) }),
+                context,
+            );
+        } else {
+            self.coexist.forget_member(now, source);
+            if self.is_learned_source(source) {
+                // A learned source address proves nothing, so the caller must compare the advert's contents.
+                return false;
+            }
+            // Under the other policies, a member may also advertise while it is only probing.
+            let proves_ownership =
+                |advert: &Advert| advert.priority != PRIORITY_GOODBYE && self.matches_own(advert);
+            if is_strict && packet.marked && advert.is_some_and(proves_ownership) {
+                self.coexist.record_member_ownership(now);
+            }
+        }
+        if let Some(advert) = advert {
+            self.pass_advert_to_fallback((advert.priority, source), Sender::Member, context);
+        }
+        true
+    }
+
+    fn matches_own(&self, advert: &Advert) -> bool {
+        advert.mismatch(&Advert::from_vip(&self.vip)).is_none()
+    }
+
+    /// Whether the advert shares the group's VRID but none of its addresses. An empty list does not count, because
+    /// keepalived lists no addresses in version 2 over IPv6.
+    fn shares_only_vrid(&self, advert: &Advert) -> bool {
+        !advert.addresses.is_empty()
+            && !advert.addresses.iter().any(|address| self.vip.addresses.contains(address))
+    }
+
+    fn is_from_unleased_holder(&self, advert: &Advert) -> bool {
+        self.fallback.config().policy != Policy::Strict
+            && advert.priority < self.vip.vrrp.priority
+            && self.matches_own(advert)
+    }
+
+    fn is_learned_source(&self, source: IpAddr) -> bool {
+        self.routers.learned_member_sources.contains(&source)
+    }
+
+    fn learn_source(&mut self, source: IpAddr) {
+        if self.routers.learned_member_sources.len() < MAX_LEARNED_SOURCES {
+            self.routers.learned_member_sources.insert(source);
+        }
+    }
+
+    /// Whether an advert from an unlisted address appears to come from a member: it equals this node's own advert, and
+    /// this node does not hold. Remembers the source if so.
+    ///
+    /// The configuration lists neither link-local addresses nor those of a second interface. A foreign router with
+    /// identical adverts is detected as soon as this node holds, because members then send none. Before that, its
+    /// kernel answers the address probes.
+    fn recognize_member(&mut self, source: IpAddr, advert: &Advert) -> bool {
+        if !matches!(self.coexist.state(), State::NoLease | State::Checking) {
+            return false;
+        }
+        let own_advert = Advert::from_vip(&self.vip);
+        if *advert == own_advert || *advert == own_advert.goodbye() {
+            self.learn_source(source);
+            return true;
+        }
+        // A member's adverts may differ briefly, until all members have applied a new configuration.
+        self.is_learned_source(source)
+    }
+
+    /// Whether an unmarked advert from a member's address may come from an older agent, which does not set the mark.
+    /// Such an agent advertises only while it holds, and with the group's priority.
+    fn is_from_older_agent(&mut self, now: Mono, source: IpAddr, advert: &Advert) -> bool {
+        self.coexist.require_probes();
+        if advert.priority == PRIORITY_GOODBYE {
+            return self.coexist.foreign(now).is_none_or(|master| master.source != source);
+        }
+        // Allow one interval, because the previous holder's last adverts may be read late.
+        let is_established_holder =
+            self.leased_since.is_some_and(|since| now > since.after(self.vip.vrrp.advert_interval));
+        advert.priority == self.vip.vrrp.priority && !is_established_holder
+    }
+}

@@ -1,0 +1,149 @@
+//! Holds a group without a lease, as the `no_quorum` policy allows (ADR 0009).
+
+use std::net::IpAddr;
+
+use super::Group;
+use super::claim::{Awaiting, Claim};
+use crate::failover::Penalty;
+use crate::time::Mono;
+use crate::vip_engine::context::Context;
+use crate::vip_engine::effect::{AdvertKind, Event, GroupEffect};
+use crate::vrrp::PRIORITY_GOODBYE;
+use crate::vrrp::address_conflicts::AddressConflicts;
+use crate::vrrp::no_quorum_fallback::{Effect, Input};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sender {
+    Member,
+    Foreign,
+}
+
+impl Group {
+    /// Steps the no-quorum state machine and performs its effect.
+    pub(in crate::vip_engine) fn step_fallback(&mut self, input: Input, context: &mut Context<'_>) {
+        let effect = self.fallback.step(context.now, input);
+        self.perform_fallback_effect(effect, context);
+    }
+
+    fn perform_fallback_effect(&mut self, effect: Option<Effect>, context: &mut Context<'_>) {
+        match effect {
+            None => {}
+            Some(Effect::Claim) => self.serve_without_lease(context),
+            Some(Effect::Silence) => {
+                context.report(Event::ReleasedWithoutLease);
+                self.release(context);
+            }
+            Some(Effect::Reassert) => self.reassert(context.now),
+            Some(Effect::Ask { addresses: false }) => context.emit(GroupEffect::ProbeArbiters),
+            Some(Effect::Ask { addresses: true }) if self.is_claim_vetoed() => {
+                self.step_fallback(Input::Sighted, context);
+            }
+            Some(Effect::Ask { addresses: true }) => self.probe_without_lease(context),
+            Some(Effect::Preempt) => {
+                context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Notice));
+                self.probe_without_lease(context);
+            }
+        }
+    }
+
+    fn serve_without_lease(&mut self, context: &mut Context<'_>) {
+        if self.link.is_some() {
+            let (priority, is_takeover) = (self.advert_priority(), !self.is_claimed());
+            context.report(Event::HeldWithoutLease { priority, is_takeover });
+            self.serve(context.now);
+        }
+    }
+
+    fn probe_without_lease(&mut self, context: &mut Context<'_>) {
+        self.addresses.conflicts.record_probe_round();
+        self.vip.advertised().iter().for_each(|address| context.emit(GroupEffect::Probe(*address)));
+        context.emit(GroupEffect::ProbeArbiters);
+    }
+
+    /// Keeps the group if the policy allows it. Call it only if the lease has expired and no other node can have one
+    /// yet. Returns whether the group is kept.
+    pub(super) fn keep_without_lease(&mut self, now: Mono) -> bool {
+        let is_kept = self.is_serving() && self.fallback.step(now, Input::Expired).is_some();
+        if is_kept {
+            // If the caller was stalled, a foreign backup may hold by now. Its adverts would be queued.
+            self.fall_silent(Awaiting::Poll { since: now });
+        }
+        is_kept
+    }
+
+    /// Records that all packets from before `polled_at` have been received.
+    pub(in crate::vip_engine) fn record_poll(
+        &mut self,
+        polled_at: Mono,
+        context: &mut Context<'_>,
+    ) {
+        self.fallback.record_poll(polled_at);
+        if matches!(self.claim, Claim::Silent(Awaiting::Poll { since }) if since <= polled_at) {
+            self.change(context, Self::serve_without_lease);
+        }
+    }
+
+    /// Releases a group whose lease has expired, because another host has shown that it holds the addresses.
+    pub(super) fn give_up_if_unverified(&mut self, context: &mut Context<'_>) {
+        if matches!(self.claim, Claim::Silent(Awaiting::Poll { .. })) {
+            let _released_below = self.fallback.become_idle(context.now);
+            self.release(context);
+        }
+    }
+
+    /// Passes an advert from any sender to the no-quorum state machine.
+    pub(super) fn pass_advert_to_fallback(
+        &mut self,
+        (priority, source): (u8, IpAddr),
+        sender: Sender,
+        context: &mut Context<'_>,
+    ) {
+        self.give_up_if_unverified(context);
+        if priority != PRIORITY_GOODBYE {
+            self.record_other_master(context.now);
+        }
+        if sender == Sender::Member {
+            self.routers.last_member_advert_at =
+                (priority != PRIORITY_GOODBYE).then_some(context.now);
+        }
+        if !self.is_claimed() {
+            // The address claims recorded so far came from that master, so they are not conflicts.
+            self.addresses.conflicts = AddressConflicts::default();
+        }
+        let input = if priority == PRIORITY_GOODBYE {
+            Input::Goodbye
+        } else if sender == Sender::Member && priority <= Penalty::ceiling(self.vip.vrrp.priority) {
+            Input::HeardUnfit { priority, source }
+        } else {
+            Input::Heard { priority, source }
+        };
+        let own = self.fallback.config();
+        if self.fallback.is_master() && (priority, source) > (own.priority, own.source) {
+            // One last advert makes the winner of a split brain repeat its announcements and its MASTER notification.
+            context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Notice));
+        }
+        self.step_fallback(input, context);
+    }
+
+    /// Applies the node's settings, including its advert priority and eligibility.
+    pub(in crate::vip_engine) fn apply_settings(&mut self, context: &mut Context<'_>) {
+        let (now, settings, old_priority) = (context.now, context.settings, self.advert_priority());
+        self.leased_priority = settings.leased_priority(&self.vip);
+        self.coexist.set_priority(self.leased_priority);
+        self.step_fallback(Input::Stance(settings.takeover_policy(&self.vip)), context);
+        // A new priority needs only an advert. Announcements would draw clients to an unfit holder.
+        let effect = self.fallback.reconfigure(now, settings.fallback_config(&self.vip, self.link));
+        self.perform_fallback_effect(effect.filter(|effect| *effect != Effect::Claim), context);
+        if self.advert_priority() != old_priority && self.advertise_now(now) {
+            context.report(Event::PriorityChanged(self.advert_priority()));
+        }
+        let was_down =
+            std::mem::replace(&mut self.is_down, settings.down_groups.contains(&self.vip.name));
+        self.step_fallback(Input::Fit(settings.is_eligible && !self.is_down), context);
+        if was_down && !self.is_down {
+            // The announcements were lost while the group was down.
+            self.routers.last_advert_at = now;
+            self.reassert(now);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The inputs of the VIP engine.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::failover::Posture;
+use crate::lease;
+use crate::model::{NodeId, Vip};
+use crate::packet::arp::Mac;
+use crate::time::Mono;
+use crate::vrrp::DecodeError;
+use crate::vrrp::no_quorum_fallback::Policy;
+use crate::vrrp::packet::Received;
+
+/// Identifies a VIP group in inputs and effects. The caller chooses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupId(pub usize);
+
+/// Addresses on this machine, as (interface name, address) pairs.
+pub type LocalAddresses = BTreeSet<(String, IpAddr)>;
+
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// Runs the timers and schedules what is due. The caller sends it after each batch of other inputs, and at
+    /// [`Engine::deadline`](super::engine::Engine::deadline).
+    Timer {
+        /// Every packet that arrived before this time has been passed to the engine.
+        polled_at: Mono,
+    },
+    /// An input for the lease state machine.
+    Lease(lease::Input),
+    Packet(GroupId, Packet),
+    /// Adds a group, or changes its configuration or its link. Without a link, the group cannot be claimed.
+    SetGroup {
+        id: GroupId,
+        vip: Box<Vip>,
+        link: Option<Link>,
+    },
+    RemoveGroup(GroupId),
+    /// The fleet's `no_quorum` policy, this node's position among the directors, and the other voting directors.
+    NoQuorumPolicy {
+        policy: Policy,
+        rank: u8,
+        other_directors: BTreeSet<NodeId>,
+    },
+    /// The advert priority penalty and takeover rules from the failover controller.
+    Posture(Posture),
+    /// The groups that this node cannot currently serve.
+    DownGroups(BTreeSet<String>),
+    /// All IP addresses of all members.
+    MemberAddresses(BTreeSet<IpAddr>),
+    /// The VIPs that other programs have configured on the groups' interfaces.
+    LocalAddresses(LocalAddresses),
+    /// The interfaces of the named groups have received frames since the given time.
+    FramesReceived(BTreeSet<String>, Mono),
+    /// Another director has reported that it held VIPs at the same time as this node.
+    OtherMaster,
+    /// Another program has removed a VIP from its interface.
+    AddressRemoved,
+    /// The machine was suspended, or its clock went back.
+    Suspended,
+    /// Release everything, and claim nothing without a lease again.
+    Stop,
+}
+
+/// The properties of a group's network interface that decisions depend on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Link {
+    pub ifindex: u32,
+    pub advert_source: IpAddr,
+    /// Whether the interface has an address of its own.
+    pub is_numbered: bool,
+    /// Whether there are arbiters or gateways to probe.
+    pub has_arbiters: bool,
+}
+
+/// A packet from another host on a group's segment.
+#[derive(Clone, Debug)]
+pub enum Packet {
+    /// A VRRP packet with the group's VRID.
+    Advert(ReceivedAdvert),
+    /// An ARP packet or neighbour advertisement from one of the group's addresses.
+    AddressClaim(AddressClaim),
+    /// An ARP packet or neighbour advertisement from one of the group's arbiters.
+    FromArbiter,
+}
+
+#[derive(Clone, Debug)]
+pub struct ReceivedAdvert {
+    pub source: IpAddr,
+    pub destination: IpAddr,
+    pub ttl: u8,
+    /// Whether the packet has the ECN mark of an agent's adverts.
+    pub marked: bool,
+    pub decoded: Result<Received, DecodeError>,
+}
+
+/// Another host's announcement of a VIP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AddressClaim {
+    pub address: IpAddr,
+    pub mac: Mac,
+}

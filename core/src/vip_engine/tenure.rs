@@ -1,0 +1,241 @@
+//! Connects the lease to the groups, and derives from both whether this node holds VIPs.
+
+use super::effect::Effect;
+use super::engine::Engine;
+use super::group::{Group, GroupState};
+use crate::lease::{self, Loss, Message, Phase, Span, Standing};
+use crate::time::Mono;
+use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
+
+/// Added to the rank of a node that sees another member hold without a lease, or has not yet listened long enough to
+/// know. The node then campaigns ten promises later (`Timing::stagger_step`), so that the current holder is elected.
+/// Otherwise two nodes that return together would elect one of themselves and move the VIPs needlessly. The delay is
+/// finite because the holder's log may be behind.
+const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
+
+/// Whether this node holds the VIPs, with or without a lease. `epoch` identifies the tenure to the reconciler.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Tenure {
+    #[default]
+    None,
+    /// The IPVS table is being programmed, or the addresses are being probed.
+    Preparing {
+        epoch: u64,
+    },
+    Holding {
+        epoch: u64,
+    },
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TenureState {
+    /// Whether the lease state machine has told this node to claim, and not yet to release.
+    pub(super) has_lease: bool,
+    /// When an expired lease was renewed, until the groups have been claimed again.
+    pub(super) renewed_at: Option<Mono>,
+    /// Set while any group is held without a lease, or probes before such a claim.
+    unleased: Option<UnleasedTenure>,
+    /// The last [`Effect::Tenure`].
+    published: Tenure,
+    /// The last [`Effect::Holding`].
+    is_holding: bool,
+    /// The eligibility and rank last passed to the lease state machine.
+    standing: Standing,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct UnleasedTenure {
+    epoch: u64,
+    /// Cached because the reconciler reports it only during preparation, but a group may start probing at any time.
+    is_table_ready: bool,
+}
+
+impl TenureState {
+    pub(super) fn record_table_ready(&mut self, epoch: u64) {
+        if let Some(tenure) = self.unleased.as_mut().filter(|tenure| tenure.epoch == epoch) {
+            tenure.is_table_ready = true;
+        }
+    }
+
+    pub(super) fn is_unleased_table_ready(&self) -> bool {
+        self.unleased.is_some_and(|tenure| tenure.is_table_ready)
+    }
+
+    fn set_holding(&mut self, is_holding: bool, out: &mut Vec<Effect>) {
+        if std::mem::replace(&mut self.is_holding, is_holding) != is_holding {
+            out.push(Effect::Holding(is_holding));
+        }
+    }
+}
+
+/// How a lease ended, which decides what happens to the groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaseEnd {
+    /// The lease is still valid, so each group sends a priority-0 advert.
+    Planned,
+    /// The lease has expired and no other node can have one yet, so a `no_quorum` policy may keep a group.
+    JustExpired,
+    Lost,
+}
+
+impl Engine {
+    /// Whether any VIPs may be claimed, with or without a lease.
+    #[must_use]
+    pub const fn is_holding(&self) -> bool {
+        self.tenure.is_holding
+    }
+
+    #[must_use]
+    pub const fn has_lease(&self) -> bool {
+        self.tenure.has_lease
+    }
+
+    /// Steps the lease state machine, and lets the groups follow its effects.
+    pub(super) fn step_lease(&mut self, now: Mono, input: lease::Input, out: &mut Vec<Effect>) {
+        // If the lease has already expired, use the durations at its expiry.
+        let previous = self
+            .lease
+            .lease_until()
+            .map(|until| (until, self.lease.status(until.min(now)).in_force));
+        let mut effects = self.lease_effects.take().unwrap_or_default();
+        self.lease.step(now, input, &mut effects);
+        // A holder without a lease releases before it promises.
+        if effects.iter().any(|effect| {
+            matches!(effect, lease::Effect::Send { message: Message::Ack { .. }, .. })
+        }) {
+            self.step_fallbacks(now, FallbackInput::Asked, out);
+        }
+        for &effect in &*effects {
+            out.push(Effect::Lease(effect));
+            match effect {
+                lease::Effect::Claim { .. } => {
+                    self.tenure.has_lease = true;
+                    self.tenure.set_holding(true, out);
+                    self.claim_groups(now, out);
+                }
+                lease::Effect::Lapse => {
+                    self.tenure.renewed_at = None;
+                    self.for_each_group(now, out, |group, _| group.on_lease_lapsed(now));
+                }
+                lease::Effect::Resume { .. } => self.tenure.renewed_at = Some(now),
+                lease::Effect::Release { why, .. } => {
+                    self.tenure.renewed_at = None;
+                    if std::mem::take(&mut self.tenure.has_lease) {
+                        let end = self.classify_lease_end(now, why, previous);
+                        self.for_each_group(now, out, |group, context| {
+                            group.on_lease_ended(end, context);
+                        });
+                    }
+                    // On a node with both roles the reconciler now removes the IPVS table, before a successor claims.
+                    self.update_tenure(now, out);
+                }
+                lease::Effect::Send { .. }
+                | lease::Effect::Pass(_)
+                | lease::Effect::Drop(_)
+                | lease::Effect::Campaign
+                | lease::Effect::StepDown { .. }
+                | lease::Effect::HandOver { .. }
+                | lease::Effect::Prepare { .. }
+                | lease::Effect::Extend { .. } => {}
+            }
+        }
+        self.lease_effects = Some(effects);
+    }
+
+    /// `previous` has the expiry and the durations of the lease before the step that ended it.
+    fn classify_lease_end(&self, now: Mono, why: Loss, previous: Option<(Mono, Span)>) -> LeaseEnd {
+        let Some((until, span)) = previous else { return LeaseEnd::Lost };
+        // For this long after expiry, no promise can have expired, so no other node can have been elected.
+        let mut safe_overrun = span.longest_lease().saturating_sub(span.lease);
+        if self.settings.voters.len() == 2 {
+            // The other voter cannot be elected alone, and probes before it takes over.
+            safe_overrun += span.promise / 2;
+        }
+        match why {
+            Loss::Abdicated if now < until => LeaseEnd::Planned,
+            Loss::Expired if now < until.after(safe_overrun) => LeaseEnd::JustExpired,
+            Loss::Abdicated
+            | Loss::Expired
+            | Loss::Deposed
+            | Loss::Suspended
+            | Loss::Ineligible => LeaseEnd::Lost,
+        }
+    }
+
+    pub(super) fn claim_groups(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        let is_alone = self.is_only_possible_holder(now);
+        self.for_each_group(now, out, |group, context| group.on_lease_acquired(is_alone, context));
+    }
+
+    /// Whether no other director can hold VIPs without a lease, because the `no_quorum` policy is strict or all of them
+    /// have acknowledged this node's lease.
+    pub(super) fn is_only_possible_holder(&self, now: Mono) -> bool {
+        self.settings.policy == Policy::Strict
+            || self
+                .settings
+                .other_directors
+                .iter()
+                .all(|director| self.lease.has_promised(*director, now))
+    }
+
+    /// Emits [`Effect::Holding`] and [`Effect::Tenure`] if they have changed.
+    pub(super) fn update_tenure(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        let is_held_without_lease =
+            !self.tenure.has_lease && self.groups().any(Group::is_held_without_lease);
+        self.tenure.set_holding(self.tenure.has_lease || is_held_without_lease, out);
+        let status = self.lease.status(now);
+        let (epoch, unleased) = (status.epoch, self.tenure.unleased.take());
+        let tenure = match status.phase {
+            // A move of the VIPs is complete only when every group is claimed or blocked.
+            Some(Phase::Holding)
+                if self.tenure.published == (Tenure::Holding { epoch })
+                    || !self.groups().any(Group::is_about_to_claim) =>
+            {
+                Tenure::Holding { epoch }
+            }
+            Some(Phase::Holding | Phase::Preparing { .. }) => Tenure::Preparing { epoch },
+            Some(Phase::Asking) | None => {
+                if is_held_without_lease
+                    || self.groups().any(|group| group.state() == GroupState::Probing)
+                {
+                    let epoch = unleased.map_or(status.voted_term, |tenure| tenure.epoch);
+                    // A holder that has kept a group still has the IPVS table from its lease.
+                    let is_table_ready = is_held_without_lease
+                        || unleased.is_some_and(|tenure| tenure.is_table_ready);
+                    self.tenure.unleased = Some(UnleasedTenure { epoch, is_table_ready });
+                    if is_held_without_lease {
+                        Tenure::Holding { epoch }
+                    } else {
+                        Tenure::Preparing { epoch }
+                    }
+                } else {
+                    Tenure::None
+                }
+            }
+        };
+        if std::mem::replace(&mut self.tenure.published, tenure) != tenure {
+            out.push(Effect::Tenure(tenure));
+        }
+    }
+
+    /// Passes this node's rank and eligibility to the lease state machine. A holder without a lease ranks first, so
+    /// that it wins the next election.
+    pub(super) fn update_election_rank(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        let reported = self.reported_standing;
+        let rank = if self.groups().any(Group::is_held_without_lease) {
+            0
+        } else if self.groups().any(|group| group.may_have_other_unleased_holder(now)) {
+            reported.rank.saturating_add(UNLEASED_HOLDER_RANK_PENALTY)
+        } else {
+            reported.rank
+        };
+        let standing = Standing {
+            rank,
+            eligible: reported.eligible && !self.settings.posture.defers,
+            ..reported
+        };
+        if std::mem::replace(&mut self.tenure.standing, standing) != standing {
+            self.step_lease(now, lease::Input::Standing(standing), out);
+        }
+    }
+}
