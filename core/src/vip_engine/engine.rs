@@ -108,6 +108,7 @@ impl Engine {
 
     /// Processes one input, and appends the effects to `out`.
     pub fn step(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
+        self.notice_lease_expiry(now, &input, out);
         match input {
             Input::Timer { polled_at } => self.run_timers(now, polled_at, out),
             Input::Lease(input) => self.handle_lease_input(now, input, out),

@@ -3,6 +3,7 @@
 use super::effect::Effect;
 use super::engine::Engine;
 use super::group::{Group, GroupState};
+use super::input::Input;
 use crate::lease::{self, Loss, Message, Phase, Span, Standing};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
@@ -140,6 +141,21 @@ impl Engine {
             }
         }
         self.lease_effects = Some(effects);
+    }
+
+    /// Handles the expiry of the lease before an input that was queued during a stall. Otherwise a group would treat a
+    /// backup's advert as a challenge to a valid lease. Only an ACK goes first, because it may still renew the lease.
+    pub(super) fn notice_lease_expiry(&mut self, now: Mono, input: &Input, out: &mut Vec<Effect>) {
+        let is_ack = matches!(
+            input,
+            Input::Lease(lease::Input::Datagram { message: Message::Ack { .. }, .. })
+        );
+        if self.tenure.has_lease
+            && !is_ack
+            && self.lease.lease_until().is_some_and(|until| until <= now)
+        {
+            self.step_lease(now, lease::Input::Timer, out);
+        }
     }
 
     /// `previous` has the expiry and the durations of the lease before the step that ended it.

@@ -86,3 +86,14 @@ fn many_groups_are_claimed_in_several_steps() {
     }
     assert_eq!(claims, 100);
 }
+
+/// The thread may be paused after it has run the lease's timer, and before it reads the segment.
+#[test]
+fn holder_yields_to_a_backup_whose_advert_is_its_first_input_after_a_pause() {
+    let mut director = Director::holder(Policy::Strict, Vip { attach: Attach::Responder, ..web() });
+    director.pause(900);
+    director.receive_advert(FOREIGN_ADDRESS, advert(100));
+    director.run(100);
+    assert!(director.engine.has_lease());
+    assert_eq!(director.state(), GroupState::Yielding);
+}
