@@ -118,13 +118,15 @@ impl NeighbourRequestSocket {
         Ok(Self { socket, link_address, filter, _multicast_memberships: groups })
     }
 
-    /// Starts receiving requests. If the addresses do not fit in a filter, requests for other addresses are received
-    /// too.
+    /// Discards queued requests, and starts receiving new ones. If the addresses do not fit in a filter, requests for
+    /// other addresses are received too.
     ///
     /// # Errors
     ///
     /// `ENOMEM`, in which case the socket still receives nothing.
     pub fn listen(&self) -> Result<(), Errno> {
+        // A frame that had passed the filter on another CPU may have been queued after the last `ignore`.
+        self.discard_queued();
         self.socket.attach_filter(&self.filter).map_err(|error| to_errno(&error))
     }
 
@@ -135,8 +137,12 @@ impl NeighbourRequestSocket {
     /// `ENOMEM`, in which case the socket keeps receiving.
     pub fn ignore(&self) -> Result<(), Errno> {
         self.socket.attach_filter(&DROP_ALL).map_err(|error| to_errno(&error))?;
-        while let Ok(Some(_)) | Err(Errno::ENETDOWN) = self.receive(&mut [0; 1]) {}
+        self.discard_queued();
         Ok(())
+    }
+
+    fn discard_queued(&self) {
+        while let Ok(Some(_)) | Err(Errno::ENETDOWN) = self.receive(&mut [0; 1]) {}
     }
 
     /// Reads the next queued request into `buffer` as a whole frame, or returns `None` if there is none. Truncates a

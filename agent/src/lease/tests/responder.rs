@@ -2,11 +2,14 @@
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::os::fd::AsFd as _;
 
 use lvsmesh_core::model::{Attach, VrrpVersion};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::packet::ndp::{self, Advertisement};
 use lvsmesh_kernel::clock::raw_now;
+use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
+use lvsmesh_kernel::raw::NeighbourRequestSocket;
 
 use super::without_quorum::policy_command;
 use super::*;
@@ -210,6 +213,18 @@ fn request_for_a_non_vip_is_ignored_even_if_the_socket_filter_passes_it() {
         targets.extend(responder.receive_requests(10).iter().map(Request::target));
     }
     assert_eq!(targets, [IpAddr::V4(VIP)]);
+}
+
+#[test]
+fn request_that_was_queued_before_a_claim_is_discarded() {
+    let client = Client::new();
+    let socket = NeighbourRequestSocket::arp(if_nametoindex("eth0").unwrap(), &[VIP]).unwrap();
+    socket.listen().unwrap();
+    client.broadcast_arp_request(VIP);
+    let mut fds = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
+    assert_eq!(poll::until(&mut fds, Some(raw_now().after(TIMEOUT))), Ok(1));
+    socket.listen().unwrap();
+    assert_eq!(socket.receive(&mut [0; 64]), Ok(None));
 }
 
 #[test]
