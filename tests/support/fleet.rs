@@ -15,6 +15,10 @@ use crate::lab::{Lab, Node};
 use crate::pki::CertificateAuthority;
 use crate::{link, timing};
 
+/// An [`Options::extra_config`] with a notify script that records its calls for [`Fleet::notify_calls`].
+pub const RECORD_NOTIFY_CALLS: &str =
+    "[notify]\ncommand = ['/bin/sh', '-c', 'echo $2 >>{directory}/notify-calls']\n";
+
 /// A running fleet in its own lab.
 #[derive(Debug)]
 pub struct Fleet {
@@ -47,7 +51,7 @@ pub struct Options {
     pub release_directory: Option<PathBuf>,
     /// Whether the agents trust external servers whose certificates the fleet's CA signed.
     pub trust_fleet_ca: bool,
-    /// TOML tables to append to each `agent.toml`.
+    /// TOML tables to append to each `agent.toml`. `{directory}` is replaced by the machine's directory.
     pub extra_config: String,
 }
 
@@ -111,7 +115,8 @@ impl Fleet {
             if options.release_directory.is_none() {
                 agent.set_secrets_directory(&lab.directory("secrets"));
             }
-            agent.append_config(&options.extra_config);
+            let directory = lab.directory(name).display().to_string();
+            agent.append_config(&options.extra_config.replace("{directory}", &directory));
             if let Some(authority) = trusted_ca {
                 agent.trust_ca(&authority);
             }
@@ -269,6 +274,13 @@ impl Fleet {
             Ok(text)
         };
         self.lab.node(name).namespace.run_inside(read).expect("the agent serves its metrics")
+    }
+
+    /// Returns the states with which a node has called the script of [`RECORD_NOTIFY_CALLS`], oldest first.
+    #[must_use]
+    pub fn notify_calls(&self, name: &str) -> Vec<String> {
+        let calls = std::fs::read_to_string(self.lab.directory(name).join("notify-calls"));
+        calls.unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
     /// Kills an agent with SIGKILL, and returns the time of the kill.

@@ -9,6 +9,7 @@ use std::process::Command;
 
 use lvsmesh_kernel::raw::raise_open_files;
 use nix::net::if_::if_nametoindex;
+use nix::sys::signal::{Signal, kill};
 use tempfile::TempDir;
 
 use crate::capture::Capture;
@@ -212,6 +213,22 @@ impl Lab {
     pub fn reconnect(&self, node: &str) {
         self.switch_ports(node)
             .for_each(|port| link::set_port_forwarding(&self.switch, port, true));
+    }
+
+    /// Stops all processes of these machines while `meanwhile` runs. They stop and resume in the order of `nodes`. The
+    /// kernels and the clocks keep running. A guard does not kill an agent that is paused together with it.
+    pub fn pause(&self, nodes: &[&str], meanwhile: impl FnOnce()) {
+        let processes: Vec<_> =
+            nodes.iter().flat_map(|name| self.node(name).namespace.processes()).collect();
+        let signal_all = |signal: Signal| {
+            for pid in &processes {
+                // A script may have exited since it was listed.
+                let _gone = kill(*pid, signal);
+            }
+        };
+        signal_all(Signal::SIGSTOP);
+        meanwhile();
+        signal_all(Signal::SIGCONT);
     }
 
     /// Takes a machine's switch ports down, so that it loses its carrier.
