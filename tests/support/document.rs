@@ -104,3 +104,24 @@ vips:
         )
     }
 }
+
+/// The network of the addresses in [`many_groups`]. A client needs a route to it on `eth0`.
+pub const GROUP_NETWORK: &str = "198.51.100.0/24";
+
+/// Returns the address of the group with this number in [`many_groups`], starting at 1.
+#[must_use]
+pub const fn group_address(number: u8) -> Ipv4Addr {
+    Ipv4Addr::new(198, 51, 100, number)
+}
+
+/// Returns a document with `count` VIP groups of one address on `eth0`, which use the `attach_modes` in rotation.
+#[must_use]
+pub fn many_groups(count: u8, attach_modes: &[&str], no_quorum: &str) -> String {
+    let group = |(number, attach): (u8, &&str)| {
+        let address = group_address(number);
+        let keys = format!("interface: eth0, attach: {attach}, vrrp: {{ vrid: {number} }}");
+        format!("  - {{ name: g{number}, addresses: [{address}], {keys} }}\n")
+    };
+    let groups: String = (1..=count).zip(attach_modes.iter().cycle()).map(group).collect();
+    format!("fleet: {{ name: {FLEET}, no_quorum: {no_quorum} }}\nvips:\n{groups}")
+}
