@@ -6,6 +6,7 @@ mod degraded;
 mod failback;
 mod fault_sequences;
 pub(crate) mod holder;
+mod many_groups;
 pub(crate) mod partial_faults;
 mod reach;
 mod survival;
