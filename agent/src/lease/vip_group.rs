@@ -96,6 +96,7 @@ impl VipGroup {
         match effect {
             GroupEffect::Claim => self.claim(context),
             GroupEffect::Release => self.release(context),
+            GroupEffect::Mute => self.mute(context),
             GroupEffect::AddAddress(address) => self.add_address(address, context),
             GroupEffect::RemoveAddress(address) => {
                 self.remove_addresses(|_, added| added == address, context);

@@ -14,6 +14,8 @@ impl Penalty {
     /// The smallest penalty, for a director whose only fault is that tracked items' weights lower its priority.
     pub(super) const MIN_NONZERO: Self = Self(1);
     const MAX: u8 = 23;
+    /// The penalty for a failing tracked item, which outweighs all other faults together.
+    const FAILING_ITEM: u8 = 12;
 
     /// Encodes the faults in the order of the ranking criteria. `receives_nothing` is whether an interface whose
     /// gateway does not answer also receives no frames.
@@ -21,7 +23,7 @@ impl Penalty {
         let failing = u8::from(matches!(fitness.programs, Programs::Fail(_)));
         let network = if receives_nothing { 2 } else { u8::from(!fitness.serves_all_groups()) };
         Self(
-            12 * failing
+            Self::FAILING_ITEM * failing
                 + 4 * network
                 + 2 * u8::from(fitness.drained)
                 + u8::from(fitness.score.lowered.is_some()),
@@ -81,6 +83,7 @@ impl Posture {
             gateway_optional: self.preemptive && !has_arbiters,
             pair: voter_count == 2,
             addressless: false,
+            has_failing_item: self.penalty.0 >= Penalty::FAILING_ITEM,
             preempts_below: self
                 .preempts
                 .map_or(0, |own| own.priority(configured).unwrap_or(configured)),

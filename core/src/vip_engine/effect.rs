@@ -30,6 +30,8 @@ pub enum GroupEffect {
     Claim,
     /// Stop answering, and remove the addresses.
     Release,
+    /// Keep the kernel from answering for the addresses until the next [`Self::Claim`].
+    Mute,
     /// Add the address to the interface, or renew its lifetime. Needs permission to emit.
     AddAddress(IpAddr),
     /// Remove the address from the interface, if this agent has added it.
@@ -65,6 +67,8 @@ pub enum Event {
         is_takeover: bool,
     },
     ReleasedWithoutLease,
+    /// The holder has woken late, and probes whether another node has taken over.
+    WokeLate,
     /// A lease was won, but a foreign master is active.
     BlockedByForeignMaster(State),
     YieldedToForeignMaster,

@@ -33,6 +33,8 @@ pub struct Engine {
     /// This node's eligibility and election rank, before the engine adjusts them.
     pub(super) reported_standing: Standing,
     is_stopping: bool,
+    /// When the caller should next run the engine. A much later step shows a stall.
+    next_step_due_at: Mono,
     /// The release margin of the timing profile, and the one in use.
     release_margins: (Duration, Duration),
     /// The group whose timers run first in the next step, so that none starves.
@@ -53,6 +55,7 @@ impl Engine {
             tenure: TenureState::default(),
             reported_standing: Standing::default(),
             is_stopping: false,
+            next_step_due_at: Mono(u64::MAX),
             release_margins: (config.timing.release_margin, config.timing.release_margin),
             next_group: GroupId(0),
             last_announced_at_by_ifindex: BTreeMap::new(),
@@ -108,7 +111,9 @@ impl Engine {
 
     /// Processes one input, and appends the effects to `out`.
     pub fn step(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
+        self.notice_stall(now, out);
         self.notice_lease_expiry(now, &input, out);
+        let is_timer = matches!(input, Input::Timer { .. });
         match input {
             Input::Timer { polled_at } => self.run_timers(now, polled_at, out),
             Input::Lease(input) => self.handle_lease_input(now, input, out),
@@ -163,6 +168,20 @@ impl Engine {
         }
         self.update_tenure(now, out);
         self.update_election_rank(now, out);
+        if is_timer {
+            self.next_step_due_at = self.deadline().max(now);
+        }
+    }
+
+    /// Tells the groups if this step is late by more than half a promise. With a lease, its expiry shows a stall.
+    fn notice_stall(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        let stall = now.since(self.next_step_due_at);
+        if stall > self.lease.span().promise / 2 {
+            self.next_step_due_at = now;
+            if !self.tenure.has_lease {
+                self.for_each_group(now, out, |group, context| group.on_stall(stall, context));
+            }
+        }
     }
 
     fn handle_lease_input(&mut self, now: Mono, input: lease::Input, out: &mut Vec<Effect>) {

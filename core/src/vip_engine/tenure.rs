@@ -34,6 +34,8 @@ pub(super) struct TenureState {
     pub(super) has_lease: bool,
     /// When an expired lease was renewed, until the groups have been claimed again.
     pub(super) renewed_at: Option<Mono>,
+    /// A holder that has kept VIPs beyond its lease votes for no other node before this time, so that it is reelected.
+    withholds_votes_until: Mono,
     /// Set while any group is held without a lease, or probes before such a claim.
     unleased: Option<UnleasedTenure>,
     /// The last [`Effect::Tenure`].
@@ -76,6 +78,8 @@ pub(super) enum LeaseEnd {
     Planned,
     /// The lease has expired and no other node can have one yet, so a `no_quorum` policy may keep a group.
     JustExpired,
+    /// The lease expired during a stall, and another node may have taken over.
+    LongExpired,
     Lost,
 }
 
@@ -98,6 +102,12 @@ impl Engine {
             .lease
             .lease_until()
             .map(|until| (until, self.lease.status(until.min(now)).in_force));
+        if let lease::Input::Gate(request) = input
+            && request.candidate != self.lease.id()
+            && self.awaits_reelection(now)
+        {
+            return out.push(Effect::Lease(lease::Effect::Drop(request.ticket)));
+        }
         let mut effects = self.lease_effects.take().unwrap_or_default();
         self.lease.step(now, input, &mut effects);
         // A holder without a lease releases before it promises.
@@ -107,6 +117,12 @@ impl Engine {
             self.step_fallbacks(now, FallbackInput::Asked, out);
         }
         for &effect in &*effects {
+            // A RELINQUISH would make the other voters campaign first.
+            if matches!(effect, lease::Effect::Send { message: Message::Relinquish { .. }, .. })
+                && self.awaits_reelection(now)
+            {
+                continue;
+            }
             out.push(Effect::Lease(effect));
             match effect {
                 lease::Effect::Claim { .. } => {
@@ -123,6 +139,9 @@ impl Engine {
                     self.tenure.renewed_at = None;
                     if std::mem::take(&mut self.tenure.has_lease) {
                         let end = self.classify_lease_end(now, why, previous);
+                        // This node campaigns two promises after the end of a tenure.
+                        self.tenure.withholds_votes_until =
+                            now.after(self.lease.span().promise * 3);
                         self.for_each_group(now, out, |group, context| {
                             group.on_lease_ended(end, context);
                         });
@@ -141,6 +160,10 @@ impl Engine {
             }
         }
         self.lease_effects = Some(effects);
+    }
+
+    fn awaits_reelection(&self, now: Mono) -> bool {
+        now < self.tenure.withholds_votes_until && self.groups().any(Group::is_held_without_lease)
     }
 
     /// Handles the expiry of the lease before an input that was queued during a stall. Otherwise a group would treat a
@@ -170,11 +193,8 @@ impl Engine {
         match why {
             Loss::Abdicated if now < until => LeaseEnd::Planned,
             Loss::Expired if now < until.after(safe_overrun) => LeaseEnd::JustExpired,
-            Loss::Abdicated
-            | Loss::Expired
-            | Loss::Deposed
-            | Loss::Suspended
-            | Loss::Ineligible => LeaseEnd::Lost,
+            Loss::Expired => LeaseEnd::LongExpired,
+            Loss::Abdicated | Loss::Deposed | Loss::Suspended | Loss::Ineligible => LeaseEnd::Lost,
         }
     }
 

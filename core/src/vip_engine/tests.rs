@@ -1,5 +1,6 @@
 //! Tests of one director's engine. The simulator tests several together.
 
+mod pauses;
 mod states;
 
 use std::net::IpAddr;

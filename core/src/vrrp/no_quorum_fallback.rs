@@ -8,7 +8,7 @@
 //! while a holder is reachable. `docs/adr/0009-without-a-quorum.md` has the rules and reasons.
 //!
 //! ```text
-//!            takeover timer, or an unfit holder             probes unanswered, network reachable, table ready
+//!         a timer, an unfit holder, or a late wake-up       probes unanswered, network reachable, table ready
 //!   ┌──────┐ ─────────────────────────────────▶ ┌─────────┐ ─────────────────────────────────────▶ ┌────────┐
 //!   │ Idle │ ◀───────────────────────────────── │ Probing │                                        │ Master │
 //!   └──────┘    a holder or a quorum is seen    └─────────┘                                        └────────┘
@@ -242,7 +242,7 @@ impl Fallback {
     pub fn reconfigure(&mut self, now: Mono, config: FallbackConfig) -> Option<Effect> {
         let is_changed = std::mem::replace(&mut self.config, config) != config;
         let Phase::Master(Mastership { sticky, .. }) = self.phase else {
-            if is_changed {
+            if is_changed && !(self.is_reclaiming() && config.policy == Policy::Vrrp) {
                 self.phase = Phase::Idle;
             }
             return None;
@@ -430,6 +430,7 @@ impl Fallback {
 
     fn on_heartbeat(&mut self, now: Mono) -> Option<Effect> {
         self.on_quorum_seen(now);
+        self.holder.timer_restarts = 0;
         if !self.may_take_over_despite_leader() {
             if self.phase != Phase::Idle && !self.is_unfit_member_advertising(now) {
                 return self.become_idle(now);
@@ -477,7 +478,9 @@ impl Fallback {
                 }
                 // The holder is alive, so its adverts do not reach this node.
                 TakeoverReason::Abandoned => self.holder.last_advert = None,
-                TakeoverReason::HeartbeatsStopped | TakeoverReason::NoQuorum => {}
+                TakeoverReason::HeartbeatsStopped
+                | TakeoverReason::NoQuorum
+                | TakeoverReason::Reclaim { .. } => {}
             },
             Phase::Master(master) => {
                 let is_second_conflict =

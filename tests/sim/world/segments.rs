@@ -94,6 +94,9 @@ impl World {
         }
         match effect {
             GroupEffect::Claim | GroupEffect::Report(_) => {}
+            GroupEffect::Mute => {
+                self.tasks_mut(node).interfaces[network].filter_open_until = Mono(0)
+            }
             GroupEffect::AddAddress(_) => {
                 self.tasks_mut(node).interfaces[network].has_vip |= may_emit;
             }

@@ -32,6 +32,16 @@ impl VipGroup {
         self.clean_up(context);
     }
 
+    /// Keeps the kernel from answering for the addresses: by the egress filter, or else by removing them.
+    pub(super) fn mute(&mut self, context: &mut GroupContext<'_>) {
+        if let Some(registration) = &self.filter_registration {
+            context.egress_filter.expire_deadline(registration);
+        }
+        if !self.is_fenced(context) {
+            self.remove_addresses(|_, _| true, context);
+        }
+    }
+
     /// Removes all addresses, and then the group from the egress filter.
     fn clean_up(&mut self, context: &mut GroupContext<'_>) {
         self.remove_addresses(|_, _| true, context);

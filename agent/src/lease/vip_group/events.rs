@@ -21,6 +21,9 @@ impl VipGroup {
                 tracing::warn!(%vip, "released the VIPs that were held without a quorum");
                 counters.releases.add();
             }
+            Event::WokeLate => {
+                tracing::warn!(%vip, "woke late; probing whether another node has taken over the VIPs");
+            }
             Event::BlockedByForeignMaster(state) => {
                 let state = state.name();
                 tracing::warn!(%vip, state, "an external VRRP master is active; keeping the lease but not claiming the VIPs");

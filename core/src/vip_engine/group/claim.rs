@@ -32,6 +32,8 @@ pub(super) enum Awaiting {
     LeasedClaim,
     /// The packets that were queued when the lease expired.
     Poll { since: Mono },
+    /// The probes of a holder that has woken late.
+    Reclaim,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +52,7 @@ struct Announcement {
 impl Claim {
     pub(super) fn deadline(&self) -> Option<Mono> {
         match self {
-            Self::Released | Self::Silent(Awaiting::LeasedClaim) => None,
+            Self::Released | Self::Silent(Awaiting::LeasedClaim | Awaiting::Reclaim) => None,
             Self::Starting { since, .. } | Self::Silent(Awaiting::Poll { since }) => Some(*since),
             Self::Serving(Sending { schedule, announcement: None }) => {
                 Some(schedule.deadline(false))

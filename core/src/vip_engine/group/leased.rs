@@ -21,6 +21,9 @@ impl Group {
         if self.fallback.is_master() {
             self.coexist.mark_already_active();
         }
+        if self.coexist.state() == State::NoLease {
+            self.fall_silent(Awaiting::LeasedClaim);
+        }
         self.step_fallback(FallbackInput::Lease, context);
         self.leased_since.get_or_insert(now);
         // Under `vrrp-fallback`, a member may acknowledge heartbeats and still hold the group.
@@ -30,9 +33,7 @@ impl Group {
         }
         let is_contested =
             may_be_contested && self.coexist.foreign(now).is_some_and(|master| master.member);
-        if self.coexist.state() == State::NoLease {
-            self.fall_silent(Awaiting::LeasedClaim);
-        }
+
         self.step_coexist(Input::Acquired { alone: is_alone && !is_contested }, context);
         let state = self.coexist.state();
         if self.foreign_master(now).is_some()
@@ -65,6 +66,7 @@ impl Group {
         self.leased_since = None;
         let is_kept = match end {
             LeaseEnd::JustExpired => self.keep_without_lease(context.now),
+            LeaseEnd::LongExpired => self.begin_reclaim(context),
             LeaseEnd::Planned | LeaseEnd::Lost => false,
         };
         if !is_kept {

@@ -108,7 +108,7 @@ impl Group {
 
     #[must_use]
     pub fn is_held_without_lease(&self) -> bool {
-        self.fallback.is_master()
+        self.fallback.is_master() || self.fallback.is_reclaiming()
     }
 
     /// Whether a takeover has yet to happen although there is no quorum, and depends on an arbiter's reply.

@@ -1,6 +1,7 @@
 //! Holds a group without a lease, as the `no_quorum` policy allows (ADR 0009).
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use super::Group;
 use super::claim::{Awaiting, Claim};
@@ -44,6 +45,10 @@ impl Group {
                 self.probe_without_lease(context);
             }
         }
+        if matches!(self.claim, Claim::Silent(Awaiting::Reclaim)) && !self.is_held_without_lease() {
+            context.report(Event::ReleasedWithoutLease);
+            self.release(context);
+        }
     }
 
     fn serve_without_lease(&mut self, context: &mut Context<'_>) {
@@ -69,6 +74,31 @@ impl Group {
             self.fall_silent(Awaiting::Poll { since: now });
         }
         is_kept
+    }
+
+    /// Silences a holder that has woken late, until probes show that nobody has taken over. Returns `false` if the
+    /// policy does not allow that, or if the group cannot be probed.
+    pub(super) fn begin_reclaim(&mut self, context: &mut Context<'_>) -> bool {
+        let can_probe = self.is_claimed() && !self.vip.probed().is_empty();
+        let is_reclaiming = can_probe && self.fallback.begin_reclaim(context.now).is_some();
+        if is_reclaiming {
+            context.report(Event::WokeLate);
+            context.emit(GroupEffect::Mute);
+            self.fall_silent(Awaiting::Reclaim);
+            self.probe_without_lease(context);
+        }
+        is_reclaiming
+    }
+
+    /// Handles a wake-up that is late by `stall`, on a node without a lease.
+    pub(in crate::vip_engine) fn on_stall(&mut self, stall: Duration, context: &mut Context<'_>) {
+        // Other directors take over from a holder without a lease after two missing adverts.
+        if self.fallback.is_reclaiming()
+            || (self.fallback.is_master() && stall > self.vip.vrrp.advert_interval)
+        {
+            self.begin_reclaim(context);
+        }
+        self.fallback.restart_timers(context.now);
     }
 
     /// Records that all packets from before `polled_at` have been received.

@@ -16,6 +16,8 @@ pub(super) struct HolderEvidence {
     /// Set only while missing heartbeats would justify an early takeover.
     pub(super) last_heartbeat_at: Option<Mono>,
     pub(super) probe_test: ProbeTest,
+    /// How often a stall of this node has restarted the takeover timers since the holder was last heard.
+    pub(super) timer_restarts: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +35,7 @@ impl HolderEvidence {
             has_resigned: false,
             last_heartbeat_at: None,
             probe_test: ProbeTest::default(),
+            timer_restarts: 0,
         }
     }
 
@@ -40,7 +43,7 @@ impl HolderEvidence {
     /// so their absence justifies no early takeover.
     pub(super) fn record_advert(&mut self, now: Mono, is_unfit: bool, heartbeat_timeout: Duration) {
         self.last_advert = Some(LastAdvert { at: now, is_unfit });
-        self.has_resigned = false;
+        (self.has_resigned, self.timer_restarts) = (false, 0);
         self.last_heartbeat_at.take_if(|last| now.since(*last) > heartbeat_timeout);
     }
 

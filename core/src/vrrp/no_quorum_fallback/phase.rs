@@ -42,7 +42,7 @@ pub(super) struct Mastership {
     pub(super) defended_at: Option<Mono>,
 }
 
-/// The reason why a standby attempts a takeover.
+/// The reason why a director probes the addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum TakeoverReason {
     /// The holder sent a priority-0 advert.
@@ -55,6 +55,8 @@ pub(super) enum TakeoverReason {
     Abandoned,
     /// The holder is unfit.
     Preempt,
+    /// This node is the holder, but was stalled for so long that another node may have taken over.
+    Reclaim { sticky: bool },
 }
 
 impl TakeoverReason {

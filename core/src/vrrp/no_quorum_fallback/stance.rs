@@ -21,6 +21,8 @@ pub struct TakeoverPolicy {
     pub pair: bool,
     /// The group has no address to probe, so only missing adverts show that the holder is gone.
     pub addressless: bool,
+    /// A tracked item fails on this director but not on all, so missing heartbeats alone do not make it take over.
+    pub has_failing_item: bool,
     /// A faulty member that advertises a priority below this value is preempted.
     pub preempts_below: u8,
     /// Whether a takeover is allowed while there is a leader.

@@ -9,12 +9,44 @@ use crate::time::Mono;
 /// Minimum and maximum probe interval. The usual value is a fifth of the advert interval.
 const PROBE_INTERVAL_LIMITS: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_millis(200));
-/// Probe interval while the holder is releasing.
+/// Probe interval while the holder is releasing or silent.
 const SHORT_PROBE_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum time for a preempted holder to release. A failed preemption is retried after five times as long.
+/// Maximum time for a preempted holder to release, and for an arbiter to answer a holder that has woken late. A failed
+/// preemption is retried after five times as long.
 const PREEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limit on consecutive restarts of the takeover timers, so that a standby that keeps stalling still takes over.
+const MAX_TIMER_RESTARTS: u8 = 3;
 
 impl Fallback {
+    /// Restarts the takeover timers of a standby that was stalled. The holder may have been paused at the same time.
+    pub(crate) fn restart_timers(&mut self, now: Mono) {
+        if !self.is_master()
+            && !self.is_reclaiming()
+            && self.holder.timer_restarts < MAX_TIMER_RESTARTS
+        {
+            self.holder.timer_restarts += 1;
+            (self.phase, self.quorum_seen_at, self.holder.seen_at) = (Phase::Idle, now, now);
+        }
+    }
+
+    /// Makes a holder that has woken late gather the evidence that a new claim needs. Returns the first probe, or
+    /// `None` if this node may not take over.
+    pub(crate) fn begin_reclaim(&mut self, now: Mono) -> Option<Effect> {
+        if !self.may_take_over() {
+            return None;
+        }
+        let sticky = match self.phase {
+            Phase::Master(master) => master.sticky,
+            Phase::Idle | Phase::Probing(_) => true,
+        };
+        self.quorum_seen_at = now;
+        self.begin_takeover(now, TakeoverReason::Reclaim { sticky })
+    }
+
+    pub(crate) const fn is_reclaiming(&self) -> bool {
+        matches!(self.phase.takeover_reason(), Some(TakeoverReason::Reclaim { .. }))
+    }
+
     pub(super) fn may_take_over(&self) -> bool {
         self.config.policy == Policy::Vrrp && self.eligible
     }
@@ -46,6 +78,7 @@ impl Fallback {
     pub(super) fn prepare_early_takeover(&mut self, now: Mono) -> Option<Effect> {
         let is_pair_standby = self.takeover_policy.pair
             && !self.takeover_policy.addressless
+            && !self.takeover_policy.has_failing_item
             && self.may_take_over()
             && self.phase == Phase::Idle;
         self.holder.last_heartbeat_at =
@@ -92,7 +125,9 @@ impl Fallback {
         match reason {
             TakeoverReason::HeartbeatsStopped => default_interval.min(self.config.patience / 4),
             TakeoverReason::NoQuorum | TakeoverReason::Abandoned => default_interval,
-            TakeoverReason::Preempt | TakeoverReason::PriorityZero => SHORT_PROBE_INTERVAL,
+            TakeoverReason::Preempt
+            | TakeoverReason::PriorityZero
+            | TakeoverReason::Reclaim { .. } => SHORT_PROBE_INTERVAL,
         }
     }
 
@@ -105,7 +140,7 @@ impl Fallback {
             started_at: now,
             next_probe_at: now.after(self.probe_interval(reason)),
             probes_sent: u8::from(!is_preempting),
-            table_ready: false,
+            table_ready: matches!(reason, TakeoverReason::Reclaim { .. }),
             arbiter_replied: false,
         });
         Some(Effect::Ask { addresses: true })
@@ -118,12 +153,16 @@ impl Fallback {
             attempt.arbiter_replied || self.is_connected_without_arbiter(now, attempt.reason);
         let is_unanswered = attempt.probes_sent >= PROBE_COUNT;
         if is_unanswered && is_connected && attempt.table_ready {
-            return self.become_master(now, false);
+            return self
+                .become_master(now, attempt.reason == TakeoverReason::Reclaim { sticky: true });
         }
         let has_timed_out = now.since(attempt.started_at) > PREEMPT_TIMEOUT;
+        let awaits_arbiter = self.is_reclaiming() && !has_timed_out;
         if is_preempting && !attempt.table_ready {
             (attempt.started_at, self.last_preemption_at) = (now, Some(now));
-        } else if (is_unanswered && !is_connected) || (attempt.probes_sent == 0 && has_timed_out) {
+        } else if (is_unanswered && !is_connected && !awaits_arbiter)
+            || (attempt.probes_sent == 0 && has_timed_out)
+        {
             return self.become_idle(now);
         }
         // Force the holder to release only when this node is able to claim.
@@ -146,7 +185,9 @@ impl Fallback {
         !self.needs_arbiter()
             && match reason {
                 TakeoverReason::HeartbeatsStopped => !self.config.arbiters,
-                TakeoverReason::NoQuorum => !self.config.arbiters || is_receiving,
+                TakeoverReason::NoQuorum | TakeoverReason::Reclaim { .. } => {
+                    !self.config.arbiters || is_receiving
+                }
                 TakeoverReason::Abandoned => is_receiving,
                 TakeoverReason::Preempt | TakeoverReason::PriorityZero => true,
             }

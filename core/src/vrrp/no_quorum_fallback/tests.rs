@@ -367,6 +367,7 @@ fn pair_standby(arbiters: bool, takeover: Takeover) -> Fallback {
         gateway_optional: true,
         pair: true,
         addressless: false,
+        has_failing_item: false,
         preempts_below: 200,
         takeover,
     };
