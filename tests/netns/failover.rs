@@ -4,6 +4,7 @@ mod accidents;
 mod containment;
 mod degraded;
 mod failback;
+mod false_alarms;
 mod fault_sequences;
 pub(crate) mod holder;
 mod many_groups;
