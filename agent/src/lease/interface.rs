@@ -9,7 +9,6 @@ use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::plan::forwarding::DUMMY;
 use lvsmesh_core::vip_engine::internal::Link;
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::{self, look_up};
 use lvsmesh_kernel::sysctl;
@@ -27,8 +26,7 @@ pub(super) struct Interface {
     pub(super) netmask: Option<IpAddr>,
     /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
     pub(super) is_router: bool,
-    /// The configured arbiters, or else the interface's gateways. Empty under the strict policy. Unless the takeover
-    /// policy waives it, one of them must answer a probe before this node takes the VIPs without a lease.
+    /// The configured arbiters, or else the interface's gateways. Their replies show that this node reaches the network.
     pub(super) arbiters: Vec<IpAddr>,
 }
 
@@ -73,10 +71,7 @@ impl From<String> for ResolveError {
 }
 
 /// Looks up the interface of each group, with one query for each interface. May block on the kernel's RTNL lock.
-pub(super) fn resolve_interfaces(
-    vips: &[Vip],
-    policy: Policy,
-) -> Vec<Result<Interface, ResolveError>> {
+pub(super) fn resolve_interfaces(vips: &[Vip]) -> Vec<Result<Interface, ResolveError>> {
     let all_vips = vips.iter().flat_map(|vip| vip.addresses.iter().copied()).collect();
     let mut lookups: BTreeMap<&str, Lookup> = BTreeMap::new();
     let mut interfaces = Vec::new();
@@ -84,7 +79,7 @@ pub(super) fn resolve_interfaces(
         let name = vip.interface.as_str();
         let lookup =
             lookups.entry(name).or_insert_with(|| Lookup { found: look_up(name), gateways: None });
-        interfaces.push(resolve_interface(vip, &all_vips, policy, lookup));
+        interfaces.push(resolve_interface(vip, &all_vips, lookup));
     }
     interfaces
 }
@@ -100,7 +95,6 @@ struct Lookup {
 fn resolve_interface(
     vip: &Vip,
     all_vips: &BTreeSet<IpAddr>,
-    policy: Policy,
     lookup: &mut Lookup,
 ) -> Result<Interface, ResolveError> {
     let (group, name) = (&vip.name, vip.interface.as_str());
@@ -140,12 +134,10 @@ fn resolve_interface(
         format!("vips/{group}: interface {name} has no {kind} address of its own")
     })?;
     let is_router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards_ipv6(name);
-    let arbiters = match policy {
-        Policy::Strict => Vec::new(),
-        Policy::Sticky | Policy::Vrrp if vip.arbiters.is_empty() => {
-            lookup.gateways.get_or_insert_with(|| gateways(name)).clone()
-        }
-        Policy::Sticky | Policy::Vrrp => vip.arbiters.clone(),
+    let arbiters = if vip.arbiters.is_empty() {
+        lookup.gateways.get_or_insert_with(|| gateways(name)).clone()
+    } else {
+        vip.arbiters.clone()
     };
     Ok(Interface { index, mac, advert_source, netmask, is_router, arbiters })
 }

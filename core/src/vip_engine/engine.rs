@@ -76,11 +76,6 @@ impl Engine {
         self.groups.values()
     }
 
-    #[must_use]
-    pub const fn policy(&self) -> Policy {
-        self.settings.policy
-    }
-
     /// Returns when the last announcement of any group was scheduled.
     #[must_use]
     pub fn last_announced_at(&self) -> Option<Mono> {
@@ -157,7 +152,10 @@ impl Engine {
                 });
             }
             Input::OtherMaster => {
-                self.for_each_group(now, out, |group, _| group.record_other_master(now));
+                self.for_each_group(now, out, |group, _| {
+                    group.record_other_master(now);
+                    group.reassert(now);
+                });
             }
             Input::AddressRemoved => self.for_each_group(now, out, |group, _| group.reassert(now)),
             Input::Suspended => {

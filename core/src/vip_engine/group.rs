@@ -122,7 +122,10 @@ impl Group {
         match packet {
             Packet::Advert(received) => self.receive_advert(received, context),
             Packet::AddressClaim(claim) => self.receive_address_claim(claim, context),
-            Packet::FromArbiter => self.step_fallback(FallbackInput::Arbiter, context),
+            Packet::FromArbiter => {
+                self.record_network_reached(context.now);
+                self.step_fallback(FallbackInput::Arbiter, context);
+            }
         }
     }
 

@@ -73,6 +73,10 @@ impl Schedule {
             Self::new(now, self.advert_interval, self.garp_settings, self.needs_address_refresh);
     }
 
+    pub(super) const fn announcements_started_at(&self) -> Mono {
+        self.announcements_started_at
+    }
+
     /// Makes the next advert due now, without announcements.
     pub(super) const fn advertise_now(&mut self, now: Mono) {
         self.next_advert_at = now;

@@ -11,6 +11,10 @@ use crate::vrrp::no_quorum_fallback::{
     FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
 };
 
+/// How long a holder without a lease ignores further ARP conflicts after the first, from the lowest rank to the highest.
+/// Each value ends between two announcements of a burst.
+const CONFLICT_GRACE_MS: [u64; 4] = [100, 200, 500, 1000];
+
 #[derive(Clone, Debug)]
 pub(super) struct NodeSettings {
     pub(super) policy: Policy,
@@ -55,6 +59,12 @@ impl NodeSettings {
 
     pub(super) fn leased_priority(&self, vip: &Vip) -> u8 {
         self.penalized_priority(vip).unwrap_or(vip.vrrp.priority)
+    }
+
+    pub(super) fn conflict_grace(&self, vip: &Vip) -> Duration {
+        let directors_behind = self.other_directors.len().saturating_sub(self.rank.into());
+        let step = if self.penalized_priority(vip).is_some() { 0 } else { 1 + directors_behind };
+        Duration::from_millis(CONFLICT_GRACE_MS[step.min(CONFLICT_GRACE_MS.len() - 1)])
     }
 
     pub(super) fn takeover_policy(&self, vip: &Vip) -> TakeoverPolicy {

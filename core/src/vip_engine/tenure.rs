@@ -149,6 +149,10 @@ impl Engine {
                     // On a node with both roles the reconciler now removes the IPVS table, before a successor claims.
                     self.update_tenure(now, out);
                 }
+                // A former leader still acts as holder, as it does if its clock has stood still.
+                lease::Effect::Send { message: Message::Nack { .. }, .. } => {
+                    self.for_each_group(now, out, |group, _| group.reannounce(now));
+                }
                 lease::Effect::Send { .. }
                 | lease::Effect::Pass(_)
                 | lease::Effect::Drop(_)

@@ -1,5 +1,6 @@
 //! Tests of one director's engine. The simulator tests several together.
 
+mod conflicts;
 mod pauses;
 mod states;
 

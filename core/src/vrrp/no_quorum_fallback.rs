@@ -363,6 +363,14 @@ impl Fallback {
         None
     }
 
+    /// Returns when this master last defended the addresses against another machine's claim.
+    pub(crate) const fn defended_at(&self) -> Option<Mono> {
+        match self.phase {
+            Phase::Master(master) => master.defended_at,
+            Phase::Idle | Phase::Probing(_) => None,
+        }
+    }
+
     /// Stops probing or holding. Returns [`Effect::Silence`] if this node was master.
     pub(crate) fn become_idle(&mut self, now: Mono) -> Option<Effect> {
         let was_master = self.is_master();

@@ -18,8 +18,6 @@ impl LeaseThread {
             }
             LeaseCommand::WithoutQuorum(WithoutQuorum { policy, rank, directors }) => {
                 self.step(Input::NoQuorumPolicy { policy, rank, other_directors: directors });
-                // Poll the interfaces now, because the policy determines the arbiters.
-                self.timers.next_periodic_check_at = self.clock.now();
             }
             LeaseCommand::Down(groups) => self.step(Input::DownGroups(groups)),
             LeaseCommand::Vips(vips) => self.set_desired_vips(vips),

@@ -9,7 +9,6 @@ use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::vip_engine::internal::LocalAddresses;
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan;
 
@@ -25,27 +24,24 @@ pub(super) struct InterfaceSnapshot {
 
 impl InterfaceSnapshot {
     /// Queries the kernel. May block on the RTNL lock.
-    pub(super) fn read(vips: &[Vip], policy: Policy) -> Self {
-        Self {
-            group_interfaces: resolve_interfaces(vips, policy),
-            addresses: local_addresses(vips),
-        }
+    pub(super) fn read(vips: &[Vip]) -> Self {
+        Self { group_interfaces: resolve_interfaces(vips), addresses: local_addresses(vips) }
     }
 }
 
 /// Handle to the polling thread, which exits when the handle is dropped.
 pub(super) struct InterfacePoller {
-    requests: SyncSender<(Vec<Vip>, Policy)>,
+    requests: SyncSender<Vec<Vip>>,
     results: Receiver<InterfaceSnapshot>,
 }
 
 impl InterfacePoller {
     pub(super) fn start(inputs: LeaseInputs) -> io::Result<Self> {
-        let (requests, requests_rx) = sync_channel::<(Vec<Vip>, Policy)>(1);
+        let (requests, requests_rx) = sync_channel::<Vec<Vip>>(1);
         let (results_tx, results) = channel();
         std::thread::Builder::new().name("interfaces".to_owned()).spawn(move || {
-            for (vips, policy) in requests_rx {
-                if results_tx.send(InterfaceSnapshot::read(&vips, policy)).is_ok() {
+            for vips in requests_rx {
+                if results_tx.send(InterfaceSnapshot::read(&vips)).is_ok() {
                     inputs.send_command(LeaseCommand::InterfacesPolled);
                 }
             }
@@ -54,8 +50,8 @@ impl InterfacePoller {
     }
 
     /// Requests a snapshot, unless a request is already queued. [`LeaseCommand::InterfacesPolled`] signals the result.
-    pub(super) fn request_snapshot(&self, vips: Vec<Vip>, policy: Policy) {
-        let _busy = self.requests.try_send((vips, policy));
+    pub(super) fn request_snapshot(&self, vips: Vec<Vip>) {
+        let _busy = self.requests.try_send(vips);
     }
 
     /// Returns the newest unread snapshot, and discards older ones.

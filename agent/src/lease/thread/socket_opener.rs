@@ -6,7 +6,6 @@ use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use crate::lease::commands::{LeaseCommand, LeaseInputs};
 use crate::lease::interface::{Interface, ResolveError, resolve_interfaces};
@@ -16,7 +15,6 @@ use crate::lease::segment::{Segment, SegmentKey, SegmentSpec};
 #[derive(Clone)]
 pub(super) struct SetupRequest {
     pub(super) vips: Vec<Vip>,
-    pub(super) policy: Policy,
     /// The segments that are already open.
     pub(super) open_segments: BTreeMap<SegmentKey, SegmentSpec>,
 }
@@ -29,7 +27,7 @@ pub(super) struct Setup {
 
 impl SetupRequest {
     pub(super) fn run(self) -> Setup {
-        let interfaces = resolve_interfaces(&self.vips, self.policy);
+        let interfaces = resolve_interfaces(&self.vips);
         let groups: Vec<_> = self.vips.into_iter().zip(interfaces).collect();
         let usable =
             groups.iter().filter_map(|(vip, interface)| Some((vip, interface.as_ref().ok()?)));

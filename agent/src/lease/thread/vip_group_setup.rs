@@ -23,7 +23,7 @@ impl LeaseThread {
         }
         self.timers.next_periodic_check_at = now.after(PERIODIC_CHECK_INTERVAL);
         if !self.groups.is_empty() {
-            self.interface_poller.request_snapshot(self.vips(), self.engine.policy());
+            self.interface_poller.request_snapshot(self.vips());
         }
         self.for_each_group(VipGroup::remove_leftover_addresses);
         if now >= self.timers.next_filter_reattach_at {
@@ -90,7 +90,7 @@ impl LeaseThread {
     fn set_up_groups(&mut self, vips: Vec<Vip>) {
         let open_segments =
             self.segments.iter().map(|(key, segment)| (*key, segment.spec.clone())).collect();
-        let request = SetupRequest { vips, policy: self.engine.policy(), open_segments };
+        let request = SetupRequest { vips, open_segments };
         if self.engine.is_holding() {
             let Err(error) = self.socket_opener.start(request.clone()) else { return };
             tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");

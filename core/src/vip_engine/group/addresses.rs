@@ -14,7 +14,6 @@ use crate::vip_engine::input::AddressClaim;
 use crate::vip_engine::settings::NodeSettings;
 use crate::vrrp::address_conflicts::AddressConflicts;
 use crate::vrrp::foreign_master_coexistence::{Input, State};
-use crate::vrrp::no_quorum_fallback::Input as FallbackInput;
 
 const CONFLICT_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -82,7 +81,7 @@ impl Group {
         if self.step_coexist(Input::Sighted, context) {
             context.report(Event::AddressDefended(claim));
         }
-        self.step_fallback(FallbackInput::Sighted, context);
+        self.pass_claim_to_fallback(context);
     }
 
     /// Records that another host claims `address`. Returns whether the claim affects the whole group.

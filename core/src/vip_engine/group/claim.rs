@@ -1,6 +1,7 @@
 //! Claims and releases a group, and schedules the address refreshes, adverts and announcements of a claimed one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::Group;
 use crate::model::Attach;
@@ -9,6 +10,11 @@ use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, GroupEffect};
 use crate::vip_engine::schedule::Schedule;
 use crate::vrrp::{Advert, PRIORITY_GOODBYE};
+
+/// Interval at which a holder probes its arbiters until one shows that its announcements reach the network.
+const REACH_PROBE_INTERVAL: Duration = Duration::from_millis(400);
+/// Minimum time between two bursts of announcements for a cause that may repeat with every packet.
+const MIN_REANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether this node has the group's addresses.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +47,15 @@ pub(super) struct Sending {
     schedule: Schedule,
     /// The rest of an announcement that `garp.interval` spreads out.
     announcement: Option<Announcement>,
+    /// Set from the start of the announcements until an arbiter answers.
+    reach_test: Option<ReachTest>,
+}
+
+/// Tests whether announcements reach the network. A switch port may still be blocked although it has carrier.
+#[derive(Clone, Copy, Debug)]
+struct ReachTest {
+    next_probe_at: Mono,
+    probes_sent: u8,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -54,11 +69,17 @@ impl Claim {
         match self {
             Self::Released | Self::Silent(Awaiting::LeasedClaim | Awaiting::Reclaim) => None,
             Self::Starting { since, .. } | Self::Silent(Awaiting::Poll { since }) => Some(*since),
-            Self::Serving(Sending { schedule, announcement: None }) => {
-                Some(schedule.deadline(false))
-            }
-            Self::Serving(Sending { schedule, announcement: Some(rest) }) => {
-                Some(schedule.deadline(true).min(rest.due_at))
+            Self::Serving(Sending { schedule, announcement, reach_test }) => {
+                let others = [
+                    announcement.map(|rest| rest.due_at),
+                    reach_test.map(|test| test.next_probe_at),
+                ];
+                Some(
+                    others
+                        .into_iter()
+                        .flatten()
+                        .fold(schedule.deadline(announcement.is_some()), Mono::min),
+                )
             }
         }
     }
@@ -97,7 +118,34 @@ impl Group {
 
     /// Makes the address refresh, an advert and the announcements due now, if the group is served.
     pub(in crate::vip_engine) fn reassert(&mut self, now: Mono) {
+        let reach_test = self.new_reach_test(now);
         if let Claim::Serving(sending) = &mut self.claim {
+            sending.schedule.restart(now);
+            sending.reach_test = reach_test;
+        }
+    }
+
+    /// Like [`Self::reassert`], unless a burst of announcements has only just begun.
+    pub(in crate::vip_engine) fn reannounce(&mut self, now: Mono) {
+        let is_old = |sending: &Sending| {
+            now.since(sending.schedule.announcements_started_at()) >= MIN_REANNOUNCE_INTERVAL
+        };
+        if matches!(&self.claim, Claim::Serving(sending) if is_old(sending)) {
+            self.reassert(now);
+        }
+    }
+
+    fn new_reach_test(&self, now: Mono) -> Option<ReachTest> {
+        self.link
+            .filter(|link| link.has_arbiters)
+            .map(|_| ReachTest { next_probe_at: now, probes_sent: 0 })
+    }
+
+    /// Ends the reach test. If a probe was lost, the announcements probably were too.
+    pub(super) fn record_network_reached(&mut self, now: Mono) {
+        if let Claim::Serving(sending) = &mut self.claim
+            && sending.reach_test.take().is_some_and(|test| test.probes_sent > 1)
+        {
             sending.schedule.restart(now);
         }
     }
@@ -152,7 +200,7 @@ impl Group {
                 let needs_refresh = self.vip.attach != Attach::Responder;
                 let schedule =
                     Schedule::new(now, self.vip.vrrp.advert_interval, self.vip.garp, needs_refresh);
-                Sending { schedule, announcement: None }
+                Sending { schedule, announcement: None, reach_test: self.new_reach_test(now) }
             }
         };
         let due = sending.schedule.take_due_actions(now, sending.announcement.is_some());
@@ -170,6 +218,13 @@ impl Group {
         if let Some(rest) = sending.announcement.filter(|rest| rest.due_at <= now) {
             sending.announcement =
                 self.announce(rest.next_address_index, last_announced_at, context);
+        }
+        if let Some(test) = sending.reach_test.as_mut().filter(|test| test.next_probe_at <= now) {
+            *test = ReachTest {
+                next_probe_at: now.after(REACH_PROBE_INTERVAL),
+                probes_sent: test.probes_sent.saturating_add(1),
+            };
+            context.emit(GroupEffect::ProbeArbiters);
         }
         self.claim = Claim::Serving(sending);
     }

@@ -17,7 +17,8 @@ pub(super) struct Routers {
     listening_until: Mono,
     /// When an advert of this virtual router was last received or sent, or else when the group was opened.
     pub(super) last_advert_at: Mono,
-    pub(super) last_member_advert_at: Option<Mono>,
+    /// When another member last advertised, with its priority and address. Cleared by a priority-0 advert.
+    pub(super) last_member_advert: Option<(Mono, (u8, IpAddr))>,
     /// Source addresses of members' adverts that the configuration does not list.
     pub(super) learned_member_sources: BTreeSet<IpAddr>,
     pub(super) unrelated: Option<UnrelatedRouter>,
@@ -48,7 +49,7 @@ impl Routers {
         Self {
             listening_until: now.after(advert_interval * 6 / 5),
             last_advert_at: now,
-            last_member_advert_at: None,
+            last_member_advert: None,
             learned_member_sources: BTreeSet::new(),
             unrelated: None,
             other_masters: OtherMasters::default(),
@@ -62,12 +63,15 @@ impl Group {
         now.since(advert_at) <= (self.vip.vrrp.advert_interval * 3).max(Duration::from_secs(3))
     }
 
-    /// Records another master. Each new split brain makes a holder repeat its MASTER notification once.
+    /// Records another master. Each new split brain makes a holder repeat its announcements and MASTER notification.
     pub(in crate::vip_engine) fn record_other_master(&mut self, now: Mono) {
         let OtherMasters { count, last_advert_at } = self.routers.other_masters;
         let is_new = last_advert_at.is_none_or(|last| !self.is_advert_recent(now, last));
         self.routers.other_masters =
             OtherMasters { count: count + u64::from(is_new), last_advert_at: Some(now) };
+        if is_new {
+            self.reassert(now);
+        }
     }
 
     /// Returns a number that changes whenever another node may have been master.
@@ -97,7 +101,7 @@ impl Group {
     /// Whether adverts from another member have arrived recently.
     #[must_use]
     pub fn hears_member(&self, now: Mono) -> bool {
-        self.routers.last_member_advert_at.is_some_and(|at| self.is_advert_recent(now, at))
+        self.routers.last_member_advert.is_some_and(|(at, _)| self.is_advert_recent(now, at))
     }
 
     /// Whether the holder's multicast adverts are expected on this interface, but none has arrived recently.

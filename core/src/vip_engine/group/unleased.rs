@@ -22,7 +22,22 @@ pub(super) enum Sender {
 impl Group {
     /// Steps the no-quorum state machine and performs its effect.
     pub(in crate::vip_engine) fn step_fallback(&mut self, input: Input, context: &mut Context<'_>) {
+        if matches!(input, Input::Asked | Input::Contact)
+            && self.fallback.is_master()
+            && self.fallback.is_quorum_lost(context.now)
+        {
+            // A split has healed. The next regular advert could leave two holders for a whole interval.
+            self.advertise_now(context.now);
+        }
         let effect = self.fallback.step(context.now, input);
+        let is_from_other_holder = matches!(
+            input,
+            Input::Asked | Input::Sighted | Input::Heard { .. } | Input::HeardUnfit { .. }
+        );
+        if effect == Some(Effect::Silence) && is_from_other_holder && self.is_serving() {
+            // One last advert makes the winner of a split brain repeat its announcements and its MASTER notification.
+            context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Notice));
+        }
         self.perform_fallback_effect(effect, context);
     }
 
@@ -121,6 +136,26 @@ impl Group {
         }
     }
 
+    /// Passes another host's claim to the no-quorum state machine, which defends once and then releases.
+    ///
+    /// Between members, only the lower priority may release. If its adverts arrive, they decide. Otherwise the grace
+    /// period does: it ends sooner on the lower-ranked director, and both keep announcing meanwhile.
+    pub(super) fn pass_claim_to_fallback(&mut self, context: &mut Context<'_>) {
+        let (now, own) = (context.now, *self.fallback.config());
+        if self.fallback.is_master() {
+            let outranks_member = self.routers.last_member_advert.is_some_and(|(at, member)| {
+                self.is_advert_recent(now, at) && member < (own.priority, own.source)
+            });
+            let grace = context.settings.conflict_grace(&self.vip);
+            if outranks_member
+                || self.fallback.defended_at().is_some_and(|at| now.since(at) < grace)
+            {
+                return self.reannounce(now);
+            }
+        }
+        self.step_fallback(Input::Sighted, context);
+    }
+
     /// Passes an advert from any sender to the no-quorum state machine.
     pub(super) fn pass_advert_to_fallback(
         &mut self,
@@ -133,8 +168,8 @@ impl Group {
             self.record_other_master(context.now);
         }
         if sender == Sender::Member {
-            self.routers.last_member_advert_at =
-                (priority != PRIORITY_GOODBYE).then_some(context.now);
+            self.routers.last_member_advert =
+                (priority != PRIORITY_GOODBYE).then_some((context.now, (priority, source)));
         }
         if !self.is_claimed() {
             // The address claims recorded so far came from that master, so they are not conflicts.
@@ -147,11 +182,6 @@ impl Group {
         } else {
             Input::Heard { priority, source }
         };
-        let own = self.fallback.config();
-        if self.fallback.is_master() && (priority, source) > (own.priority, own.source) {
-            // One last advert makes the winner of a split brain repeat its announcements and its MASTER notification.
-            context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Notice));
-        }
         self.step_fallback(input, context);
     }
 
