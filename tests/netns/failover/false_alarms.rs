@@ -4,11 +4,14 @@ use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::Duration;
 
+use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::cluster::NewClients;
-use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::ctl::Lvsctl;
+use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, RECORD_NOTIFY_CALLS, reference_lab};
+use lvsmesh_tests::lab::PortState;
 use lvsmesh_tests::probe::{Echo, probe_once};
-use lvsmesh_tests::{Lab, eventually, timing};
+use lvsmesh_tests::{Lab, eventually, link, timing};
 
 const HOLDER: &str = LVS_1.0;
 const STANDBY: &str = LVS_2.0;
@@ -113,4 +116,110 @@ fn paused_holder_runs_no_script_if_a_mandatory_item_excludes_the_standby() {
     std::fs::write(&standby_file, "1").unwrap();
     pair.wait_for_last_call(STANDBY, "FAULT");
     pair.assert_pauses_change_nothing(&[HOLDER]);
+}
+
+/// Longer than a burst of announcements under [`short_announcements`].
+const BURST_DURATION: Duration = Duration::from_millis(400);
+
+/// Returns a group that is announced only for 300 ms after a claim, so that no routine announcement repairs a cache.
+fn short_announcements() -> Document {
+    let extra_vip_keys = "\n    garp: { repeat: 5, refresh: 0s }".to_owned();
+    Document { extra_vip_keys, ..Document::vip_only() }
+}
+
+/// Makes the client keep its neighbour entries, like a router with a long ARP timeout. Only announcements change them.
+fn keep_neighbour_entries(lab: &Lab) {
+    lab.run_on(CLIENT.0, "echo 3600 >/proc/sys/net/ipv4/neigh/eth0/delay_first_probe_time");
+}
+
+/// Drops the holder's frames until the client's cache points to the standby, and asserts that the client then reaches
+/// whichever director keeps the VIP.
+fn assert_cached_client_is_served_after_split(pair: &Pair) {
+    let (lab, client) = (&pair.fleet.lab, pair.fleet.client());
+    keep_neighbour_entries(lab);
+    // With rare adverts, the standby usually learns of the holder's return from a heartbeat.
+    pair.apply(Document { advert_interval: "3s", ..short_announcements() });
+    // The standby takes over early only after the holder has answered two of its test probes.
+    sleep(Duration::from_secs(2));
+    lab.cut_off(HOLDER);
+    eventually("the standby announces the VIP", TIMEOUT, || {
+        link::neighbour_mac(&client.namespace, VIP).filter(|mac| *mac == lab.node(STANDBY).mac)
+    });
+    sleep(BURST_DURATION);
+    lab.reconnect(HOLDER);
+    pair.wait_until_settled();
+    // A late announcement by the loser must not have the last word.
+    sleep(Duration::from_secs(2));
+    pair.wait_until_settled();
+}
+
+#[test]
+fn client_with_a_cached_mac_reaches_the_holder_after_a_short_split() {
+    assert_cached_client_is_served_after_split(&Pair::start(reference_lab(), PROFILE, ""));
+}
+
+/// A live migration stops the holder's clock, so the holder returns with a valid lease although the standby has taken
+/// over. Here the holder's lease is longer than the standby waits, which has the same effect.
+#[test]
+fn client_with_a_cached_mac_reaches_a_holder_whose_lease_outlasted_the_split() {
+    let mut pair = Pair::start(reference_lab(), "2000/1790/75", "");
+    let path = pair.fleet.agent(STANDBY).config_path();
+    let config = std::fs::read_to_string(&path).unwrap();
+    let impatient = config.replace("2000\nlease_ms = 1790", "400\nlease_ms = 350");
+    assert_ne!(impatient, config);
+    std::fs::write(&path, impatient).unwrap();
+    pair.fleet.agent_mut(STANDBY).restart();
+    pair.fleet.wait_for_status("both vote again", TIMEOUT, |status| {
+        status.quorum && status.nodes.iter().all(|node| node.reachable && node.raft != "learner")
+    });
+    assert_cached_client_is_served_after_split(&pair);
+}
+
+/// Spanning tree blocks a switch port for a while after its machine has booted.
+#[test]
+fn claim_behind_a_blocked_port_is_announced_once_the_gateway_answers() {
+    let lab = Lab::new(&[LVS_1, RS_1, CLIENT]);
+    let node = lab.node(HOLDER);
+    lab.run_on(HOLDER, &format!("ip route add default via {GATEWAY}"));
+    lab.set_port_state(HOLDER, PortState { has_carrier: true, forwards_frames: false });
+    keep_neighbour_entries(&lab);
+    let previous_holder = "lladdr 02:00:00:00:00:99 nud stale";
+    lab.run_on(CLIENT.0, &format!("ip neigh replace {VIP} {previous_holder} dev eth0"));
+    let _echo = Echo::start(node);
+
+    let settings = Settings {
+        roles: vec!["director"],
+        tls: None,
+        timing_profile: PROFILE.to_owned(),
+        realtime: false,
+        egress_filter: true,
+        otlp_endpoint: None,
+    };
+    let mut agent = Agent::new(&lab, node, &settings).with_own_ca();
+    agent.init(FLEET);
+    agent.start();
+    let ctl = Lvsctl {
+        namespace: node.namespace.clone(),
+        endpoints: vec![agent.socket_endpoint()],
+        identity: None,
+        directory: lab.directory(HOLDER),
+        otlp_endpoint: None,
+        release_directory: None,
+    };
+    let extra_fleet_keys = ", no_quorum: vrrp-fallback".to_owned();
+    let document = Document { extra_fleet_keys, ..short_announcements() };
+    let document = document.to_yaml().replace(&format!(", {STANDBY}]"), "]");
+    eventually("the document is applied", TIMEOUT, || {
+        (ctl.apply(&document, &[]).code == 0).then_some(())
+    });
+    eventually("the director claims the VIP", TIMEOUT, || {
+        link::has_address(&node.namespace, "eth0", VIP).then_some(())
+    });
+    // The announcements end, and three probes of the gateway go unanswered.
+    sleep(Duration::from_secs(3));
+
+    lab.set_port_state(HOLDER, PortState { has_carrier: true, forwards_frames: true });
+    eventually("the client reaches the director", TIMEOUT, || {
+        probe_once(lab.node(CLIENT.0), VIP).filter(|by| by == HOLDER)
+    });
 }
