@@ -2,7 +2,8 @@
 //! hangs (ADR 0006).
 //!
 //! A group is *armed* while it is claimed: the filter then has its addresses and a deadline, which moves with each
-//! renewal. Unclaimed addresses are not filtered, so that another program on this machine may use them.
+//! renewal. Unclaimed addresses are filtered only on a fenced standby, so that another program on this machine may use
+//! them otherwise.
 //!
 //! The program is attached to the groups' interfaces in advance, so that a claim costs only a few map updates. A
 //! separate thread attaches it, because the kernel may have to load modules and the lease thread must not wait for

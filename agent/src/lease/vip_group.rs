@@ -28,7 +28,7 @@ pub(super) struct VipGroup {
     pub(super) interface: Result<Interface, String>,
     /// The addresses that this agent has added, and not yet removed, by interface index.
     added_addresses: BTreeMap<(u32, IpAddr), PreparedAddress>,
-    /// Kept while the group is claimed, or its addresses could not be removed.
+    /// Kept while the group is claimed or fenced, or its addresses could not be removed.
     filter_registration: Option<FilterRegistration>,
     /// The last error of each operation that is currently failing.
     errors: BTreeMap<Operation, String>,
@@ -97,6 +97,7 @@ impl VipGroup {
             GroupEffect::Claim => self.claim(context),
             GroupEffect::Release => self.release(context),
             GroupEffect::Mute => self.mute(context),
+            GroupEffect::UpdateFence => self.update_fence(context),
             GroupEffect::AddAddress(address) => self.add_address(address, context),
             GroupEffect::RemoveAddress(address) => {
                 self.remove_addresses(|_, added| added == address, context);

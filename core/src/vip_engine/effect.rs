@@ -32,6 +32,8 @@ pub enum GroupEffect {
     Release,
     /// Keep the kernel from answering for the addresses until the next [`Self::Claim`].
     Mute,
+    /// [`Group::is_fenced`](super::group::Group::is_fenced) has changed.
+    UpdateFence,
     /// Add the address to the interface, or renew its lifetime. Needs permission to emit.
     AddAddress(IpAddr),
     /// Remove the address from the interface, if this agent has added it.

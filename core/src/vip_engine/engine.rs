@@ -32,7 +32,6 @@ pub struct Engine {
     pub(super) tenure: TenureState,
     /// This node's eligibility and election rank, before the engine adjusts them.
     pub(super) reported_standing: Standing,
-    is_stopping: bool,
     /// When the caller should next run the engine. A much later step shows a stall.
     next_step_due_at: Mono,
     /// The release margin of the timing profile, and the one in use.
@@ -54,7 +53,6 @@ impl Engine {
             settings: NodeSettings::initial(config.timing.longest().promise),
             tenure: TenureState::default(),
             reported_standing: Standing::default(),
-            is_stopping: false,
             next_step_due_at: Mono(u64::MAX),
             release_margins: (config.timing.release_margin, config.timing.release_margin),
             next_group: GroupId(0),
@@ -205,7 +203,7 @@ impl Engine {
     }
 
     fn stop(&mut self, now: Mono, out: &mut Vec<Effect>) {
-        if !std::mem::replace(&mut self.is_stopping, true) || self.tenure.has_lease {
+        if !std::mem::replace(&mut self.settings.is_stopping, true) || self.tenure.has_lease {
             self.step_lease(now, lease::Input::Abdicate { successor: None }, out);
         }
         self.for_each_group(now, out, |group, context| {
@@ -243,7 +241,7 @@ impl Engine {
     fn apply_settings(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let Standing { eligible, witness, .. } = self.reported_standing;
         let is_voter = self.settings.voters.contains(&self.lease.id());
-        self.settings.is_eligible = eligible && !witness && is_voter && !self.is_stopping;
+        self.settings.is_eligible = eligible && !witness && is_voter && !self.settings.is_stopping;
         self.for_each_group(now, out, Group::apply_settings);
         out.push(Effect::StatusChanged);
     }

@@ -6,11 +6,13 @@
 //! | `leased.rs`, `unleased.rs` | the decisions with and without a lease |
 //! | `addresses.rs` | individual addresses that another host or program uses |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
+//! | `fence.rs` | when a standby's kernel is kept from answering |
 //! | `status.rs` | what is reported |
 
 mod addresses;
 mod adverts;
 mod claim;
+mod fence;
 mod leased;
 mod routers;
 mod status;
@@ -49,6 +51,8 @@ pub struct Group {
     leased_priority: u8,
     /// Whether the interface is down, or another fault keeps this node from serving the group.
     is_down: bool,
+    /// Whether the egress filter is to drop this standby's answers for the VIPs.
+    is_fenced: bool,
 }
 
 impl Group {
@@ -80,6 +84,7 @@ impl Group {
             leased_since: None,
             leased_priority,
             is_down,
+            is_fenced: false,
         };
         group.update_local_conflict(settings);
         group
@@ -90,7 +95,8 @@ impl Group {
         let old = std::mem::replace(self, Self::new(vip, link, context.settings, context.now));
         let virtual_router = |vip: &Vip| (vip.interface.clone(), vip.vrrp.vrid, vip.is_ipv6_only());
         let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
-        (self.claim, self.leased_since) = (old.claim, old.leased_since);
+        (self.claim, self.leased_since, self.is_fenced) =
+            (old.claim, old.leased_since, old.is_fenced);
         self.routers.other_masters = old.routers.other_masters;
         if old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip) {
             self.coexist.inherit_from(&old.coexist);
@@ -136,6 +142,7 @@ impl Group {
             self.coexist.deadline(),
             self.fallback.deadline(),
             self.address_probe_deadline(),
+            self.fence_deadline(),
         ]
         .into_iter()
         .flatten()

@@ -27,6 +27,7 @@ pub(super) struct NodeSettings {
     pub(super) promise: Duration,
     /// Whether this node may hold VIPs without a lease.
     pub(super) is_eligible: bool,
+    pub(super) is_stopping: bool,
     /// Groups that this node cannot serve even if it is eligible.
     pub(super) down_groups: BTreeSet<String>,
     pub(super) posture: Posture,
@@ -45,6 +46,7 @@ impl NodeSettings {
             voters: BTreeSet::new(),
             promise,
             is_eligible: false,
+            is_stopping: false,
             down_groups: BTreeSet::new(),
             posture: Posture::default(),
             member_addresses: BTreeSet::new(),

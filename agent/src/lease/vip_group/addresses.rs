@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::Attach;
+use lvsmesh_core::vip_engine::internal::Group;
 use lvsmesh_kernel::egress_filter::Guarded;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
@@ -37,7 +38,7 @@ impl VipGroup {
         if let Some(registration) = &self.filter_registration {
             context.egress_filter.expire_deadline(registration);
         }
-        if !self.is_fenced(context) {
+        if !self.is_filtered(context) {
             self.remove_addresses(|_, _| true, context);
         }
     }
@@ -93,7 +94,7 @@ impl VipGroup {
     }
 
     /// Whether the egress filter keeps the kernel from answering for the addresses after the deadline.
-    fn is_fenced(&self, context: &GroupContext<'_>) -> bool {
+    fn is_filtered(&self, context: &GroupContext<'_>) -> bool {
         self.is_registered_in_filter()
             && self
                 .ifindex()
@@ -101,7 +102,9 @@ impl VipGroup {
     }
 
     pub(super) fn add_address(&mut self, address: IpAddr, context: &mut GroupContext<'_>) {
-        let (Some(ifindex), is_fenced) = (self.ifindex(), self.is_fenced(context)) else { return };
+        let (Some(ifindex), is_filtered) = (self.ifindex(), self.is_filtered(context)) else {
+            return;
+        };
         // The guard must know the address before the kernel has it.
         self.added_addresses.entry((ifindex, address)).or_insert_with(|| {
             context
@@ -113,7 +116,7 @@ impl VipGroup {
             return;
         }
         let Some(prepared) = self.added_addresses.get_mut(&(ifindex, address)) else { return };
-        match context.address_manager.claim(prepared, is_fenced) {
+        match context.address_manager.claim(prepared, is_filtered) {
             Ok(()) => {
                 context.counters.address_refreshes.add();
                 self.errors.remove(&Operation::AddAddress(address));
@@ -150,21 +153,32 @@ impl VipGroup {
         });
     }
 
-    /// Registers an already claimed group in the egress filter, after the filter was attached to its interface.
+    fn is_fenced(&self, context: &GroupContext<'_>) -> bool {
+        context.engine.group(self.id).is_some_and(Group::is_fenced)
+    }
+
+    /// Makes the egress filter drop a standby's answers for the addresses, or pass them again.
+    pub(super) fn update_fence(&mut self, context: &mut GroupContext<'_>) {
+        if self.is_fenced(context) {
+            self.register_in_filter(context);
+        } else if !self.is_claimed(context) {
+            self.clean_up(context);
+        }
+    }
+
+    /// Registers an already claimed or fenced group in the egress filter, after that was attached to its interface.
     pub(in crate::lease) fn on_filter_attached(
         &mut self,
         ifindex: u32,
         context: &mut GroupContext<'_>,
     ) {
-        if self.ifindex() == Some(ifindex)
-            && self.is_claimed(context)
-            && !self.is_registered_in_filter()
-        {
+        let needs_filter = self.is_claimed(context) || self.is_fenced(context);
+        if self.ifindex() == Some(ifindex) && needs_filter && !self.is_registered_in_filter() {
             self.register_in_filter(context);
         }
     }
 
-    /// Registers the group's addresses and its virtual router.
+    /// Registers the group's addresses, and its virtual router if it is claimed. A standby may have to send adverts.
     fn register_in_filter(&mut self, context: &mut GroupContext<'_>) {
         let Some((ifindex, source)) = self.segment_key() else { return };
         let router = Guarded::Router { ifindex, vrid: self.vip.vrrp.vrid, ipv6: source.is_ipv6() };
@@ -177,8 +191,10 @@ impl VipGroup {
             .clock
             .now_unless_suspended()
             .and_then(|now| context.engine.may_emit_until(self.id, now));
-        let (previous, entries) =
-            (self.filter_registration.take(), addresses.chain([router]).collect());
+        let (previous, entries) = (
+            self.filter_registration.take(),
+            addresses.chain(self.is_claimed(context).then_some(router)).collect(),
+        );
         self.filter_registration =
             context.egress_filter.register_group(previous, until, ifindex, entries, context.guard);
     }

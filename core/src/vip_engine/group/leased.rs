@@ -77,6 +77,7 @@ impl Group {
     /// Releases a group that is being removed.
     pub(in crate::vip_engine) fn resign(&mut self, context: &mut Context<'_>) {
         self.on_lease_ended(LeaseEnd::Planned, context);
+        self.routers.last_member_advert = None;
     }
 
     /// Steps the coexistence state machine and performs its effect. Returns whether there was one.

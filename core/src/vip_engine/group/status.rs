@@ -129,7 +129,7 @@ impl Group {
         self.addresses.local_conflict
     }
 
-    /// Runs `action`, and emits [`Effect::StatusChanged`] if it has changed what is reported.
+    /// Runs `action`, updates the fence, and emits [`Effect::StatusChanged`] if it has changed what is reported.
     pub(in crate::vip_engine) fn change(
         &mut self,
         context: &mut Context<'_>,
@@ -137,6 +137,7 @@ impl Group {
     ) {
         let (before, was_occupied) = (self.summary(context.now), self.coexist.is_occupied());
         action(self, context);
+        self.update_fence(context);
         // An occupied group is probed again five times a second, but its reported state stays the same.
         let is_recheck = was_occupied && self.coexist.state() == LeasedState::Checking;
         if !is_recheck && self.summary(context.now) != before {

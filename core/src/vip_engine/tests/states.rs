@@ -97,3 +97,28 @@ fn holder_yields_to_a_backup_whose_advert_is_its_first_input_after_a_pause() {
     assert!(director.engine.has_lease());
     assert_eq!(director.state(), GroupState::Yielding);
 }
+
+#[test]
+fn standby_is_fenced_only_while_a_member_holds_and_no_local_program_has_the_vip() {
+    let ends: [fn(&mut Director); 4] = [
+        |it| it.run(2600),
+        |it| it.receive_advert(PEER_ADDRESS, advert(0)),
+        |it| it.send(Input::LocalAddresses([("eth0".to_owned(), VIP)].into())),
+        |it| it.send(Input::Stop),
+    ];
+    for (index, end) in ends.into_iter().enumerate() {
+        let mut director =
+            Director::standby(Policy::Strict, Vip { attach: Attach::Responder, ..web() });
+        director.receive_advert(PEER_ADDRESS, advert(200));
+        assert!(
+            director.group().is_fenced()
+                && director.take_effects().contains(&GroupEffect::UpdateFence)
+        );
+        end(&mut director);
+        assert!(
+            !director.group().is_fenced()
+                && director.take_effects().contains(&GroupEffect::UpdateFence),
+            "{index}"
+        );
+    }
+}
