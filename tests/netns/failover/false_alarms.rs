@@ -10,7 +10,7 @@ use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, RECORD_NOTIFY_CALLS, reference_lab};
 use lvsmesh_tests::lab::PortState;
-use lvsmesh_tests::probe::{Echo, probe_once};
+use lvsmesh_tests::probe::{ArpProber, Echo, probe_once};
 use lvsmesh_tests::{Lab, eventually, link, timing};
 
 const HOLDER: &str = LVS_1.0;
@@ -222,4 +222,55 @@ fn claim_behind_a_blocked_port_is_announced_once_the_gateway_answers() {
     eventually("the client reaches the director", TIMEOUT, || {
         probe_once(lab.node(CLIENT.0), VIP).filter(|by| by == HOLDER)
     });
+}
+
+/// With `attach: responder` the VIP is on every director's `lo`, and `sysctl --system` may reset `arp_ignore`.
+#[test]
+fn standby_does_not_answer_arp_after_arp_ignore_is_reset() {
+    const ARP_IGNORE: &str = "/proc/sys/net/ipv4/conf/all/arp_ignore";
+    let options = Options {
+        timing_profile: PROFILE.to_owned(),
+        dedicated_directors: true,
+        ..Options::default()
+    };
+    let fleet = Fleet::start_on(reference_lab(), &options);
+    fleet.apply(&Document { attach: "responder", ..Document::vip_only() });
+    let capture = fleet.lab.start_capture();
+    let _arp_prober = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
+    // Waits for 50 more replies from `holder`, and returns the other machines that replied meanwhile.
+    let other_responders = |holder: &str| -> Vec<String> {
+        let start = capture.frame_count();
+        eventually(&format!("{holder} answers"), TIMEOUT, || {
+            let frames = capture.frames_after(start).into_iter();
+            let replies = frames.filter(|seen| seen.frame.is_reply_for(VIP.into()));
+            let (own, others): (Vec<String>, Vec<String>) =
+                replies.map(|seen| seen.sender).partition(|sender| sender == holder);
+            (own.len() >= 50).then_some(others)
+        })
+    };
+
+    // First a standby that has never held the VIP, then a former holder.
+    for (holder, standby) in [(HOLDER, STANDBY), (STANDBY, HOLDER)] {
+        fleet.wait_until_converged();
+        eventually(&format!("{holder} holds"), TIMEOUT, || {
+            (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
+        });
+        let namespace = &fleet.lab.node(standby).namespace;
+        eventually("the standby has the VIP", TIMEOUT, || {
+            link::has_address(namespace, "lo", VIP).then_some(())
+        });
+        fleet.wait_for_status("the egress filter is active", TIMEOUT, |status| {
+            status.vips.iter().all(|vip| vip.holder == holder && vip.gated)
+        });
+        other_responders(holder);
+        // A paused agent cannot repair the sysctl, which leaves only the egress filter.
+        fleet.lab.pause(&[standby], || {
+            fleet.lab.run_on(standby, &format!("echo 0 >{ARP_IGNORE}"));
+            assert_eq!(other_responders(holder), Vec::<String>::new());
+        });
+        eventually("the agent repairs the sysctl", TIMEOUT, || {
+            let value = namespace.run_inside(|| std::fs::read_to_string(ARP_IGNORE)).unwrap();
+            (value.trim() == "1").then_some(())
+        });
+    }
 }
