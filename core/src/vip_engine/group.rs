@@ -98,6 +98,8 @@ impl Group {
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);
         self.routers.other_masters = old.routers.other_masters;
+        let is_held = !matches!(old.claim, Claim::Released);
+        self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), is_held);
         if old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip) {
             self.coexist.inherit_from(&old.coexist);
             if !was_claimed

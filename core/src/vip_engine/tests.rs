@@ -1,5 +1,6 @@
 //! Tests of one director's engine. The simulator tests several together.
 
+mod addresses;
 mod conflicts;
 mod pauses;
 mod states;

@@ -83,9 +83,10 @@ impl VipGroup {
                 .attached
                 .extend(group.served_addresses().filter(|address| self.has_added(*address)));
         }
-        let conflict = group
-            .conflicting_address()
-            .map(|address| format!("another host answers ARP or NDP for {address}"));
+        let conflict = group.conflicting_address().map(|(address, mac)| {
+            let mac = mac.map(|mac| format!(" ({})", DisplayMac(mac))).unwrap_or_default();
+            format!("another host answers ARP or NDP for {address}{mac}")
+        });
         let error =
             self.errors.iter().find(|(operation, _)| matches!(operation, Operation::AddAddress(_)));
         let reason = conflict.or_else(|| error.map(|(_, error)| error.clone()));

@@ -3,10 +3,13 @@
 //! Another program on this machine, such as a keepalived that lvsmesh is about to replace, neither answers the agent's
 //! probes nor reaches it with adverts. It is detected by the VIP on the interface (ADR 0007).
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
+use crate::model::Vip;
+use crate::packet::arp::Mac;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{Event, GroupEffect};
@@ -16,22 +19,54 @@ use crate::vrrp::address_conflicts::AddressConflicts;
 use crate::vrrp::foreign_master_coexistence::{Input, State};
 
 const CONFLICT_PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// An added address is probed like a new group: this often, and at this interval.
+const ADDED_ADDRESS_PROBES: (u8, Duration) = (3, Duration::from_millis(10));
 
 /// What is known about other users of the group's addresses.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     pub(super) conflicts: AddressConflicts,
     next_conflict_probe_at: Mono,
+    /// Addresses that were added while the group was claimed, and have not been found free yet.
+    added: BTreeMap<IpAddr, AddedAddress>,
     /// The most recent claim by another host that affected the whole group.
     pub(super) last_claim: Option<AddressClaim>,
     /// A VIP that another program on this machine has on the group's interface.
     pub(super) local_conflict: Option<IpAddr>,
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+struct AddedAddress {
+    unanswered_probes: u8,
+    next_probe_at: Mono,
+    /// The host that has answered for the address.
+    user: Option<Mac>,
+}
+
+impl Addresses {
+    /// Inherits the addresses that `old` had not found free. If `is_held`, those that `old_vip` lacks join them.
+    pub(super) fn inherit_added(
+        &mut self,
+        old: &Self,
+        (old_vip, vip): (&Vip, &Vip),
+        is_held: bool,
+    ) {
+        let state = |address: &IpAddr| {
+            let is_new = is_held && !old_vip.addresses.contains(address);
+            old.added
+                .get(address)
+                .copied()
+                .or(is_new.then(AddedAddress::default))
+                .map(|state| (*address, state))
+        };
+        self.added = vip.addresses.iter().filter(|_| vip.probe).filter_map(state).collect();
+    }
+}
+
 impl Group {
-    /// Whether `address`, one of the group's, is not left to another host.
+    /// Whether `address`, one of the group's, is neither left to another host nor still being probed.
     pub(super) fn may_use(&self, address: IpAddr) -> bool {
-        !self.addresses.conflicts.contains(address)
+        !self.addresses.conflicts.contains(address) && !self.addresses.added.contains_key(&address)
     }
 
     /// Returns the addresses that this node serves while it has claimed the group.
@@ -46,10 +81,20 @@ impl Group {
         self.is_claimed() && self.may_use(address)
     }
 
-    /// Returns an address that is left to another host.
+    /// Returns an address that is left to another host, with that host's MAC address if it is known.
     #[must_use]
-    pub fn conflicting_address(&self) -> Option<IpAddr> {
-        self.addresses.conflicts.suspects().find(|address| !self.may_use(*address))
+    pub fn conflicting_address(&self) -> Option<(IpAddr, Option<Mac>)> {
+        let Addresses { added, conflicts, .. } = &self.addresses;
+        let declined = added
+            .iter()
+            .find(|(_, state)| state.user.is_some())
+            .map(|(address, state)| (*address, state.user));
+        declined.or_else(|| {
+            conflicts
+                .suspects()
+                .find(|address| conflicts.contains(*address))
+                .map(|address| (address, None))
+        })
     }
 
     pub(in crate::vip_engine) fn update_local_conflict(&mut self, settings: &NodeSettings) {
@@ -66,12 +111,22 @@ impl Group {
         self.addresses.local_conflict.is_some() && !self.is_claimed()
     }
 
+    pub(super) fn count_added_addresses(&self) -> usize {
+        self.addresses.added.len()
+    }
+
     pub(super) fn receive_address_claim(&mut self, claim: AddressClaim, context: &mut Context<'_>) {
         if !self.vip.probe {
             return;
         }
         if !self.fallback.is_testing(context.now) {
             context.report(Event::AddressClaimed);
+        }
+        let is_claimed = self.is_claimed();
+        if let Some(added) = self.addresses.added.get_mut(&claim.address).filter(|_| is_claimed) {
+            let next_probe_at = context.now.after(CONFLICT_PROBE_INTERVAL);
+            *added = AddedAddress { unanswered_probes: 0, next_probe_at, user: Some(claim.mac) };
+            return;
         }
         if !self.record_address_claim(claim.address, context) {
             return;
@@ -102,15 +157,55 @@ impl Group {
         false
     }
 
-    pub(super) fn address_probe_deadline(&self) -> Option<Mono> {
-        (self.is_claimed() && self.addresses.conflicts.suspects().next().is_some())
-            .then_some(self.addresses.next_conflict_probe_at)
+    fn conflict_probe_deadline(&self) -> Option<Mono> {
+        self.addresses.conflicts.suspects().next().map(|_| self.addresses.next_conflict_probe_at)
     }
 
-    /// Probes the addresses that another host has claimed, and serves those that are free again.
+    pub(super) fn address_probe_deadline(&self) -> Option<Mono> {
+        let added = self.addresses.added.values().map(|state| state.next_probe_at);
+        added.chain(self.conflict_probe_deadline()).min().filter(|_| self.is_claimed())
+    }
+
+    /// Probes the addresses that are not served, and serves those that are free.
     pub(super) fn probe_doubtful_addresses(&mut self, context: &mut Context<'_>) {
+        if self.is_claimed() {
+            self.probe_added_addresses(context);
+            self.probe_conflicting_addresses(context);
+        }
+    }
+
+    fn probe_added_addresses(&mut self, context: &mut Context<'_>) {
+        let (now, count_before, (required_probes, first_interval)) =
+            (context.now, self.addresses.added.len(), ADDED_ADDRESS_PROBES);
+        self.addresses.added.retain(|address, state| {
+            if now < state.next_probe_at {
+                return true;
+            }
+            if context.settings.is_used_locally(&self.vip, *address) {
+                (state.unanswered_probes, state.next_probe_at) =
+                    (0, now.after(CONFLICT_PROBE_INTERVAL));
+                return true;
+            }
+            let is_free = state.unanswered_probes >= required_probes;
+            if !is_free {
+                state.unanswered_probes += 1;
+                state.next_probe_at = now.after(if state.user.is_some() {
+                    CONFLICT_PROBE_INTERVAL
+                } else {
+                    first_interval
+                });
+                context.emit(GroupEffect::Probe(*address));
+            }
+            !is_free
+        });
+        if self.addresses.added.len() < count_before {
+            self.reassert(now);
+        }
+    }
+
+    fn probe_conflicting_addresses(&mut self, context: &mut Context<'_>) {
         let now = context.now;
-        if self.address_probe_deadline().is_none_or(|deadline| now < deadline) {
+        if self.conflict_probe_deadline().is_none_or(|deadline| now < deadline) {
             return;
         }
         self.addresses.next_conflict_probe_at = now.after(CONFLICT_PROBE_INTERVAL);

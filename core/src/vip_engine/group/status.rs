@@ -42,6 +42,7 @@ struct Summary {
     is_missing_adverts: bool,
     last_address_claim: Option<AddressClaim>,
     conflicting_address: Option<IpAddr>,
+    added_address_count: usize,
     local_conflict: Option<IpAddr>,
 }
 
@@ -156,7 +157,8 @@ impl Group {
             has_unrelated_router: self.unrelated_router(now).is_some(),
             is_missing_adverts: self.is_missing_adverts(now),
             last_address_claim: self.addresses.last_claim,
-            conflicting_address: self.conflicting_address(),
+            conflicting_address: self.conflicting_address().map(|(address, _)| address),
+            added_address_count: self.count_added_addresses(),
             local_conflict: self.addresses.local_conflict,
         }
     }
