@@ -1,6 +1,7 @@
 //! Which director holds the VIPs after a fault.
 
 mod accidents;
+mod added_addresses;
 mod containment;
 mod degraded;
 mod failback;
