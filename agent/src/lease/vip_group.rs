@@ -26,6 +26,8 @@ pub(super) struct VipGroup {
     pub(super) vip: Vip,
     /// The group's interface, or a one-line reason why it cannot be used on this node.
     pub(super) interface: Result<Interface, String>,
+    /// A copy of the engine's state, which a removed group's priority-0 advert still needs.
+    may_multicast: bool,
     /// The addresses that this agent has added, and not yet removed, by interface index.
     added_addresses: BTreeMap<(u32, IpAddr), PreparedAddress>,
     /// Kept while the group is claimed or fenced, or its addresses could not be removed.
@@ -50,6 +52,7 @@ impl VipGroup {
             id,
             vip,
             interface,
+            may_multicast: false,
             added_addresses: BTreeMap::new(),
             filter_registration: None,
             errors: BTreeMap::new(),
@@ -93,10 +96,14 @@ impl VipGroup {
     }
 
     pub(super) fn perform(&mut self, effect: GroupEffect, context: &mut GroupContext<'_>) {
+        if let Some(group) = context.engine.group(self.id) {
+            self.may_multicast = group.may_multicast();
+        }
         match effect {
             GroupEffect::Claim => self.claim(context),
             GroupEffect::Release => self.release(context),
             GroupEffect::Mute => self.mute(context),
+            GroupEffect::UpdateAdvertDestinations => self.register_priority_zero_adverts(context),
             GroupEffect::UpdateFence => self.update_fence(context),
             GroupEffect::AddAddress(address) => self.add_address(address, context),
             GroupEffect::RemoveAddress(address) => {

@@ -34,6 +34,8 @@ pub enum GroupEffect {
     Mute,
     /// [`Group::is_fenced`](super::group::Group::is_fenced) has changed.
     UpdateFence,
+    /// [`Group::may_multicast`](super::group::Group::may_multicast) has changed on a claimed group.
+    UpdateAdvertDestinations,
     /// Add the address to the interface, or renew its lifetime. Needs permission to emit.
     AddAddress(IpAddr),
     /// Remove the address from the interface, if this agent has added it.

@@ -6,6 +6,7 @@
 //! | `leased.rs`, `unleased.rs` | the decisions with and without a lease |
 //! | `addresses.rs` | individual addresses that another host or program uses |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
+//! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
 //! | `fence.rs` | when a standby's kernel is kept from answering |
 //! | `status.rs` | what is reported |
 
@@ -15,6 +16,7 @@ mod claim;
 mod fence;
 mod leased;
 mod routers;
+mod shared_vrid;
 mod status;
 mod unleased;
 
@@ -24,6 +26,7 @@ use self::addresses::Addresses;
 use self::claim::Claim;
 use self::routers::Routers;
 pub use self::routers::UnrelatedRouter;
+use self::shared_vrid::VridUse;
 pub use self::status::GroupState;
 use super::context::Context;
 use super::effect::Event;
@@ -45,6 +48,7 @@ pub struct Group {
     fallback: Fallback,
     addresses: Addresses,
     routers: Routers,
+    vrid_use: VridUse,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
     /// The advert priority under a lease.
@@ -75,6 +79,7 @@ impl Group {
         }
         let mut group = Self {
             routers: Routers::new(now, *advert_interval),
+            vrid_use: VridUse::new(&vip, now),
             vip,
             link,
             claim: Claim::Released,
@@ -101,7 +106,15 @@ impl Group {
         let is_held = !matches!(old.claim, Claim::Released);
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), is_held);
         if old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip) {
-            self.coexist.inherit_from(&old.coexist);
+            // Unicast adverts have shown nothing about the VRID, and are not affected by it.
+            if self.vrid_use != VridUse::Established
+                && VridUse::new(&old.vip, context.now) != VridUse::Established
+            {
+                (self.vrid_use, self.routers.unrelated) = (old.vrid_use, old.routers.unrelated);
+            }
+            if !self.is_virtual_mac_unavailable() {
+                self.coexist.inherit_from(&old.coexist);
+            }
             if !was_claimed
                 && self.vip.addresses.iter().any(|address| !old.vip.addresses.contains(address))
             {
@@ -111,7 +124,7 @@ impl Group {
             self.addresses.conflicts = old.addresses.conflicts;
             self.routers.learned_member_sources = old.routers.learned_member_sources;
         }
-        if link.is_none() {
+        if link.is_none() || self.is_virtual_mac_unavailable() {
             self.release(context);
         } else if was_claimed && self.coexist.should_hand_back() {
             context.report(Event::HandedBack);
@@ -145,6 +158,7 @@ impl Group {
             self.fallback.deadline(),
             self.address_probe_deadline(),
             self.fence_deadline(),
+            self.vrid_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -157,6 +171,9 @@ impl Group {
         last_announced_at: &mut BTreeMap<u32, Mono>,
         context: &mut Context<'_>,
     ) {
+        if self.vrid_deadline().is_some_and(|deadline| deadline <= context.now) {
+            self.establish_vrid(context);
+        }
         self.step_coexist(foreign_master_coexistence::Input::Timer, context);
         self.step_fallback(FallbackInput::Timer, context);
         self.probe_doubtful_addresses(context);

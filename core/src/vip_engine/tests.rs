@@ -2,6 +2,7 @@
 
 mod addresses;
 mod conflicts;
+mod other_routers;
 mod pauses;
 mod states;
 

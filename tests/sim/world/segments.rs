@@ -93,7 +93,10 @@ impl World {
             self.trace_event(node, || format!("network {network}: {effect:?}"));
         }
         match effect {
-            GroupEffect::Claim | GroupEffect::UpdateFence | GroupEffect::Report(_) => {}
+            GroupEffect::Claim
+            | GroupEffect::UpdateFence
+            | GroupEffect::UpdateAdvertDestinations
+            | GroupEffect::Report(_) => {}
             GroupEffect::Mute => {
                 self.tasks_mut(node).interfaces[network].filter_open_until = Mono(0)
             }

@@ -18,12 +18,23 @@ impl VipGroup {
     fn advert_destinations(&self, context: &GroupContext<'_>) -> Vec<Option<IpAddr>> {
         let Ok(interface) = &self.interface else { return Vec::new() };
         match &self.vip.vrrp.peers {
-            Peers::Multicast => vec![None],
+            Peers::Multicast if !self.is_diverted() => vec![None],
+            // Members receive IPv6 adverts only at their link-local addresses, which are not known.
+            Peers::Multicast if self.vip.is_ipv6_only() => Vec::new(),
+            Peers::Multicast => unicast_destinations(interface, context.directors, &[])
+                .into_iter()
+                .map(Some)
+                .collect(),
             Peers::Unicast(listed) => unicast_destinations(interface, context.directors, listed)
                 .into_iter()
                 .map(Some)
                 .collect(),
         }
+    }
+
+    /// Whether multicast adverts are sent by unicast for now, because the VRID may be another router's.
+    fn is_diverted(&self) -> bool {
+        self.vip.vrrp.peers == Peers::Multicast && !self.may_multicast
     }
 
     /// Encodes an advert for one destination, because the VRRPv3 checksum covers the destination address.
@@ -91,7 +102,8 @@ impl VipGroup {
                 // The interface works, and the next announcement may be far off.
                 self.errors.retain(|operation, _| matches!(operation, Operation::AddAddress(_)));
             }
-            Err(error) if kind == AdvertKind::Holder => {
+            // A director may have no address on this network.
+            Err(error) if kind == AdvertKind::Holder && !self.is_diverted() => {
                 self.record_error(
                     Operation::Advertise,
                     format!("sending an advert: {error}"),

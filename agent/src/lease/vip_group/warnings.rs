@@ -138,6 +138,7 @@ impl VipGroup {
                     .to_owned(),
             );
         }
+        lines.extend(shared_vrid_warning(group));
         if let Some(claim) = group.last_address_claim().filter(|_| coexist.is_occupied()) {
             let claim = describe_claim(claim);
             lines.push(format!(
@@ -177,10 +178,20 @@ fn blocked_reason(group: &Group, now: Mono) -> Option<String> {
     let is_waiting =
         !group.is_claimed() && !matches!(coexist.state(), State::NoLease | State::Active);
     (is_waiting && coexist.foreign(now).is_none()).then(|| {
-        group
-            .last_address_claim()
-            .map_or_else(|| "it is checking for another master".to_owned(), describe_claim)
+        let shared_vrid = shared_vrid_warning(group).filter(|_| group.vip().vrrp.virtual_mac);
+        let reason = shared_vrid.or_else(|| group.last_address_claim().map(describe_claim));
+        reason.unwrap_or_else(|| "it is checking for another master".to_owned())
     })
+}
+
+fn shared_vrid_warning(group: &Group) -> Option<String> {
+    let (source, vrrp) = (group.vrid_owner()?.source, &group.vip().vrrp);
+    let consequence =
+        if vrrp.virtual_mac { "the VIPs are not claimed" } else { "no multicast adverts are sent" };
+    Some(format!(
+        "{source} already uses VRID {} for other addresses, so {consequence}; change `vrrp.vrid`",
+        vrrp.vrid
+    ))
 }
 
 fn describe_claim(AddressClaim { address, mac }: AddressClaim) -> String {

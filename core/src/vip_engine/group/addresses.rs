@@ -108,7 +108,8 @@ impl Group {
 
     /// Whether something that no probe can reveal rules out a new claim.
     pub(super) fn is_claim_vetoed(&self) -> bool {
-        self.addresses.local_conflict.is_some() && !self.is_claimed()
+        (self.addresses.local_conflict.is_some() || self.is_virtual_mac_unavailable())
+            && !self.is_claimed()
     }
 
     pub(super) fn count_added_addresses(&self) -> usize {

@@ -32,13 +32,19 @@ impl Group {
         if let Some(advert) =
             advert.filter(|advert| !is_from_agent && self.shares_only_vrid(advert))
         {
-            self.routers.unrelated =
-                Some(UnrelatedRouter { source, priority: advert.priority, last_advert_at: now });
+            self.record_unrelated_advert(UnrelatedRouter {
+                source,
+                priority: advert.priority,
+                last_advert_at: now,
+            });
             let (fault, description) =
                 (AdvertFault::Mismatch(Mismatch::Addresses), UnrelatedRouter::DESCRIPTION.into());
             return context.report(Event::InvalidAdvert { source, fault, description });
         }
         self.routers.last_advert_at = now;
+        if advert.is_some() && packet.destination.is_multicast() {
+            self.establish_vrid(context);
+        }
         if packet.marked
             && !is_listed_member
             && advert.is_some_and(|advert| self.is_from_unleased_holder(advert))

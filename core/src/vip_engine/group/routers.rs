@@ -60,7 +60,11 @@ impl Routers {
 impl Group {
     /// Whether a router that last advertised at `advert_at` still counts as active.
     pub(super) fn is_advert_recent(&self, now: Mono, advert_at: Mono) -> bool {
-        now.since(advert_at) <= (self.vip.vrrp.advert_interval * 3).max(Duration::from_secs(3))
+        now.since(advert_at) <= self.advert_timeout()
+    }
+
+    pub(super) fn advert_timeout(&self) -> Duration {
+        (self.vip.vrrp.advert_interval * 3).max(Duration::from_secs(3))
     }
 
     /// Records another master. Each new split brain makes a holder repeat its announcements and MASTER notification.
@@ -115,6 +119,7 @@ impl Group {
         self.link.is_some_and(|link| link.is_numbered)
             && !self.is_down
             && self.vip.vrrp.peers == Peers::Multicast
+            && self.vrid_owner().is_none()
     }
 
     /// Whether another member may hold the VIPs without a lease: its adverts arrive, or it is too early to rule that

@@ -1,0 +1,52 @@
+//! Routers outside the fleet that use the group's VRID.
+
+use super::*;
+
+fn unrelated_advert() -> Advert {
+    Advert { addresses: vec![ip(200)], ..advert(100) }
+}
+
+fn run_beside_unrelated_master(director: &mut Director) {
+    for _ in 0..5 {
+        director.run(1000);
+        director.receive_advert(FOREIGN_ADDRESS, unrelated_advert());
+    }
+}
+
+#[test]
+fn new_group_is_served_but_does_not_multicast_while_an_unrelated_master_has_its_vrid() {
+    let mut director = Director::standby(Policy::Strict, web());
+    director.elect();
+    run_beside_unrelated_master(&mut director);
+    assert_eq!(
+        (director.state(), director.group().may_multicast()),
+        (GroupState::HoldingWithLease, false)
+    );
+    assert_eq!(director.group().vrid_owner().map(|router| router.source), Some(FOREIGN_ADDRESS));
+    director.run(3100);
+    assert!(director.group().may_multicast());
+    assert!(director.take_effects().contains(&GroupEffect::UpdateAdvertDestinations));
+}
+
+#[test]
+fn new_group_with_a_virtual_mac_is_not_claimed_while_an_unrelated_master_has_its_vrid() {
+    let mut vip = Vip { attach: Attach::Responder, ..web() };
+    vip.vrrp.virtual_mac = true;
+    let mut director = Director::standby(Policy::Vrrp, vip);
+    director.elect();
+    run_beside_unrelated_master(&mut director);
+    assert!(!director.take_effects().contains(&GroupEffect::Claim));
+    director.run(3500);
+    assert_eq!(director.state(), GroupState::HoldingWithLease);
+}
+
+#[test]
+fn group_that_had_the_vrid_first_keeps_multicasting() {
+    let mut holder = Director::holder(Policy::Strict, web());
+    run_beside_unrelated_master(&mut holder);
+    assert!(holder.group().may_multicast());
+    let mut restarted_standby = Director::standby(Policy::Strict, web());
+    restarted_standby.receive_advert(FOREIGN_ADDRESS, unrelated_advert());
+    restarted_standby.receive_advert(PEER_ADDRESS, advert(200));
+    assert!(restarted_standby.group().may_multicast());
+}
