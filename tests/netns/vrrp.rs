@@ -5,4 +5,5 @@ mod groups;
 mod invalid_adverts;
 mod ipv6;
 mod keepalived;
+mod neighbours;
 mod third_party;
