@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use super::Group;
 use super::routers::UnrelatedRouter;
 use super::unleased::Sender;
-use crate::model::Peers;
+use crate::model::{Checksum, Peers, VrrpVersion};
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertFault, Event};
@@ -94,7 +94,10 @@ impl Group {
         context: &mut Context<'_>,
     ) {
         let advert = &received.advert;
-        if let Some((mismatch, description)) = Advert::from_vip(&self.vip).mismatch(advert) {
+        let mismatch = Advert::from_vip(&self.vip)
+            .mismatch(advert)
+            .or_else(|| self.encoding_mismatch(source, received));
+        if let Some((mismatch, description)) = mismatch {
             context.report(Event::InvalidAdvert {
                 source,
                 fault: AdvertFault::Mismatch(mismatch),
@@ -104,6 +107,23 @@ impl Group {
         context.report(Event::ForeignAdvert { source, priority: advert.priority });
         self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
         self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
+    }
+
+    /// Returns why the sender would drop this node's adverts, although their contents match.
+    fn encoding_mismatch(&self, source: IpAddr, received: &Received) -> Option<(Mismatch, String)> {
+        if received.hmac {
+            return Some((
+                Mismatch::Authentication,
+                "an HMAC, which lvsmesh cannot send; remove `auth_hmac` there".into(),
+            ));
+        }
+        let has_two_variants = received.advert.version == VrrpVersion::V3 && source.is_ipv4();
+        let description = match received.checksum {
+            Checksum::Pseudo => "a checksum with the pseudo-header; set `vrrp.checksum: pseudo`",
+            Checksum::Plain => "a checksum without the pseudo-header; set `vrrp.checksum: plain`",
+        };
+        (has_two_variants && received.checksum != self.vip.vrrp.checksum)
+            .then(|| (Mismatch::Version, description.into()))
     }
 
     /// Handles an advert from a member's address. Returns whether the member's agent, not another program, sent it.

@@ -50,3 +50,37 @@ fn group_that_had_the_vrid_first_keeps_multicasting() {
     restarted_standby.receive_advert(PEER_ADDRESS, advert(200));
     assert!(restarted_standby.group().may_multicast());
 }
+
+#[test]
+fn other_checksum_variant_and_hmac_are_reported() {
+    let mut vip = web();
+    (vip.vrrp.version, vip.vrrp.checksum) = (crate::model::VrrpVersion::V3, Checksum::Pseudo);
+    let cases = [
+        (Checksum::Pseudo, false, None),
+        (
+            Checksum::Plain,
+            false,
+            Some("a checksum without the pseudo-header; set `vrrp.checksum: plain`"),
+        ),
+        (
+            Checksum::Pseudo,
+            true,
+            Some("an HMAC, which lvsmesh cannot send; remove `auth_hmac` there"),
+        ),
+    ];
+    for (checksum, hmac, expected) in cases {
+        let mut director = Director::standby(Policy::Strict, vip.clone());
+        director.receive_decoded(
+            FOREIGN_ADDRESS,
+            Ok(Received { advert: Advert::from_vip(&vip), checksum, hmac }),
+        );
+        let reported = director.take_effects().into_iter().find_map(|effect| {
+            if let GroupEffect::Report(Event::InvalidAdvert { description, .. }) = effect {
+                Some(description)
+            } else {
+                None
+            }
+        });
+        assert_eq!(reported.as_deref(), expected);
+    }
+}
