@@ -118,3 +118,16 @@ fn new_group_with_a_virtual_mac_is_not_claimed_beside_an_unrelated_master_with_i
     let _applied = fleet.ctl.apply(&corrected, &[]).expect_success();
     eventually("a director serves the VIP", TIMEOUT, || probe_once(fleet.client(), VIP));
 }
+
+/// keepalived drops adverts with the other kind of checksum, and becomes a second master.
+#[test]
+fn checksum_that_differs_from_a_peers_is_reported() {
+    let fleet = start_fleet();
+    let extra_vrrp_keys = ", checksum: plain".to_owned();
+    fleet.apply(&Document { vrrp_version: 3, extra_vrrp_keys, ..Document::vip_only() });
+    fleet.wait_until_held_by(LVS_1.0);
+    let _master = start_master(&fleet, VIP);
+    fleet.wait_for_status("a warning names the key", TIMEOUT, |status| {
+        status.all_warnings().contains("vrrp.checksum")
+    });
+}
