@@ -11,6 +11,7 @@
 //!
 //! [`liveness`] checks lasting faults of machines, disks and two client networks under each `no_quorum` policy.
 //! [`restores`] covers pairs with clean stops and restored disks, and [`pairs`] covers every pair of faults.
+//! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
@@ -48,7 +49,8 @@ use lvsmesh_tests::split_brain::MARKER;
 use node::DiskBug;
 use site::{Accident, DiskFault, Site};
 use world::{
-    DisabledRule, MS, RunConfig, Summary, Violation, liveness, pairs, restores, run_simulation,
+    DisabledRule, MS, RunConfig, Summary, Violation, false_alarms, liveness, pairs, restores,
+    run_simulation,
 };
 
 const DEFAULT_SEEDS: Range<u64> = 0..5000;
@@ -409,4 +411,37 @@ fn disabling_preemption_in_a_pair_is_detected() {
     };
     let all_placements = true;
     assert!(pairs::cases(2, 2, 0, all_placements).iter().any(fails));
+}
+
+/// Runs every false alarm once for each 30 seeds, and at most five times. `LVSMESH_CASE` traces one case.
+fn assert_false_alarms_end_where_they_began(directors: usize, voters: usize, policy: Policy) {
+    let ((seeds, _), traced_case) = (selected_seeds(), std::env::var("LVSMESH_CASE").ok());
+    let cases = false_alarms::cases(directors, voters, policy);
+    let rounds = (seeds.clone().count() / 30).clamp(1, 5);
+    let failures: Vec<String> = (seeds.start..)
+        .zip(cases.iter().cycle().take(rounds * cases.len()))
+        .filter(|(seed, _)| traced_case.iter().all(|it| *it == seed.to_string()))
+        .filter_map(|(seed, case)| {
+            let config = RunConfig { trace: traced_case.is_some(), ..default_config(seed) };
+            false_alarms::run(config, case)
+                .err()
+                .map(|violation| format!("LVSMESH_CASE={seed}: {violation}"))
+        })
+        .collect();
+    assert!(failures.is_empty(), "LVSMESH_SEEDS={seeds:?}\n{}", failures.join("\n"));
+}
+
+#[test]
+fn false_alarms_in_a_pair_end_where_they_began() {
+    assert_false_alarms_end_where_they_began(2, 2, Policy::Vrrp);
+}
+
+#[test]
+fn false_alarms_with_a_witness_end_where_they_began() {
+    assert_false_alarms_end_where_they_began(2, 3, Policy::Strict);
+}
+
+#[test]
+fn false_alarms_with_three_directors_end_where_they_began() {
+    assert_false_alarms_end_where_they_began(3, 3, Policy::Vrrp);
 }

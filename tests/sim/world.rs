@@ -3,6 +3,7 @@
 mod agent_tasks;
 mod client_requests;
 mod controllers;
+pub(crate) mod false_alarms;
 pub(crate) mod liveness;
 mod moves;
 mod operations_and_faults;
@@ -205,6 +206,8 @@ pub(crate) struct World {
     /// Set only in runs with clean stops and restored disks.
     pair_state: Option<restores::PairState>,
     reads_without_lease: bool,
+    /// Whether a clock has stood still, against which a lease cannot protect (ADR 0002).
+    has_clock_stopped: bool,
     trace: bool,
     summary: Summary,
 }
@@ -279,6 +282,7 @@ impl World {
             liveness_state: None,
             pair_state: None,
             reads_without_lease: config.reads_without_lease,
+            has_clock_stopped: false,
             trace: config.trace,
             summary: Summary::default(),
         }
@@ -355,7 +359,9 @@ impl World {
     fn check_invariants(&mut self) -> Result<(), Violation> {
         let emitting: Vec<usize> =
             (0..NODE_COUNT).filter(|node| self.machines[*node].may_emit(self.now)).collect();
-        if let [first, second, ..] = emitting[..] {
+        if let [first, second, ..] = emitting[..]
+            && !self.has_clock_stopped
+        {
             let message = format!("{MARKER}: nodes {} and {} may both emit", first + 1, second + 1);
             return Err(Violation(message));
         }

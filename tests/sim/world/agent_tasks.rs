@@ -8,7 +8,7 @@ use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 
 use super::controllers::FailoverState;
-use super::segments::Interface;
+use super::segments::{Interface, Transition};
 use super::{Event, MS, Time, World};
 use crate::fleet::CHECKED_REAL_SERVER;
 use crate::site::{DiskFault, NETWORK_COUNT, Site};
@@ -43,6 +43,10 @@ pub(super) struct LivenessState {
     pub(super) away: UnavailableMembers,
     disabled_rule: Option<DisabledRule>,
     pub(super) agents: Vec<Option<AgentTasks>>,
+    /// For each network, the director in the ARP cache of a client that only announcements update.
+    pub(super) cached_holders: [Option<usize>; NETWORK_COUNT],
+    /// Each claim and release so far, which would run a notify script, with its node.
+    pub(super) transitions: Vec<(usize, Transition)>,
 }
 
 /// Controller and kernel state of one running agent.
@@ -67,6 +71,8 @@ impl LivenessState {
             away: UnavailableMembers::default(),
             disabled_rule,
             agents,
+            cached_holders: Default::default(),
+            transitions: Vec::new(),
         }
     }
 
@@ -122,7 +128,7 @@ impl World {
 
     pub(super) fn step_agent_tasks(&mut self) {
         for node in 0..self.liveness_state().site.voters {
-            if self.machines[node].agent.is_none() {
+            if self.machines[node].agent.is_none() || self.machines[node].paused {
                 continue;
             }
             self.retry_write(node);

@@ -22,6 +22,12 @@ pub(super) struct Interface {
     filter_open_until: Mono,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Transition {
+    Claimed,
+    Released,
+}
+
 /// Returns the VIP group of a client network.
 fn vip_group(network: usize) -> Vip {
     let address = Ipv4Addr::new(10, 1, u8::try_from(network).unwrap(), 100);
@@ -75,6 +81,19 @@ impl World {
         interface.has_vip && self.local_time(node) < interface.filter_open_until
     }
 
+    /// Whether a client with an ARP cache is served on every network. The egress filter does not affect it.
+    pub(super) fn are_cached_clients_served(&self) -> bool {
+        let state = self.liveness_state();
+        state.cached_holders.iter().enumerate().all(|(network, cached)| {
+            cached.is_some_and(|node| {
+                state.site.reaches_clients(node, network)
+                    && state.agents[node]
+                        .as_ref()
+                        .is_some_and(|tasks| tasks.interfaces[network].has_vip)
+            })
+        })
+    }
+
     /// Moves the egress filter's deadlines to the end of the permission to emit.
     pub(super) fn extend_filter_deadlines(&mut self, node: usize) {
         for network in 0..NETWORK_COUNT {
@@ -98,15 +117,26 @@ impl World {
             | GroupEffect::UpdateAdvertDestinations
             | GroupEffect::Report(_) => {}
             GroupEffect::Mute => {
-                self.tasks_mut(node).interfaces[network].filter_open_until = Mono(0)
+                self.tasks_mut(node).interfaces[network].filter_open_until = Mono(0);
             }
             GroupEffect::AddAddress(_) => {
-                self.tasks_mut(node).interfaces[network].has_vip |= may_emit;
+                if may_emit
+                    && !std::mem::replace(
+                        &mut self.tasks_mut(node).interfaces[network].has_vip,
+                        true,
+                    )
+                {
+                    self.liveness_state_mut().transitions.push((node, Transition::Claimed));
+                }
             }
             GroupEffect::Release | GroupEffect::RemoveAddress(_) => {
                 self.tasks_mut(node).interfaces[network] = Interface::default();
+                self.liveness_state_mut().transitions.push((node, Transition::Released));
             }
             GroupEffect::Announce(address) => {
+                if may_emit && self.liveness_state().site.can_send(node, network) {
+                    self.liveness_state_mut().cached_holders[network] = Some(node);
+                }
                 for other in
                     self.directors_receiving_from(node, network).into_iter().filter(|_| may_emit)
                 {
