@@ -3,6 +3,7 @@
 mod documents;
 mod drift;
 mod file_encodings;
+mod member_addresses;
 mod plans;
 mod restart;
 mod safe_changes;

@@ -127,6 +127,7 @@ pub(super) fn restore_hidden_keys_and_validate(
 ) -> Result<Vec<String>, CallError> {
     let kept = keep_hidden(document, state.document(), context.level);
     let mut faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
+    faults.extend(document.added_member_addresses(state.document(), state.members()));
     faults.extend(document::routing_loops(document, state.members()));
     faults.extend(document::abandoned_groups(document, state.document(), state.members()));
     if !faults.is_empty() {

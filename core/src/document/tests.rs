@@ -47,6 +47,7 @@ impl From<f64> for Literal {
 
 mod check;
 mod ipv6;
+mod member_addresses;
 mod notifications;
 mod pool;
 mod publishing;

@@ -1,6 +1,6 @@
 //! An item of `vips`: a VIP group, either held by one director or announced by all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, boolean, format_list,
-    is_link_local, list, string, validate_interface_name, validate_unique_names, write_addresses,
-    write_list, write_object,
+    At, Difference, Fault, Faults, Findings, Keywords, Map, Object, Value, address, boolean,
+    format_list, is_link_local, list, string, validate_interface_name, validate_unique_names,
+    write_addresses, write_list, write_object,
 };
 use super::{routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
-use crate::model::{Attach, Document, Garp, NoQuorum, Routed, Vip, Vrrp};
+use crate::model::{Attach, Document, Garp, Member, NoQuorum, Routed, Vip, Vrrp};
 
 #[rustfmt::skip]
 pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
@@ -255,10 +255,7 @@ fn validate_addresses(
     findings.validate_count(&format!("{path}.addresses"), "addresses", advertised_count, limit);
     findings.validate_count(&format!("{path}.excluded"), "addresses", vip.excluded, &EXCLUDED);
     for (index, &address) in vip.addresses.iter().enumerate() {
-        let path = match index.checked_sub(advertised_count) {
-            None => format!("{path}.addresses[{index}]"),
-            Some(index) => format!("{path}.excluded[{index}]"),
-        };
+        let path = address_path(path, vip, index);
         findings.validate_unicast(&path, address);
         if address.is_ipv4() && address.is_loopback() {
             findings.report_loopback(&path, address);
@@ -278,6 +275,50 @@ fn validate_addresses(
         } else {
             owners.insert(address, path);
         }
+    }
+}
+
+/// Returns the path of `vip.addresses[index]`, which the document lists under `addresses` or `excluded`.
+fn address_path(group_path: &str, vip: &Vip, index: usize) -> String {
+    match index.checked_sub(vip.advertised().len()) {
+        None => format!("{group_path}.addresses[{index}]"),
+        Some(index) => format!("{group_path}.excluded[{index}]"),
+    }
+}
+
+impl Document {
+    /// Returns a fault for each VIP that is a member's own address. The VIPs of `current` are exempt, so that a stored
+    /// document with such an address can still be changed.
+    ///
+    /// Call this before proposing a change. Applying a log entry must not depend on it, because older agents lack it.
+    #[must_use]
+    pub fn added_member_addresses<'a>(
+        &self,
+        current: &Self,
+        members: impl Iterator<Item = &'a Member>,
+    ) -> Vec<Fault> {
+        let mut owners: BTreeMap<IpAddr, &str> = BTreeMap::new();
+        for member in members {
+            let advertised = [member.grpc.ip(), member.lease.ip()];
+            for address in member.addresses.iter().copied().chain(advertised) {
+                owners.insert(address, &member.name);
+            }
+        }
+        let existing: BTreeSet<&IpAddr> =
+            current.vips.iter().flat_map(|vip| &vip.addresses).collect();
+        let mut faults = Faults::default();
+        for (group_index, vip) in self.vips.iter().enumerate() {
+            for (index, address) in vip.addresses.iter().enumerate() {
+                if let Some(owner) = owners.get(address).filter(|_| !existing.contains(address)) {
+                    faults.hint(
+                        &address_path(&format!("vips[{group_index}]"), vip, index),
+                        format!("{address} is an address of node `{owner}`"),
+                        "use an address that no machine has",
+                    );
+                }
+            }
+        }
+        faults.0
     }
 }
 
