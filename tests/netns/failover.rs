@@ -11,6 +11,7 @@ pub(crate) mod holder;
 mod many_groups;
 pub(crate) mod partial_faults;
 mod reach;
+mod stop_evidence;
 mod survival;
 mod timing;
 mod track;

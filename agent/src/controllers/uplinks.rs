@@ -55,6 +55,10 @@ pub(crate) async fn probe_uplinks(
                 &document.held().filter(|_| has_other_directors).cloned().collect::<Vec<_>>(),
             );
             uplinks.resolve_targets(&groups);
+            let without_probe = groups.iter().filter(|vip| !uplinks.has_probe(&vip.name));
+            senders
+                .groups_without_probe
+                .send_replace(without_probe.map(|vip| vip.name.clone()).collect());
         }
         let mut connected = uplinks.run_probe_round();
         // A default route that no director has any more was removed on purpose.
@@ -130,6 +134,10 @@ impl Uplinks {
                 }
             }
         }
+    }
+
+    fn has_probe(&self, group: &str) -> bool {
+        self.targets_by_group.get(group).is_some_and(|target| self.probes.contains_key(target))
     }
 
     /// Reads the replies and sends the next probes. Returns the connectivity of each VIP group that has a result.

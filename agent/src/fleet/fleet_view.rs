@@ -39,6 +39,9 @@ pub(crate) fn node_view(response: &SelfResponse) -> NodeView {
         unheard: node_ids(&links.unheard),
         unadvertised: response.unadvertised.iter().cloned().collect(),
         obstacle: module.or_else(|| response.lagging.then(|| LOG_LAG_WARNING.to_owned())),
+        awaiting_first_probe: response.awaiting_first_probe.iter().cloned().collect(),
+        awaiting_first_advert: response.awaiting_first_advert.iter().cloned().collect(),
+        is_waiting_to_vote: response.is_waiting_to_vote,
     }
 }
 
@@ -58,6 +61,9 @@ pub(crate) fn from_responses(
         let mut node = node_view(response);
         node.unreachable.retain(has_tested_links);
         node.unheard.retain(has_tested_links);
+        // The holder sends adverts only for the groups that it has claimed.
+        node.awaiting_first_advert
+            .retain(|group| holder.is_some_and(|it| it.claimed_groups.contains(group)));
         if let Some(service) =
             response.refused.iter().find(|key| holder.is_some_and(|it| !it.refused.contains(key)))
         {

@@ -81,6 +81,8 @@ pub struct Observer {
     report: watch::Receiver<NodeReport>,
     /// By VIP group: whether the gateway or an arbiter responds on the group's interface.
     pub(crate) uplink_reachability: watch::Receiver<BTreeMap<String, bool>>,
+    /// The VIP groups that are known to have no gateway or arbiter that can be probed.
+    pub(crate) groups_without_probe: watch::Receiver<BTreeSet<String>>,
     /// Whether an interface with an unresponsive gateway receives no frames at all.
     pub(crate) receives_nothing: watch::Receiver<bool>,
     /// The VIP groups whose interfaces have received frames since the given time.
@@ -114,6 +116,7 @@ pub(crate) struct ObserverSenders {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UplinkSenders {
     pub(crate) uplink_reachability: watch::Sender<BTreeMap<String, bool>>,
+    pub(crate) groups_without_probe: watch::Sender<BTreeSet<String>>,
     pub(crate) receives_nothing: watch::Sender<bool>,
     pub(crate) receiving_groups: watch::Sender<(BTreeSet<String>, Mono)>,
 }
@@ -130,6 +133,7 @@ impl Observer {
             lease_status,
             report,
             uplink_reachability: senders.uplinks.uplink_reachability.subscribe(),
+            groups_without_probe: senders.uplinks.groups_without_probe.subscribe(),
             receives_nothing: senders.uplinks.receives_nothing.subscribe(),
             receiving_groups: senders.uplinks.receiving_groups.subscribe(),
             failover_state: senders.failover_state.subscribe(),

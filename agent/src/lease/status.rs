@@ -96,6 +96,11 @@ pub struct LeaseStatus {
     pub blocked: BTreeMap<String, String>,
     /// Groups with a VIP that another program on this machine has configured.
     pub local_conflicts: BTreeSet<String>,
+    /// Groups whose multicast adverts are expected on the interface, where none has been received or sent since the
+    /// group was opened.
+    pub awaiting_first_advert: BTreeSet<String>,
+    /// Whether the wait after a restart, during which this node does not vote, has not ended.
+    pub is_waiting_to_vote: bool,
 }
 
 impl LeaseStatus {

@@ -31,7 +31,7 @@ use crate::fleet::served_state;
 use crate::fleet::served_state::ServedState;
 use crate::health::track::results::Tracked;
 use crate::lease::LeaseHandle;
-use crate::lease::{Tenure, Unleased};
+use crate::lease::{LeaseStatus, Tenure, Unleased};
 use crate::node::identity::Identity;
 use crate::node::listening_sockets::Listeners;
 use crate::pki::key_store::KeyStore;
@@ -97,6 +97,10 @@ impl LocalStatus for LocalNode {
         let fitness = self.fitness();
         let unserved_warnings = unserved_group_warnings(&fitness, &report);
         let member = applied.member(self.identity.id);
+        let awaiting_first_probe =
+            member.filter(|own| own.is_director()).map_or_else(Vec::new, |_| {
+                self.groups_awaiting_probe(&applied, &fitness, &lease_status)
+            });
         let missing_listeners =
             self.listening_sockets.missing_listeners(&applied, self.identity.id);
         let missing_listeners: Vec<String> =
@@ -217,6 +221,9 @@ impl LocalStatus for LocalNode {
                 .map(|command| encode_entry_at(0, command, "", 0, 0))
                 .collect(),
             unadvertised: lease_status.unadvertised.into_iter().collect(),
+            awaiting_first_probe,
+            awaiting_first_advert: lease_status.awaiting_first_advert.into_iter().collect(),
+            is_waiting_to_vote: lease_status.is_waiting_to_vote,
             fitness: Some(fitness.into()),
             lagging,
             reporting,
@@ -258,6 +265,23 @@ impl LocalStatus for LocalNode {
 }
 
 impl LocalNode {
+    /// Returns the VIP groups that the lease thread has not opened yet, or whose uplink probe has no result yet.
+    fn groups_awaiting_probe(
+        &self,
+        state: &State,
+        fitness: &Fitness,
+        lease_status: &LeaseStatus,
+    ) -> Vec<String> {
+        let without_probe = self.observer.groups_without_probe.borrow().clone();
+        let is_waiting = |group: &&String| {
+            let is_open = lease_status.claims.contains_key(*group);
+            let is_decided =
+                fitness.connected.contains_key(*group) || without_probe.contains(*group);
+            !is_open || !is_decided
+        };
+        state.document().held().map(|vip| &vip.name).filter(is_waiting).cloned().collect()
+    }
+
     /// Returns how this node's health check results differ from the replicated ones. A leader's results can differ only
     /// for routed VIP groups, where another director's result can override them.
     fn own_health_view(&self) -> Option<HealthView> {

@@ -369,3 +369,18 @@ fn no_checks_are_pending_when_state_lags_only_by_a_membership_entry() {
     assert_eq!(pending(newest), 0);
     assert_ne!(pending(newest - 1), 0, "this node may lack the holder's results");
 }
+
+#[test]
+fn holder_can_stop_unless_the_standby_awaits_an_advert_that_the_holder_sends() {
+    let fleet = TestFleet::new();
+    let group = reference_document().vips[0].name.clone();
+    let stop_outage = |responses: &NodeResponses| {
+        build_status(&fleet, responses).nodes[0].stop_outage.clone().unwrap()
+    };
+    let mut responses = healthy_responses(&fleet);
+    assert_eq!(stop_outage(&responses), "", "an older agent reports nothing that it awaits");
+    edit_response(&mut responses, LVS_2, |it| it.awaiting_first_advert = vec![group.clone()]);
+    assert_eq!(stop_outage(&responses), "", "the holder has not claimed the group");
+    edit_response(&mut responses, LVS_1, |it| it.claimed_groups = vec![group.clone()]);
+    assert!(stop_outage(&responses).contains("has not shown yet"));
+}

@@ -32,6 +32,10 @@ pub enum Outage {
     SecondHolder,
     /// The holder is about to get a lease, which it needs to hand over without a gap.
     Electing,
+    /// The successor has not shown yet that it reaches the network of this VIP group.
+    Untested(String),
+    /// The successor has restarted, and cannot be elected yet.
+    WaitingToVote,
 }
 
 impl fmt::Display for Outage {
@@ -47,6 +51,13 @@ impl fmt::Display for Outage {
             Self::SecondHolder => {
                 f.write_str("it may be serving VIPs that the other directors cannot serve")
             }
+            Self::Untested(group) => write!(
+                f,
+                "the standby has not shown yet that it reaches the network of VIP group {group}"
+            ),
+            Self::WaitingToVote => f.write_str(
+                "the standby has just started and cannot vote yet; retry in a few seconds",
+            ),
         }
     }
 }
@@ -98,10 +109,26 @@ impl FleetView {
         let successors = view_after.takeover_candidates().filter(|(other, _)| {
             *other != holder_id && (!needs_direct_handover || is_ready(*other))
         });
-        successors
-            .map(|(_, node)| self.outage_with_successor(node, holder, loss))
-            .min()
-            .unwrap_or(Some(Outage::NoMajority))
+        let successors: Vec<&NodeView> = successors.map(|(_, node)| node).collect();
+        let Some(best) = successors.first() else { return Some(Outage::NoMajority) };
+        let outages = successors.iter().map(|node| self.outage_with_successor(node, holder, loss));
+        // A handover goes to the best-ranked director, so another director's evidence does not help.
+        let missing_evidence = self.missing_evidence(best, holder).filter(|_| loss == Loss::Stop);
+        outages.min().flatten().or(missing_evidence)
+    }
+
+    /// Returns what `successor` has yet to show before `holder` can stop. A test without a result is not evidence, but
+    /// a network that cannot be tested needs none.
+    fn missing_evidence(&self, successor: &NodeView, holder: &NodeView) -> Option<Outage> {
+        let is_untested = |group: &&String| {
+            let awaits_result = successor.awaiting_first_probe.contains(*group)
+                || (successor.awaiting_first_advert.contains(*group) && !holder.yielding);
+            awaits_result
+                && successor.fitness.connected.get(*group) != Some(&true)
+                && !holder.fitness.unclaimable.contains_key(*group)
+        };
+        let untested = self.groups.iter().find(is_untested).cloned().map(Outage::Untested);
+        untested.or(successor.is_waiting_to_vote.then_some(Outage::WaitingToVote))
     }
 
     fn may_be_second_holder(&self, id: NodeId, holder: &NodeView) -> bool {

@@ -17,6 +17,9 @@ const HEALTHY: Fault = |_| {};
 const TRACK_FAILING: Fault = |node| node.fitness.programs = Programs::Fail("proxy".into());
 const DISK_FULL: Fault = |node| node.fitness.log = Some("full".into());
 const GATEWAY_SILENT: Fault = |node| node.fitness.connected = [("web".into(), false)].into();
+const AWAITING_PROBE: Fault = |node| node.awaiting_first_probe = ["web".into()].into();
+const AWAITING_ADVERT: Fault = |node| node.awaiting_first_advert = ["web".into()].into();
+const WAITING_TO_VOTE: Fault = |node| node.is_waiting_to_vote = true;
 
 const fn at_ms(ms: u64) -> Mono {
     Mono(ms * 1_000_000)
@@ -144,6 +147,53 @@ fn stopping_the_holder_is_an_outage_while_its_standby_is_not_ready() {
         pair_view(|node| node.hold = Hold::Unleased, HEALTHY).outage(HOLDER, Loss::Stop),
         Some(Outage::Electing)
     );
+}
+
+#[test]
+fn a_successor_without_evidence_blocks_a_stop_but_predicts_no_outage_after_a_crash() {
+    let cases = [
+        (AWAITING_PROBE, Outage::Untested("web".into())),
+        (AWAITING_ADVERT, Outage::Untested("web".into())),
+        (WAITING_TO_VOTE, Outage::WaitingToVote),
+    ];
+    for (fault, expected) in cases {
+        let view = pair_view(HEALTHY, fault);
+        assert_eq!(view.outage(HOLDER, Loss::Stop), Some(expected));
+        assert_eq!(view.outage(HOLDER, Loss::Crash), None);
+        assert_eq!(view.outage(STANDBY, Loss::Stop), None);
+    }
+}
+
+#[test]
+fn a_stop_needs_no_advert_if_the_gateway_replies_or_the_holder_sends_none() {
+    let gateway_replies: Fault = |node| {
+        AWAITING_ADVERT(node);
+        node.fitness.connected = [("web".into(), true)].into();
+    };
+    let unclaimable: Fault =
+        |node| node.fitness.unclaimable = [("web".into(), "no carrier".into())].into();
+    let views = [
+        pair_view(HEALTHY, gateway_replies),
+        pair_view(|node| node.yielding = true, AWAITING_ADVERT),
+        pair_view(unclaimable, AWAITING_ADVERT),
+    ];
+    for view in views {
+        assert_eq!(view.outage(HOLDER, Loss::Stop), None, "{view:?}");
+    }
+}
+
+#[test]
+fn a_stop_needs_evidence_from_the_director_that_would_get_the_vips() {
+    let third = NodeId(3);
+    let mut view = pair_view(HEALTHY, AWAITING_ADVERT);
+    view.nodes.insert(third, NodeView::default());
+    view.voters.insert(third);
+    view.directors = vec![HOLDER, STANDBY, third];
+    assert_eq!(view.best_other(HOLDER), Some(STANDBY));
+    assert_eq!(view.outage(HOLDER, Loss::Stop), Some(Outage::Untested("web".into())));
+    view.directors = vec![HOLDER, third, STANDBY];
+    assert_eq!(view.best_other(HOLDER), Some(third));
+    assert_eq!(view.outage(HOLDER, Loss::Stop), None);
 }
 
 #[test]

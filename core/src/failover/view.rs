@@ -42,6 +42,12 @@ pub struct NodeView {
     pub unadvertised: BTreeSet<String>,
     /// The reason why the node would not serve the current document, such as a lagging log.
     pub obstacle: Option<String>,
+    /// VIP groups that the node has not opened yet, or whose gateway or arbiter probe has no result yet.
+    pub awaiting_first_probe: BTreeSet<String>,
+    /// VIP groups whose adverts the node expects, but has not received yet.
+    pub awaiting_first_advert: BTreeSet<String>,
+    /// Whether the node has restarted, and neither votes nor campaigns yet.
+    pub is_waiting_to_vote: bool,
 }
 
 /// The live state of the fleet, built from the nodes' reports.

@@ -18,6 +18,10 @@ fn wait_for_warnings(cluster: &Cluster, lines: &[&str]) {
 fn assert_can_stop_is_accurate(cluster: &mut Cluster, node: &str, survivor: Option<&str>) {
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     clients.wait_until_served_by(LVS_1.0);
+    if survivor.is_some() {
+        // A standby that has just started has no evidence yet.
+        cluster.wait_for_output(LVS_1.0, &format!("node can-stop {node}"), 0, "can be stopped");
+    }
     let prediction = cluster.ctl(LVS_1.0).run(&["node", "can-stop", node]);
     assert_eq!(prediction.code, if survivor.is_some() { 0 } else { 3 }, "{prediction:?}");
     cluster.stop(node);

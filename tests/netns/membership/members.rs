@@ -21,6 +21,12 @@ fn wait_for_common_revision(fleet: &Fleet, min_revision: u64) -> u64 {
     status.revision
 }
 
+fn wait_until_stoppable(fleet: &Fleet, name: &str) {
+    eventually("the standby can take over", Duration::from_secs(20), || {
+        (fleet.ctl.run(&["node", "can-stop", name]).code == 0).then_some(())
+    });
+}
+
 #[test]
 fn fleet_recovers_when_any_node_is_killed_and_restarted() {
     let mut fleet = Fleet::start();
@@ -286,6 +292,7 @@ fn removed_leader_can_be_powered_off_immediately() {
     let mut fleet = Fleet::start_on(reference_lab(), &options);
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
+    wait_until_stoppable(&fleet, LVS_1.0);
     let _removed = fleet.ctl.run(&["node", "remove", LVS_1.0, "--yes"]).expect_success();
     fleet.kill(LVS_1.0);
     fleet.ctl.endpoints = vec![format!("{}:7400", LVS_2.1)];
@@ -325,6 +332,7 @@ fn a_node_is_removed_and_its_agent_cleans_up() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
+    wait_until_stoppable(&fleet, LVS_1.0);
     let _removed = fleet.ctl.run(&["node", "remove", LVS_1.0, "--yes"]).expect_success();
     fleet.wait_until_held_by(LVS_2.0);
     // Bypass the removed node's agent, which is the first endpoint and still lists the node as removed.

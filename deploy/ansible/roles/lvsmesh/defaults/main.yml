@@ -13,7 +13,8 @@ lvsmesh_address: "{{ ansible_host }}"
 lvsmesh_directors: "{{ groups['lvsmesh_directors'] }}"
 lvsmesh_realservers: "{{ groups['lvsmesh_realservers'] | default([]) }}"
 
-# Retries of `lvsctl node can-stop`, 2 s apart, before a rolling restart fails.
+# Retries of `lvsctl node can-stop`, 2 s apart, before a rolling restart fails. Without a gateway, a restarted standby
+# must first receive an advert, so they must outlast the longest advert interval.
 lvsmesh_can_stop_retries: 60
 # Restart a holder although mandatory tracking excludes every other director, as with a database primary. The VIPs are
 # down for a few seconds. The fleet must have a quorum, and every node must be reachable.
