@@ -7,12 +7,14 @@
 mod director_settings;
 mod document_index;
 mod eligibility;
+mod exclusion;
 mod explain;
 mod forwarding_setup;
 mod full_plan;
 mod holder_preference;
 mod incremental;
 mod interfaces;
+pub mod internal;
 mod ipvs_table;
 mod listen_addresses;
 mod lookup_cache;

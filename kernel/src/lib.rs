@@ -28,6 +28,7 @@ pub mod gateway;
 mod genl;
 pub mod icmp_echo;
 pub mod interface;
+pub mod internal;
 pub mod ipvs;
 pub mod macvlan;
 pub mod modules;

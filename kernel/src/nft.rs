@@ -1,8 +1,10 @@
-//! Sets firewall marks with the `nft` program (Debian: `nftables`). lvsmesh owns one table, which it reads as JSON
+//! Sets firewall marks with the `nft` program (Debian: `nftables`). They are in one table, which lvsmesh reads as JSON
 //! (libnftables-json(5)) and replaces in one transaction (nft(8), "Atomic rule replacement").
 //!
 //! `nft` is used instead of netlink because the kernel stores rules as bytecode, which `nft` compiles and decompiles,
 //! and because marks change rarely. It runs in the network namespace of the thread that starts it.
+
+pub(crate) mod exclusion;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -28,7 +30,8 @@ const PRIORITY: i64 = -150;
 pub(crate) async fn read_mark_table() -> Result<ObservedMarks, KernelError> {
     const OPERATION: &str = "read nftables table";
 
-    let maybe_output = run_nft(OPERATION, &["--json", "list", "table", "inet", TABLE], "").await?;
+    let maybe_output =
+        run_nft(OPERATION, TABLE, &["--json", "list", "table", "inet", TABLE], "").await?;
     let Some(output) = maybe_output else {
         return Ok(ObservedMarks::Unable(not_installed_message()));
     };
@@ -49,17 +52,21 @@ pub(crate) async fn read_mark_table() -> Result<ObservedMarks, KernelError> {
 
 /// Replaces lvsmesh's nftables table with the rules for `marks`.
 pub(crate) async fn replace_mark_table(marks: &Marks) -> Result<(), KernelError> {
-    apply_script("set nftables table", &render_script(marks)).await
+    apply_script("set nftables table", TABLE, &render_script(marks)).await
 }
 
 pub(crate) async fn delete_mark_table() -> Result<(), KernelError> {
-    apply_script("remove nftables table", &format!("delete table inet {TABLE}\n")).await
+    apply_script("remove nftables table", TABLE, &format!("delete table inet {TABLE}\n")).await
 }
 
-async fn apply_script(operation: &'static str, script: &str) -> Result<(), KernelError> {
-    let object = format!("inet {TABLE}");
+async fn apply_script(
+    operation: &'static str,
+    table: &str,
+    script: &str,
+) -> Result<(), KernelError> {
+    let object = format!("inet {table}");
     let program_error = |said| KernelError::Program { operation, object, program: PROGRAM, said };
-    match run_nft(operation, &["--file", "-"], script).await? {
+    match run_nft(operation, table, &["--file", "-"], script).await? {
         Some(output) if output.status.success() => Ok(()),
         Some(output) => Err(program_error(first_error_line(&output))),
         None => Err(program_error(not_installed_message())),
@@ -69,10 +76,11 @@ async fn apply_script(operation: &'static str, script: &str) -> Result<(), Kerne
 /// Runs `nft`. Returns `None` if it is not installed.
 async fn run_nft(
     operation: &'static str,
+    table: &str,
     arguments: &[&str],
     input: &str,
 ) -> Result<Option<Output>, KernelError> {
-    let object = || format!("inet {TABLE}");
+    let object = || format!("inet {table}");
     let io_error = |error: &std::io::Error| KernelError::from_io(operation, object(), error);
     let spawned = Command::new(PROGRAM)
         .args(arguments)

@@ -11,6 +11,7 @@ mod ipvs_differential;
 mod ipvs_discovery;
 mod ipvs_doctor;
 mod ipvs_drain;
+mod ipvs_exclusion;
 mod ipvs_explain;
 mod ipvs_failover;
 mod ipvs_import;

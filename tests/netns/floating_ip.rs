@@ -1,5 +1,6 @@
 //! A VIP without services, with tracking and notify scripts.
 
+mod exclusion;
 mod guide;
 mod provider;
 mod scripts;

@@ -206,6 +206,20 @@ impl Fleet {
         let _printed = self.ctl.apply(&document.to_yaml(), &["-m", "the lab's"]).expect_success();
     }
 
+    /// Makes a director's mandatory tracked item pass or fail. The first call adds the item with a reload.
+    pub fn set_mandatory_item(&self, name: &str, passes: bool) {
+        let file = self.lab.directory(name).join("mandatory");
+        let (draft, is_new) = (file.with_extension("new"), !file.exists());
+        std::fs::write(&draft, if passes { "0" } else { "1" })
+            .expect("the lab's directory is writable");
+        std::fs::rename(draft, &file).expect("it was just written");
+        if is_new {
+            let agent = self.agent(name);
+            agent.append_config(&format!("[track.file.app]\npath = {file:?}\nmandatory = true\n"));
+            agent.run_subcommand_ok(&["reload"]);
+        }
+    }
+
     /// Returns the nodes that have the VIP on `eth0`.
     #[must_use]
     pub fn nodes_with_vip(&self) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! A virtual network of machines (network namespaces) on one switch.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
@@ -316,6 +316,16 @@ impl Lab {
             let last = address.octets()[3];
             self.run_on(name, &format!("ip address add {a}.{b}.{c}.{last}/24 dev {interface}; ip link set {interface} up"));
         }
+    }
+
+    /// Makes `client` send packets for `address` to the machine `target`, whatever ARP and NDP say.
+    pub fn pin_neighbour(&self, client: &str, address: impl Into<IpAddr>, target: &str) {
+        let address: IpAddr = address.into();
+        let mac = self.node(target).mac.map(|byte| format!("{byte:02x}")).join(":");
+        self.run_on(
+            client,
+            &format!("ip neigh replace {address} lladdr {mac} dev eth0 nud permanent"),
+        );
     }
 
     /// Runs a shell script on a machine, and expects success.

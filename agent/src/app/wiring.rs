@@ -36,6 +36,7 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::notify::{delivery, hooks};
 use crate::pki::handle::Pki;
 use crate::pki::{lease_key_sync, renewal, rotation};
+use crate::reconcile::exclusion_table::ExclusionTable;
 use crate::reconcile::{self, NodeReport, Reconciler, RoutedRound};
 use crate::status::diagnostics::Diagnostics;
 use crate::status::ipvs_table::KernelReader;
@@ -227,12 +228,19 @@ impl<'a> Wiring<'a> {
         let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
         if self.is_director() {
             let published = std::mem::take(&mut report);
-            let mandatory = mandatory_tracking::run(
-                report.subscribe(),
-                self.local_node.tracked_results.subscribe(),
-                published,
+            let mandatory = mandatory_tracking::MandatoryTracking {
+                own_id: fleet.identity.id,
+                tracked: self.local_node.tracked_results.subscribe(),
+                served: served.clone(),
+                failover_state: self.observer_senders.failover_state.subscribe(),
+                table: ExclusionTable::in_data_dir(&self.local_node.startup_config.data_dir),
+                reconciled: report.subscribe(),
+                report: published,
+            };
+            spawn.spawn_task(
+                "mandatory tracking",
+                mandatory_tracking::run(mandatory, self.shutdown_token()),
             );
-            spawn.spawn_task("mandatory tracking", self.until_shutdown(mandatory));
             let (sender, routing_state) = watch::channel(applied.borrow().clone());
             let rollback = routing_rollback::run(
                 self.fleet(),

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::Readiness;
+use lvsmesh_core::kernel_planner::internal::BlockedVips;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::{Linux, dummy_devices};
 use lvsmesh_proto::internal::v1::ReportRequest;
@@ -21,6 +22,7 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::pki::key_store::KeyStore;
 use crate::raft::storage::{RedbStore, StoreError};
 use crate::reconcile;
+use crate::reconcile::exclusion_table::ExclusionTable;
 use crate::transport::authenticator::Authenticator;
 use crate::transport::channels::{Channels, one_line, reason};
 use crate::transport::dial::Connector;
@@ -92,6 +94,8 @@ async fn take_out_of_service(
     )
     .await?;
     leftovers.extend(lvsmesh_kernel::routing::withdraw().await);
+    let mut exclusion_table = ExclusionTable::in_data_dir(&config.data_dir);
+    leftovers.extend(exclusion_table.block_vips(&BlockedVips::new()).await);
     if !leftovers.is_empty() {
         return Err(BootstrapError::Left(leftovers));
     }

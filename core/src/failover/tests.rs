@@ -50,6 +50,19 @@ fn first_matching_decision_ms(view: &FleetView, predicate: fn(&Decision) -> bool
 }
 
 #[test]
+fn takeover_is_awaited_while_another_director_is_eligible_and_does_not_hold() {
+    let mut view = pair_view(HEALTHY, HEALTHY);
+    assert!(view.awaits_takeover(HOLDER));
+    assert!(!view.awaits_takeover(STANDBY));
+    view.nodes.remove(&STANDBY);
+    assert!(!view.awaits_takeover(HOLDER));
+    assert!(
+        !pair_view(HEALTHY, |node| node.ineligible = Some("excluded".into()))
+            .awaits_takeover(HOLDER)
+    );
+}
+
+#[test]
 fn holder_lowers_its_priority_only_when_another_director_may_be_better() {
     let lowered_at_ms =
         |view: &FleetView| first_matching_decision_ms(view, |it| it.posture.is_lowered());

@@ -160,6 +160,14 @@ impl FleetView {
         ranked.into_iter().map(|(director, _)| director).collect()
     }
 
+    /// Returns whether a director other than `own_id` is eligible, and none of those holds the VIPs yet.
+    #[must_use]
+    pub fn awaits_takeover(&self, own_id: NodeId) -> bool {
+        let mut others = self.ranked();
+        others.retain(|(id, _)| *id != own_id);
+        !others.is_empty() && others.iter().all(|(_, node)| node.hold == Hold::No)
+    }
+
     fn are_mutually_reachable(
         &self,
         first: NodeId,

@@ -193,13 +193,16 @@ fn mark_rules(document: &Document) -> Marks {
     marks
 }
 
-/// Merges adjacent port ranges. nftables merges them too, and the observed rule must equal the desired rule.
-fn merge_adjacent_ranges(ports: &[PortRange]) -> BTreeSet<PortRange> {
+/// Merges adjacent and overlapping port ranges. nftables merges them too, and the observed rule must equal the desired
+/// rule.
+pub(super) fn merge_adjacent_ranges(ports: &[PortRange]) -> BTreeSet<PortRange> {
     let sorted: BTreeSet<PortRange> = ports.iter().copied().collect();
     let mut merged: Vec<PortRange> = Vec::new();
     for range in sorted {
         match merged.last_mut() {
-            Some(last) if last.last.checked_add(1) == Some(range.first) => last.last = range.last,
+            Some(last) if range.first <= last.last.saturating_add(1) => {
+                last.last = last.last.max(range.last);
+            }
             Some(_) | None => merged.push(range),
         }
     }

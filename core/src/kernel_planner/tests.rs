@@ -3,6 +3,7 @@
 
 mod checks;
 mod combined;
+mod exclusion;
 mod host;
 mod incremental_planning;
 mod listeners;
