@@ -2,17 +2,18 @@
 //!
 //! Jobs that are queued together share one disk write. Each round first sends messages, then applies entries and
 //! publishes the new state and status. Replies are sent last, so that callers read their own writes. The thread never
-//! waits for netlink, a peer or a caller.
+//! waits for netlink, a peer or a caller. Between rounds it sleeps until a job arrives or the node has a tick due.
 
 #[cfg(test)]
 mod tests;
+mod tick_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use lvsmesh_core::command::Outcome;
 use lvsmesh_core::lease::{Input, RaftView};
@@ -24,20 +25,20 @@ use lvsmesh_kernel::raw::set_highest_nice_priority;
 use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
 
+use self::tick_clock::TickClock;
 use super::applied_index::AppliedIndex;
 use super::disk_health::{self, WriteMonitor};
 use super::error::{ProposeError, RaftError};
 use super::handle::RaftHandle;
 use super::inbox::{DirectWrite, Directive, InboxReceiver, Job, new_inbox};
-use super::node::{Node, NodeEffect, NodeInput, Refusal, TICK_MS};
+use super::node::{Node, NodeEffect, NodeInput, Refusal};
 use super::state_machine::StateMachine;
 use super::status::{Applied, RaftStatus};
 use super::storage::{FIRST_TERM, LogStore, StoreError};
 
-const TICK_INTERVAL: Duration = Duration::from_millis(TICK_MS);
 /// Ticks that a non-voter processes per wakeup. It neither votes nor sends heartbeats, and most nodes of a large fleet
 /// are non-voters.
-const NON_VOTER_TICK_BATCH: u32 = 100;
+const NON_VOTER_TICK_BATCH: u64 = 100;
 /// Maximum number of jobs handled before one log flush. Limits the delay of the first job's reply.
 const MAX_JOBS_PER_ROUND: usize = 1024;
 
@@ -194,27 +195,32 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
     }
 
     fn run_loop(&mut self) -> Result<(), RaftError> {
-        let (mut next_tick, mut ticks) = (Instant::now() + TICK_INTERVAL, 1);
+        let mut clock = TickClock::new(Instant::now());
         let mut effects = Vec::new();
         let mut priority_raised = false;
         loop {
-            if self.node.view().is_voter() {
-                // Raise the thread's priority, or a busy machine delays elections. The lease thread reports if that is
-                // not permitted.
-                if !std::mem::replace(&mut priority_raised, true) {
-                    let _allowed = set_highest_nice_priority().is_ok();
-                }
-                if ticks > 1 {
-                    (next_tick, ticks) = (Instant::now() + TICK_INTERVAL, 1);
-                }
+            let is_voter = self.node.view().is_voter();
+            // Raise the thread's priority, or a busy machine delays elections. The lease thread reports if that is not
+            // permitted.
+            if is_voter && !std::mem::replace(&mut priority_raised, true) {
+                let _allowed = set_highest_nice_priority().is_ok();
             }
-            let timeout = next_tick.saturating_duration_since(Instant::now());
-            let mut running = true;
-            match self.inbox.queue.recv_timeout(timeout) {
-                Ok(job) => running = self.handle_job(job, &mut effects),
-                Err(RecvTimeoutError::Timeout) => {}
+            let needs_exact_ticks = is_voter || self.node.view().leading;
+            let planned_ticks =
+                if needs_exact_ticks { self.node.ticks_until_due() } else { NON_VOTER_TICK_BATCH };
+            let deadline = clock.deadline(planned_ticks);
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            let first_job = match self.inbox.queue.recv_timeout(timeout) {
+                Ok(job) => Some(job),
+                Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            };
+            let woke_at = Instant::now();
+            // Ticks precede the jobs, because the node timestamps its inputs in ticks.
+            if needs_exact_ticks || woke_at >= deadline {
+                self.feed_ticks(clock.take_elapsed(woke_at, planned_ticks), &mut effects);
             }
+            let mut running = first_job.is_none_or(|job| self.handle_job(job, &mut effects));
             for _ in 1..MAX_JOBS_PER_ROUND {
                 if !running {
                     break;
@@ -222,18 +228,9 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 let Ok(job) = self.inbox.queue.try_recv() else { break };
                 running = self.handle_job(job, &mut effects);
             }
-            let now = Instant::now();
-            if now >= next_tick {
-                // Missed ticks are skipped, because ticks only pace heartbeats and retransmissions.
-                for _ in 0..ticks {
-                    self.node.feed(NodeInput::Tick, &mut effects);
-                }
-                ticks = if self.node.view().is_voter() { 1 } else { NON_VOTER_TICK_BATCH };
-                next_tick = (next_tick + TICK_INTERVAL * ticks).max(now);
-                self.waiters_by_request.retain(|_, waiter| !waiter.is_cancelled());
-            }
+            let flush_started_at = Instant::now();
             self.write_monitor.time_write(|| self.node.flush(&mut effects))?;
-            self.node.record_flush_latency(now.elapsed());
+            self.node.record_flush_latency(flush_started_at.elapsed());
             // Must precede the messages that allow the other voter to stop.
             self.update_sole_voter_record(self.node.sole_voter_record());
             self.execute_effects(std::mem::take(&mut effects))?;
@@ -242,6 +239,16 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             if !running {
                 return Ok(());
             }
+            clock.skip_missed(woke_at.elapsed());
+        }
+    }
+
+    fn feed_ticks(&mut self, count: u64, effects: &mut Vec<NodeEffect>) {
+        for _ in 0..count {
+            self.node.feed(NodeInput::Tick, effects);
+        }
+        if count > 0 {
+            self.waiters_by_request.retain(|_, waiter| !waiter.is_cancelled());
         }
     }
 
@@ -466,6 +473,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 DirectWrite::Exclude(peer) => self.node.exclude(peer),
             })?;
             let done = effects.is_some();
+            self.update_sole_voter_record(self.node.sole_voter_record());
             self.execute_effects(effects.unwrap_or_default())?;
             let _sent = reply.send(done);
         }

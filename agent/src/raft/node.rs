@@ -22,6 +22,7 @@
 
 mod election_backoff;
 mod force_remove_voter;
+mod idle;
 mod inputs_and_effects;
 mod logging;
 mod message_kind;
@@ -69,7 +70,7 @@ const SNAPSHOT_TIMEOUT_TICKS: u64 = 500;
 const SNAPSHOT_BYTES_PER_TICK: u64 = 1_250;
 /// Time without a message from the leader after which it may be dead.
 const LEADER_SILENT_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
-/// Time for which a leader counts a peer as active after its last message. Each heartbeat prompts a response.
+/// Time for which a leader counts a peer as active after its last message. Heartbeats prompt responses.
 const PEER_ACTIVE_TICKS: u64 = 20 * HEARTBEAT_TICKS as u64;
 /// Maximum delay before the commit and applied indexes are persisted. The leader can supply both again, but on disk
 /// they let a node that restarts without a quorum restore its applied state.
@@ -96,6 +97,8 @@ pub struct Node<S: LogStore> {
     pending_proposals: PendingProposals,
     status: RaftStatus,
     ticks: u64,
+    /// Whether an input since the last tick may have changed the status.
+    has_input_since_tick: bool,
     leader_seen_tick: u64,
     /// Tick of the last message from each node in the configuration.
     peer_seen_ticks: BTreeMap<u64, u64>,
@@ -170,6 +173,7 @@ impl<S: LogStore> Node<S> {
             pending_proposals: PendingProposals::default(),
             status: RaftStatus::default(),
             ticks: 0,
+            has_input_since_tick: false,
             leader_seen_tick: 0,
             peer_seen_ticks: BTreeMap::new(),
             snapshot_deadlines: BTreeMap::new(),
@@ -212,6 +216,7 @@ impl<S: LogStore> Node<S> {
 
     /// Processes an input without persisting anything. Several inputs may share the write of one [`Node::flush`].
     pub fn feed(&mut self, input: NodeInput, effects: &mut Vec<NodeEffect>) {
+        self.record_input(&input);
         match input {
             NodeInput::Tick => self.tick(),
             NodeInput::Message(message) => self.receive_message(*message, effects),
@@ -797,7 +802,10 @@ impl<S: LogStore> Node<S> {
 
     fn send_messages(&mut self, messages: Vec<Message>, effects: &mut Vec<NodeEffect>) {
         let learners = self.raw.raft.prs().conf().learners();
-        for message in messages {
+        for mut message in messages {
+            if idle::is_unneeded_response(&message) {
+                continue;
+            }
             let kind = message.get_msg_type();
             if kind == MessageType::MsgHeartbeat
                 && learners.len() > LEARNER_THROTTLE_THRESHOLD
@@ -809,6 +817,9 @@ impl<S: LogStore> Node<S> {
                 {
                     continue;
                 }
+            }
+            if kind == MessageType::MsgHeartbeat {
+                self.waive_response_if_idle(&mut message);
             }
             if kind == MessageType::MsgSnapshot {
                 let length = message.get_snapshot().data.len() as u64;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
 
 use lvsmesh_core::command::{Candidate, Command, Outcome, Rejection};
 use lvsmesh_core::lease::GateRequest;
