@@ -13,7 +13,7 @@ const SERIALIZED_MESSAGES: &str = "\
     PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason RemoveNodeResponse \
     ProbeServiceResponse ProbedHop ProbedPath \
     RestoreIpvsResponse Revision RotateAuthorityResponse Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
-    StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
+    Stall StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
 
 /// Serde attributes, each with the fields that it applies to.
 const FIELD_ATTRIBUTES: [(&str, &str); 5] = [
@@ -30,7 +30,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 5] = [
     ),
     (
         r#"skip_serializing_if = "Option::is_none""#,
-        "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut Reason.fix",
+        "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut Reason.fix \
+        NodeStatus.stall ExamineResponse.stall",
     ),
     (
         r#"skip_serializing_if = "Vec::is_empty""#,

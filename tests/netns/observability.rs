@@ -2,6 +2,7 @@
 
 mod bundle;
 mod doctor;
+mod stalls;
 mod trace;
 mod watching;
 mod web_ui;

@@ -323,6 +323,7 @@ impl Control for ControlService {
                 Ok(v1::ExamineResponse {
                     node: own_name.clone(),
                     findings: findings.iter().map(Into::into).collect(),
+                    stall: self.handles.fleet.local.status().status.and_then(|node| node.stall),
                 })
             },
             async |mut control, node| {

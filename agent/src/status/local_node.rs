@@ -8,6 +8,7 @@ use lvsmesh_core::director_ranking::{Fitness, Programs, disconnected};
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::lease::{Profile, Span};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
@@ -119,6 +120,8 @@ impl LocalStatus for LocalNode {
             .clone()
             .or(tracked.fault())
             .or_else(|| fitness.drained.then(|| "it is drained".to_owned()));
+        let may_hold = member.is_some_and(|own| own.is_director())
+            && applied.document().held().next().is_some();
         let node = v1::NodeStatus {
             unready: unready_reason
                 .filter(|_| member.is_some_and(|own| own.is_director()))
@@ -159,6 +162,7 @@ impl LocalStatus for LocalNode {
             drift_repaired: report.drift_repaired,
             last_drift: report.last_drift,
             operations: report.operations,
+            stall: may_hold.then(|| self.longest_stall()),
             ..base_node_status(self.identity.id, &self.identity.name, member, &status)
         };
         SelfResponse {
@@ -324,6 +328,21 @@ impl LocalNode {
             format!("refusing a clone of node {name}; the original is running at {original}")
         };
         cloned_nodes.into_iter().map(line).collect()
+    }
+
+    /// Compares the lease thread's longest recent stall with the durations that this node requests as the holder.
+    fn longest_stall(&self) -> v1::Stall {
+        let (timing, counters) = (&self.startup_config.beat.timing, &self.lease.counters);
+        let promise = counters.promise.get();
+        let is_adapted = timing.adaptive.is_some() && !promise.is_zero();
+        let span = if is_adapted { Span::from_promise(promise) } else { timing.span };
+        let longest_ms = millis(counters.lag.in_last_hour());
+        let profile = Profile::tolerating(Duration::from_millis(longest_ms));
+        v1::Stall {
+            longest_ms,
+            tolerance_ms: millis(span.stall_tolerance()),
+            sufficient_profile: profile.map(Profile::name).unwrap_or_default().to_owned(),
+        }
     }
 
     fn lease_remaining_ms(&self) -> u64 {

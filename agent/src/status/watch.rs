@@ -191,6 +191,10 @@ pub(crate) fn without_volatile_fields(status: &StatusResponse) -> StatusResponse
         // The end time may differ slightly each time it is recomputed.
         trial.end_unix_ms = 0;
     }
+    for node in &mut stable.nodes {
+        // A stall within the tolerance is scheduling jitter.
+        node.stall.take_if(|stall| stall.longest_ms <= stall.tolerance_ms);
+    }
     for vip in &mut stable.vips {
         vip.lease_remaining_ms = 0;
         vip.routed

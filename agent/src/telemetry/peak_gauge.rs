@@ -7,10 +7,17 @@ use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::clock::raw_now;
 
 const MINUTE_NS: u64 = 60_000_000_000;
+const MINUTES_KEPT: u8 = 60;
 
-/// Maximum duration in the current and the previous minute. Supports a single writer, which never blocks.
-#[derive(Debug, Default)]
-pub struct Peak([Slot; 2]);
+/// The maximum duration in each minute of the last hour. Supports a single writer, which never blocks.
+#[derive(Debug)]
+pub struct Peak(Box<[Slot]>);
+
+impl Default for Peak {
+    fn default() -> Self {
+        Self((0..MINUTES_KEPT).map(|_| Slot::default()).collect())
+    }
+}
 
 #[derive(Debug, Default)]
 struct Slot {
@@ -23,13 +30,18 @@ impl Peak {
         self.record_at(raw_now(), duration);
     }
 
+    /// Returns the maximum in the current and the previous minute.
     pub fn get(&self) -> Duration {
-        self.get_at(raw_now())
+        self.get_at(raw_now(), 2)
+    }
+
+    pub(crate) fn in_last_hour(&self) -> Duration {
+        self.get_at(raw_now(), MINUTES_KEPT)
     }
 
     fn record_at(&self, now: Mono, duration: Duration) {
         let minute = now.0 / MINUTE_NS;
-        let slot = &self.0[usize::from(minute % 2 == 1)];
+        let slot = &self.0[usize::try_from(minute % u64::from(MINUTES_KEPT)).unwrap_or(0)];
         if slot.minute.load(Ordering::Relaxed) != minute {
             slot.max_ns.store(0, Ordering::Relaxed);
             slot.minute.store(minute, Ordering::Relaxed);
@@ -37,11 +49,11 @@ impl Peak {
         slot.max_ns.fetch_max(nanos(duration), Ordering::Relaxed);
     }
 
-    fn get_at(&self, now: Mono) -> Duration {
-        let recent = self
-            .0
-            .iter()
-            .filter(|slot| slot.minute.load(Ordering::Relaxed) + 1 >= now.0 / MINUTE_NS);
+    /// Returns the maximum in the last `minutes`, counting the current one.
+    fn get_at(&self, now: Mono, minutes: u8) -> Duration {
+        let recent = self.0.iter().filter(|slot| {
+            slot.minute.load(Ordering::Relaxed) + u64::from(minutes) > now.0 / MINUTE_NS
+        });
         Duration::from_nanos(
             recent.map(|slot| slot.max_ns.load(Ordering::Relaxed)).max().unwrap_or(0),
         )
@@ -57,8 +69,20 @@ mod tests {
         let (peak, at) = (Peak::default(), |second: u64| Mono(second * 1_000_000_000));
         peak.record_at(at(59), Duration::from_secs(3));
         peak.record_at(at(61), Duration::from_secs(1));
-        assert_eq!([119, 120, 180].map(|second| peak.get_at(at(second)).as_secs()), [3, 1, 0]);
+        assert_eq!([119, 120, 180].map(|second| peak.get_at(at(second), 2).as_secs()), [3, 1, 0]);
         peak.record_at(at(121), Duration::from_secs(2));
-        assert_eq!(peak.get_at(at(122)).as_secs(), 2);
+        assert_eq!(peak.get_at(at(122), 2).as_secs(), 2);
+    }
+
+    #[test]
+    fn peak_is_kept_for_an_hour() {
+        let (peak, at) = (Peak::default(), |minute: u64| Mono(minute * MINUTE_NS));
+        peak.record_at(at(5), Duration::from_secs(3));
+        for minute in 6..=70 {
+            peak.record_at(at(minute), Duration::from_secs(1));
+            let expected = if minute < 65 { 3 } else { 1 };
+            assert_eq!(peak.get_at(at(minute), MINUTES_KEPT).as_secs(), expected, "{minute}");
+        }
+        assert_eq!(peak.get_at(at(130), MINUTES_KEPT), Duration::ZERO);
     }
 }

@@ -79,6 +79,12 @@ impl Profile {
     pub fn timing(self) -> Timing {
         Timing::from_span(self.span())
     }
+
+    /// Returns the fastest profile that tolerates a stall of the holder, if any does.
+    #[must_use]
+    pub fn tolerating(stall: Duration) -> Option<Self> {
+        Self::ALL.into_iter().find(|profile| stall <= profile.span().stall_tolerance())
+    }
 }
 
 /// The durations of the lease protocol: promise (P), lease (L) and heartbeat interval.
@@ -163,6 +169,12 @@ impl Span {
         let safe_real_time = (self.promise * 100 / (100 + MAX_CLOCK_DRIFT_PERCENT))
             .saturating_sub(MAX_EMISSION_DELAY);
         safe_real_time * (100 - MAX_CLOCK_DRIFT_PERCENT) / 100
+    }
+
+    /// Returns how late the holder's next heartbeat may be before the holder starts to release the VIPs.
+    #[must_use]
+    pub fn stall_tolerance(self) -> Duration {
+        self.lease.saturating_sub(self.beat + RELEASE_MARGIN)
     }
 
     /// The time that must remain on a lease to claim the VIPs. With less, the leader waits for the next renewal.
@@ -278,6 +290,21 @@ mod tests {
             assert_eq!(Profile::named(profile.name()), Some(profile));
         }
         assert_eq!(Profile::named("quick"), None);
+    }
+
+    #[test]
+    fn stall_is_matched_with_the_fastest_profile_that_tolerates_it() {
+        let tolerances = Profile::ALL.map(|profile| profile.span().stall_tolerance());
+        assert_eq!(tolerances, [55, 135, 445, 1530].map(ms));
+        for (stall, expected) in [
+            (0, Some(Profile::Fast)),
+            (135, Some(Profile::Default)),
+            (136, Some(Profile::Relaxed)),
+            (1530, Some(Profile::Wan)),
+            (1531, None),
+        ] {
+            assert_eq!(Profile::tolerating(ms(stall)), expected, "{stall} ms");
+        }
     }
 
     #[test]

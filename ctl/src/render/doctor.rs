@@ -3,17 +3,22 @@
 use lvsmesh_core::doctor::Severity;
 use lvsmesh_proto::v1::{ExamineResponse, Finding};
 
-/// Renders one line per finding, and a summary line.
+use super::node::stall_note;
+
+/// Renders one line per finding, each director's longest recent stall, and a summary line.
 pub(crate) fn render_findings(reports: &[ExamineResponse]) -> String {
     let mut text = String::new();
     // List the faults of all nodes before any warning.
     for severity in [Severity::Fault, Severity::Warning] {
-        for ExamineResponse { node, findings } in reports {
+        for ExamineResponse { node, findings, .. } in reports {
             for finding in findings.iter().filter(|finding| finding.severity == severity.name()) {
                 let Finding { name, severity, what, remedy } = finding;
                 text += &format!("{severity}: {node}: {what}; {remedy} [{name}]\n");
             }
         }
+    }
+    for ExamineResponse { node, stall, .. } in reports {
+        text.extend(stall.as_ref().map(|stall| stall_note(node, stall)));
     }
     text + &summary_line(reports)
 }
@@ -54,7 +59,8 @@ mod tests {
             what: format!("{name} is wrong"),
             remedy: "put it right".to_owned(),
         };
-        ExamineResponse { node: node.to_owned(), findings: findings.iter().map(finding).collect() }
+        let findings = findings.iter().map(finding).collect();
+        ExamineResponse { node: node.to_owned(), findings, stall: None }
     }
 
     #[test]

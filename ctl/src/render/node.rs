@@ -1,6 +1,6 @@
-//! The node table of `lvsctl status` and `lvsctl node list`.
+//! The node table of `lvsctl status` and `lvsctl node list`, and the note about a node's stalls.
 
-use lvsmesh_proto::v1::NodeStatus;
+use lvsmesh_proto::v1::{NodeStatus, Stall};
 
 use super::Align::{Left, Right};
 use super::{Align, format_columns, or_dash};
@@ -45,6 +45,19 @@ pub(crate) fn render_table(nodes: &[NodeStatus], wide: bool) -> String {
         ("FOREIGN SERVICES", Left),
     ];
     format_columns(headings, &rows.collect::<Vec<_>>(), "")
+}
+
+/// Renders a node's longest recent stall as one line. If it exceeds the tolerance, names the profile to choose.
+pub(super) fn stall_note(node: &str, stall: &Stall) -> String {
+    let Stall { longest_ms, tolerance_ms, sufficient_profile } = stall;
+    let advice = match sufficient_profile.as_str() {
+        _ if longest_ms <= tolerance_ms => String::new(),
+        "" => "; no profile would have tolerated it".to_owned(),
+        profile => format!("; `beat.profile = \"{profile}\"` would have tolerated it"),
+    };
+    format!(
+        "note: {node}: longest stall in the last hour {longest_ms} ms, tolerance {tolerance_ms} ms{advice}\n"
+    )
 }
 
 fn node_row(node: &NodeStatus) -> [String; 8] {

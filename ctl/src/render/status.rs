@@ -22,7 +22,7 @@ pub(crate) fn render_status(status: &StatusResponse, wide: bool) -> String {
         pool_table(&status.pools, wide),
         if wide { drain_table(&status.drains) } else { String::new() },
         override_table(&status.overrides),
-        node::render_table(&status.nodes, wide),
+        node::render_table(&status.nodes, wide) + &stall_notes(&status.nodes, wide),
         warning_list(status),
     ];
     let blocks: Vec<String> = blocks.into_iter().filter(|block| !block.is_empty()).collect();
@@ -196,6 +196,15 @@ fn override_table(overrides: &[OverrideStatus]) -> String {
     let headings =
         [("OVERRIDE", Left), ("SET TO", Left), ("BY", Left), ("UNTIL", Left), ("", Left)];
     format_columns(headings, &rows, "")
+}
+
+/// Renders the stalls that exceed a node's tolerance, or all if `wide`.
+fn stall_notes(nodes: &[NodeStatus], wide: bool) -> String {
+    let note = |it: &NodeStatus| {
+        let stall = it.stall.as_ref()?;
+        (wide || stall.longest_ms > stall.tolerance_ms).then(|| node::stall_note(&it.name, stall))
+    };
+    nodes.iter().filter_map(note).collect()
 }
 
 fn warning_list(status: &StatusResponse) -> String {

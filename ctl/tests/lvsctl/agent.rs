@@ -403,7 +403,8 @@ impl Control for MockAgent {
             return Err(Status::unimplemented("unknown gRPC method /lvsmesh.v1.Control/Examine"));
         }
         let node = request.get_ref().node.clone();
-        self.respond(request, v1::ExamineResponse { node, findings: self.placeholder_list() }).await
+        let findings = self.placeholder_list();
+        self.respond(request, v1::ExamineResponse { node, findings, stall: None }).await
     }
 
     async fn describe(

@@ -193,7 +193,9 @@ impl Shell<'_> {
         let [out, err] = [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
         // Drop progress lines, because their number depends on timing.
         let err = err.split_inclusive('\n').filter(|line| !line.contains(" applied on "));
-        (status.code().unwrap_or(-1), out + &err.collect::<String>())
+        // Drop the notes about stalls, because they depend on the machine's load.
+        let out = out.split_inclusive('\n').filter(|line| !line.contains(": longest stall "));
+        (status.code().unwrap_or(-1), out.chain(err).collect())
     }
 
     /// Adds to `found` every leaf command that the help lists under `parent`.

@@ -19,7 +19,8 @@ fn append_config_command(text: &str) -> String {
     format!("cat >>/etc/lvsmesh/agent.toml <<'END'\n{text}\nEND\n")
 }
 
-/// Waits until the command in `block` prints the output in `block`, ignoring numbers and spacing.
+/// Waits until the command in `block` prints the output in `block`, ignoring numbers, spacing, and the
+/// stalls of a busy machine.
 fn assert_output_matches_guide(site: &Site, block: &str) {
     let (command, expected) =
         block.trim_start_matches("$ ").split_once('\n').expect("a command and its output");
@@ -31,7 +32,8 @@ fn assert_output_matches_guide(site: &Site, block: &str) {
     let mut output = String::new();
     let matched = timing::poll_until(Duration::from_secs(30), || {
         output = String::from_utf8_lossy(&site.machine(A).run(command).stdout).into_owned();
-        expected.lines().map(normalize).eq(output.lines().map(normalize)).then_some(())
+        let lines = output.lines().filter(|line| !line.contains(": longest stall "));
+        expected.lines().map(normalize).eq(lines.map(normalize)).then_some(())
     });
     assert!(matched.is_some(), "{output}");
 }

@@ -112,6 +112,31 @@ fn overrides_are_listed_with_author_and_expiry() {
 }
 
 #[test]
+fn stall_beyond_the_tolerance_is_a_note_that_names_a_profile() {
+    let added_text = |longest_ms, profile: &str, wide| {
+        let mut status = healthy_status();
+        let without_stall = render_status(&status, wide);
+        let sufficient_profile = profile.to_owned();
+        status.nodes[0].stall =
+            Some(lvsmesh_proto::v1::Stall { longest_ms, tolerance_ms: 135, sufficient_profile });
+        assert_eq!(degraded_reasons(&status), degraded_reasons(&healthy_status()));
+        let text = render_status(&status, wide);
+        text.lines().filter(|line| !without_stall.contains(line)).collect::<String>()
+    };
+    assert_eq!(added_text(135, "default", false), "");
+    assert_eq!(
+        added_text(135, "default", true),
+        "note: lvs-1: longest stall in the last hour 135 ms, tolerance 135 ms"
+    );
+    assert_eq!(
+        added_text(300, "relaxed", false),
+        "note: lvs-1: longest stall in the last hour 300 ms, tolerance 135 ms; \
+         `beat.profile = \"relaxed\"` would have tolerated it"
+    );
+    assert!(added_text(2000, "", false).ends_with("; no profile would have tolerated it"));
+}
+
+#[test]
 fn healthy_fleet_status_is_compact() {
     insta::assert_snapshot!(render_status(&healthy_status(), false), @r"
     fleet     blue
