@@ -25,7 +25,7 @@ use crate::clock::{boot_now, raw_now};
 use crate::error::KernelError;
 use crate::raw::{
     KEY_LEN, MapKind, SLOT_LEN, bpf_map_create, bpf_map_delete, bpf_map_update, bpf_program_load,
-    mmap_bpf_array,
+    count_tcx_egress_programs, mmap_bpf_array,
 };
 use crate::vip_netlink_socket::RouteSocket;
 
@@ -150,6 +150,13 @@ impl Program {
         };
         let index = i32::try_from(ifindex).map_err(|_| to_error(Errno::ENODEV))?;
         tc::attach(socket, index, self.0.as_fd()).map_err(to_error)
+    }
+
+    /// Whether the interface has a TCX egress program. Those run first, and a packet that one accepts skips the filter.
+    /// False if the kernel cannot tell, as before Linux 6.6 or without permission.
+    #[must_use]
+    pub fn can_be_bypassed(ifindex: u32) -> bool {
+        count_tcx_egress_programs(ifindex).is_ok_and(|count| count > 0)
     }
 
     /// Detaches the program from the interface, whichever process attached it. Succeeds if none is attached.

@@ -196,6 +196,28 @@ fn bpf_modify_element(
     unsafe { bpf(command, &attributes) }.map(drop)
 }
 
+/// Returns the number of TCX programs on an interface's egress hook (`BPF_PROG_QUERY`). Waits for the RTNL lock.
+///
+/// # Errors
+///
+/// `EINVAL` before Linux 6.6, `EPERM` without CAP_NET_ADMIN, `ENODEV` if there is no such interface.
+pub(crate) fn count_tcx_egress_programs(ifindex: u32) -> Result<u32, Errno> {
+    // `enum bpf_cmd` and `bpf_attach_type`, and the position of `query.count` in `bpf_attr`, <linux/bpf.h>.
+    const PROG_QUERY: i32 = 16;
+    const TCX_EGRESS: u32 = 47;
+    const COUNT_INDEX: usize = 6;
+    let mut attributes = [0_u32; 32];
+    (attributes[0], attributes[1]) = (ifindex, TCX_EGRESS);
+    let length = size_of_val(&attributes);
+    // SAFETY: unlike the commands of `bpf`, this one writes its results into `attributes`, which is borrowed mutably,
+    // outlives the call and is longer than the command's 64 bytes. All pointers in it are null, so the kernel writes
+    // nowhere else. Neither nix nor libc has a wrapper.
+    Errno::result(unsafe {
+        libc::syscall(libc::SYS_bpf, PROG_QUERY, attributes.as_mut_ptr(), length)
+    })?;
+    Ok(attributes[COUNT_INDEX])
+}
+
 /// Calls `sched_setscheduler(2)` for a thread of this process, or for the calling thread if `thread` is 0. Threads and
 /// processes that it spawns get the default policy.
 fn set_scheduler(thread: Pid, policy: i32, priority: i32) -> Result<(), Errno> {

@@ -3,4 +3,5 @@
 mod egress_filter;
 mod guard;
 mod responder;
+mod tcx;
 mod watcher;

@@ -22,6 +22,7 @@ const FENCED_LIFETIME: Duration = Duration::from_secs(10);
 struct AddressRenewal {
     /// `None` once the address is released. Locked during a renewal, so that no renewal can follow the removal.
     address: Mutex<Option<PreparedAddress>>,
+    /// Whether a renewal is requested. Clearing it cancels one that is still in the queue.
     is_queued: AtomicBool,
     /// Result of the last renewal; 0 on success.
     last_errno: AtomicI32,
@@ -45,9 +46,9 @@ impl AddressManager {
         std::thread::Builder::new().name("renewal".to_owned()).spawn(move || {
             super::realtime::raise_thread_priority();
             for renewal in renewals {
-                renewal.is_queued.store(false, Ordering::Relaxed);
                 if let Some(address) =
                     &mut *renewal.address.lock().unwrap_or_else(PoisonError::into_inner)
+                    && renewal.is_queued.swap(false, Ordering::Relaxed)
                 {
                     renewal
                         .last_errno
@@ -63,7 +64,7 @@ impl AddressManager {
     }
 
     /// Adds or renews a VIP. If the egress filter protects it (`fenced`), renews it in the background and returns the
-    /// previous renewal's result.
+    /// previous renewal's result. Otherwise the VIP gets its own, short lifetime, even if it was fenced until now.
     pub(super) fn claim(
         &mut self,
         address: &mut PreparedAddress,
@@ -78,6 +79,11 @@ impl AddressManager {
                 0 => Ok(()),
                 errno => Err(Errno::from_raw(errno)),
             };
+        }
+        if let Some(renewal) = self.renewals_by_ifindex_and_address.get(&key) {
+            // Cancel a queued renewal and wait for a running one, because either would restore the long lifetime.
+            let _locked = renewal.address.lock().unwrap_or_else(PoisonError::into_inner);
+            renewal.is_queued.store(false, Ordering::Relaxed);
         }
         let result = self.socket.claim(address);
         self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {

@@ -50,7 +50,7 @@ pub(super) struct FilterManager {
     /// Indexes of the interfaces that should have the filter.
     desired_ifindexes: BTreeSet<u32>,
     attached_ifindexes: BTreeSet<u32>,
-    /// By interface index: why the filter could not be attached.
+    /// By interface index: why the filter could not be attached, or can be bypassed.
     attach_errors: BTreeMap<u32, String>,
     /// By interface index: why a claimed group could not be registered in the filter.
     registration_errors: BTreeMap<u32, String>,
@@ -203,7 +203,8 @@ impl FilterManager {
         }
     }
 
-    /// Returns why the filter does not protect an interface, or `None` if it does.
+    /// Returns why the filter does not protect an interface, or `None` if it does. A group that was registered before
+    /// the fault stays registered, so a registration alone does not show that the group is protected.
     pub(super) fn interface_fault(&self, ifindex: u32) -> Option<FilterFault> {
         let Ok(_) = &self.filter else { return self.filter.as_ref().err().cloned() };
         let error =
@@ -331,6 +332,21 @@ fn detach_filters_except(routes: &mut RouteSocket, keep: &BTreeSet<u32>) -> Resu
     outcome
 }
 
+/// Attaches the filter to an interface. Also returns an error if a TCX program can bypass it there.
+fn attach_and_check(
+    program: &Program,
+    routes: &mut RouteSocket,
+    ifindex: u32,
+) -> Result<(), String> {
+    program.attach(routes, ifindex).map_err(|error| chain(&error).to_string())?;
+    if Program::can_be_bypassed(ifindex) {
+        return Err(format!(
+            "a TCX program on the interface with index {ifindex} runs before the filter and can bypass it"
+        ));
+    }
+    Ok(())
+}
+
 /// Starts the thread that attaches and detaches the filter. It exits when the returned sender is dropped.
 fn spawn_worker(
     program: Option<Arc<Program>>,
@@ -350,8 +366,7 @@ fn spawn_worker(
             match job {
                 FilterJob::Attach(ifindex) => {
                     let Some(program) = &program else { continue };
-                    let outcome = program.attach(&mut routes, ifindex);
-                    let outcome = outcome.map_err(|error| chain(&error).to_string());
+                    let outcome = attach_and_check(program, &mut routes, ifindex);
                     inputs.send_command(LeaseCommand::Gate { ifindex, outcome });
                 }
                 FilterJob::Detach(ifindex) => detach(&mut routes, ifindex),
