@@ -126,6 +126,18 @@ pub fn binary_path(name: &str) -> PathBuf {
         })
 }
 
+/// Returns the label and the directory of each `lvs-agent` that a benchmark compares: `lvsmesh` for this build, which
+/// has no directory, and then `baseline` if `LVSMESH_BASELINE` names a directory.
+#[must_use]
+pub fn compared_releases() -> Vec<(&'static str, Option<PathBuf>)> {
+    let baseline = std::env::var_os("LVSMESH_BASELINE").map(|directory| {
+        let directory = PathBuf::from(directory);
+        assert!(directory.join("lvs-agent").is_file(), "no lvs-agent in {}", directory.display());
+        ("baseline", Some(directory))
+    });
+    [("lvsmesh", None)].into_iter().chain(baseline).collect()
+}
+
 /// CPU time of a process's threads, from the scheduler. The ticks in `stat` are too coarse for an idle agent.
 #[must_use]
 pub fn cpu_time(pid: Pid) -> Duration {

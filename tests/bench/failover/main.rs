@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! cargo build --workspace --bins --features bench    # or with --release, and then target/release below
-//! target/debug/failover                    # needs root, keepalived and nftables; ten rounds, about 15 minutes
+//! target/debug/failover                    # needs root, keepalived and nftables; ten rounds, about 20 minutes
+//! target/debug/failover --rounds 3 paused  # only the cases whose EVENT/PROFILE contains this text
 //! target/debug/failover --pair --hogs 2    # two directors with `no_quorum: auto`, and no witness
 //! target/debug/failover --hogs 10          # also ten minutes with 24 busy processes; with --rounds 0, only that
 //! target/debug/failover --quick-hogs 10    # as --hogs, with a 60 ms promise and 10 ms adverts; --realtime, --nice
@@ -11,30 +12,34 @@
 //! ```
 //!
 //! keepalived runs on two separate machines, lvsmesh on two director-only nodes and a witness. Each has its own VIP.
+//! If `LVSMESH_BASELINE` names the directory of another `lvs-agent`, a second fleet runs it, and the two take turns.
 //!
 //! *Dark* is the downtime: the longest gap between two UDP replies or between two ARP replies. Both count because a
 //! client that has cached the old holder's MAC may be served while a new client is not. *Lost* counts unanswered
-//! datagrams. *Twice* counts ARP requests that two machines answered.
+//! datagrams. *Twice* counts ARP requests that two machines answered. *Scripts* counts the notify script calls of all
+//! rounds on both directors; for keepalived, the state changes that would each cause one.
 //!
 //! Exits with 1 if a threshold is missed. Thresholds are ratios, not milliseconds, so that a slow machine does not fail
-//! them. See `MAX_DOWNTIME_RATIOS` and [`check_thresholds`].
+//! them. See [`Case`] and [`check_thresholds`].
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
+mod results;
 mod stress;
 
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions};
+use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions, RECORD_NOTIFY_CALLS};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
+use lvsmesh_tests::process::compared_releases;
 use lvsmesh_tests::watcher::{ClaimKind, Mark, Observations, Watcher};
 use lvsmesh_tests::{Lab, eventually, link, timing};
 use nix::sys::signal::Signal;
+use results::{Comparison, Measurement, Row, check_thresholds, print_table};
 use stress::{Stress, run_stress_test};
 
 const KEEPALIVED_1: (&str, Ipv4Addr) = ("old-1", Ipv4Addr::new(192, 168, 3, 104));
@@ -47,13 +52,16 @@ const FASTEST_TIMING: &str = "60/47/5";
 /// keepalived's advert interval in seconds for the comparison with `FASTEST_TIMING`.
 const FASTEST_ADVERT_INTERVAL: &str = "0.01";
 
+/// Longer than the standby of a pair waits with default timing, and shorter than keepalived's backup does.
+const PAUSE: Duration = Duration::from_millis(500);
+
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Parser)]
 struct Options {
     /// Failovers to measure; 0 runs only the stress tests.
     #[arg(long, default_value_t = 10)]
-    rounds: usize,
+    rounds: u32,
     /// Minutes to run beside 24 CPU-bound processes.
     #[arg(long, default_value_t = 0)]
     hogs: u64,
@@ -75,6 +83,8 @@ struct Options {
     /// Report only.
     #[arg(long)]
     no_gate: bool,
+    /// Measure only the cases whose EVENT/PROFILE contains one of these texts, such as `paused` or `silent/default`.
+    filters: Vec<String>,
 }
 
 /// The fault or operation that is applied to the holder.
@@ -92,69 +102,64 @@ enum Event {
     Restarted,
     /// The directors lose TCP and UDP between them for five seconds.
     Partitioned,
+    /// The holder's machine is paused for [`PAUSE`].
+    HolderPaused,
+    /// Both directors and the witness, if there is one, are paused together.
+    AllPaused,
 }
 
-/// Result of one round.
-#[derive(Clone, Copy, Debug)]
-struct Measurement {
-    downtime: Duration,
-    lost_datagrams: u64,
-    double_answers: usize,
-}
-
-/// One row of the result table.
-struct Row {
-    label: String,
-    rounds: Vec<Measurement>,
-}
-
-impl Row {
-    fn new(what: impl Into<String>) -> Self {
-        Self { label: what.into(), rounds: Vec::new() }
+impl Event {
+    const fn is_pause(self) -> bool {
+        matches!(self, Self::HolderPaused | Self::AllPaused)
     }
 
-    fn add_round(&mut self, round: Measurement) {
-        println!(
-            "  {}: dark {:.1} ms, lost {}, twice {}",
-            self.label,
-            as_millis(round.downtime),
-            round.lost_datagrams,
-            round.double_answers
-        );
-        self.rounds.push(round);
-    }
-
-    fn median_downtime_ms(&self) -> f64 {
-        let mut downtimes: Vec<_> = self.rounds.iter().map(|round| round.downtime).collect();
-        downtimes.sort();
-        let middle = downtimes.len() / 2;
-        // With an even count, average the two middle values.
-        let lower = if downtimes.len().is_multiple_of(2) {
-            downtimes[middle - 1]
-        } else {
-            downtimes[middle]
-        };
-        as_millis(lower + downtimes[middle]) / 2.0
-    }
-
-    fn max_downtime_ms(&self) -> f64 {
-        self.rounds.iter().map(|round| as_millis(round.downtime)).fold(0.0, f64::max)
-    }
-
-    fn median_lost_datagrams(&self) -> u64 {
-        let mut lost: Vec<_> = self.rounds.iter().map(|round| round.lost_datagrams).collect();
-        lost.sort_unstable();
-        lost[lost.len() / 2]
-    }
-
-    fn total_double_answers(&self) -> usize {
-        self.rounds.iter().map(|round| round.double_answers).sum()
+    /// Whether the standby must end up as the holder.
+    const fn must_move_the_vip(self) -> bool {
+        matches!(self, Self::Silent | Self::Killed | Self::Stopped | Self::Moved)
     }
 }
 
-fn as_millis(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1000.0
-}
+/// An event, keepalived's advert interval in seconds, and the maximum ratio of lvsmesh's downtime to keepalived's.
+/// There is no maximum where keepalived keeps answering, has no such command, sends six adverts per promise duration,
+/// or is down only for the length of a pause.
+type Case = (Event, &'static str, Option<f64>);
+
+/// A timing profile, and the cases that share a fleet with it.
+type Phase = (&'static str, &'static [Case]);
+
+/// These cases have a fleet of their own, so that its notify script does not disturb the others.
+const PAUSES: Phase =
+    ("default", &[(Event::HolderPaused, "1", None), (Event::AllPaused, "1", None)]);
+
+const PHASES: &[Phase] = &[
+    (
+        "default",
+        &[
+            (Event::Silent, "1", Some(0.08)),
+            (Event::Silent, "0.1", Some(1.0)),
+            (Event::Killed, "0.1", None),
+            (Event::Stopped, "1", Some(0.25)),
+            (Event::Moved, "0.1", None),
+        ],
+    ),
+    PAUSES,
+    ("fast", &[(Event::Silent, "0.05", Some(1.0))]),
+    (FASTEST_TIMING, &[(Event::Silent, FASTEST_ADVERT_INTERVAL, None)]),
+];
+
+const PAIR_PHASES: &[Phase] = &[
+    (
+        "default",
+        &[
+            (Event::Silent, "1", Some(0.15)),
+            (Event::Stopped, "1", Some(0.25)),
+            (Event::Killed, "1", None),
+            (Event::Restarted, "1", None),
+            (Event::Partitioned, "1", None),
+        ],
+    ),
+    PAUSES,
+];
 
 fn build_lab() -> Lab {
     // Double answers are counted and printed.
@@ -166,10 +171,11 @@ fn build_lab() -> Lab {
     ])
 }
 
-/// Measures the downtime of one event. `trigger` causes the event; `has_recovered` detects the takeover.
+/// Measures the downtime of one event. `trigger` causes it after `delay`; `has_recovered` detects the takeover.
 fn measure_event(
     watcher: &Watcher,
     holder: &str,
+    delay: Duration,
     trigger: impl FnOnce(),
     has_recovered: impl Fn(&Watcher, Mark) -> bool,
 ) -> Measurement {
@@ -184,7 +190,7 @@ fn measure_event(
         let observations = watcher.since(mark);
         (watcher.answered_by(mark).is_some() && observations.udp_replies.len() > 20).then_some(())
     });
-    std::thread::sleep(next_phase_offset());
+    std::thread::sleep(delay);
     trigger();
     let event_mark = watcher.mark();
     eventually("somebody else has taken over", WAIT_TIMEOUT, || {
@@ -205,16 +211,15 @@ fn measure_event(
         downtime: downtime(&observations),
         lost_datagrams: sent.saturating_sub(u64::try_from(answered).unwrap_or(u64::MAX)),
         double_answers: observations.double_answers().len(),
+        script_calls: None,
     }
 }
 
-/// Returns a different, evenly distributed delay below 1 s on each call, so that events hit periodic timers at all
+/// Returns a different, evenly distributed delay below 1 s for each round, so that events hit periodic timers at all
 /// phases.
-fn next_phase_offset() -> Duration {
-    static CALLS: AtomicU32 = AtomicU32::new(0);
-    let calls = f64::from(CALLS.fetch_add(1, Ordering::Relaxed));
+fn phase_offset(round: u32) -> Duration {
     // Multiples of the golden ratio are distributed most evenly.
-    Duration::from_secs(1).mul_f64((calls * 0.618_033_988_749_895).fract())
+    Duration::from_secs(1).mul_f64((f64::from(round) * 0.618_033_988_749_895).fract())
 }
 
 /// Returns the longest gap between two ARP replies or between two UDP replies.
@@ -269,13 +274,16 @@ impl<'a> KeepalivedPair<'a> {
         Self { lab, instances }
     }
 
-    /// Applies `event` to the master and measures the downtime.
-    fn inject_event(&mut self, event: Event) -> Measurement {
+    /// Applies `event` to the master after `delay`, and measures the downtime.
+    fn inject_event(&mut self, event: Event, delay: Duration) -> Measurement {
         let lab = self.lab;
+        let changes_before = count_state_changes(self.instances.iter());
+        let keeps_master = event == Event::Partitioned || event.is_pause();
         let mut master = Some(self.instances.remove(0));
         let measurement = measure_event(
             &Watcher::start(lab, lab.node(CLIENT.0), KEEPALIVED_VIP),
             KEEPALIVED_1.0,
+            delay,
             || match event {
                 Event::Silent => lab.cut_off(KEEPALIVED_1.0),
                 Event::Killed => master.take().expect("it runs").kill(),
@@ -283,13 +291,12 @@ impl<'a> KeepalivedPair<'a> {
                     let _status = master.take().expect("it runs").stop();
                 }
                 Event::Partitioned => partition_holder_briefly(lab, KEEPALIVED_1.0),
+                Event::HolderPaused => pause_briefly(lab, &[KEEPALIVED_1.0]),
+                Event::AllPaused => pause_briefly(lab, &[KEEPALIVED_2.0, KEEPALIVED_1.0]),
             },
             |watcher, event_mark| {
                 let observations = watcher.since(event_mark);
-                observations
-                    .claims
-                    .iter()
-                    .any(|claim| claim.by == KEEPALIVED_2.0 || event == Event::Partitioned)
+                observations.claims.iter().any(|claim| claim.by == KEEPALIVED_2.0 || keeps_master)
                     && observations
                         .claims
                         .iter()
@@ -298,9 +305,16 @@ impl<'a> KeepalivedPair<'a> {
                         > 100
             },
         );
+        let script_calls = event
+            .is_pause()
+            .then(|| count_state_changes(master.iter().chain(&self.instances)) - changes_before);
         lab.reconnect(KEEPALIVED_1.0);
-        measurement
+        Measurement { script_calls, ..measurement }
     }
+}
+
+fn count_state_changes<'a>(instances: impl Iterator<Item = &'a Keepalived>) -> usize {
+    instances.map(|instance| instance.state_history().len()).sum()
 }
 
 impl Drop for KeepalivedPair<'_> {
@@ -323,16 +337,32 @@ fn partition_holder_briefly(lab: &Lab, holder: &str) {
     std::thread::sleep(Duration::from_secs(2));
 }
 
-/// Starts a fleet of two directors, plus a witness unless `pair` is set.
-fn start_fleet(profile: &str, realtime: bool, pair: bool) -> Fleet {
-    let options = FleetOptions {
+/// Pauses machines as a hypervisor does, except that their clocks keep running: their processes stop, and their frames
+/// are lost. Then waits for the consequences.
+fn pause_briefly(lab: &Lab, machines: &[&str]) {
+    lab.pause(machines, || {
+        machines.iter().for_each(|name| lab.cut_off(name));
+        std::thread::sleep(PAUSE);
+        machines.iter().for_each(|name| lab.reconnect(name));
+    });
+    std::thread::sleep(Duration::from_secs(3));
+}
+
+/// Returns the options for a fleet of two directors, plus a witness unless `pair` is set.
+fn fleet_options(profile: &str, realtime: bool, pair: bool) -> FleetOptions {
+    FleetOptions {
         timing_profile: profile.to_owned(),
         realtime,
         dedicated_directors: true,
         without_witness: pair,
         ..FleetOptions::default()
-    };
-    let fleet = Fleet::start_on(build_lab(), &options);
+    }
+}
+
+/// Starts a fleet that serves one VIP.
+fn start_fleet(options: &FleetOptions) -> Fleet {
+    let fleet = Fleet::start_on(build_lab(), options);
+    let pair = options.without_witness;
     let policy = if pair { ", no_quorum: auto" } else { "" };
     for name in [LVS_1.0, LVS_2.0].into_iter().filter(|_| pair) {
         // The standby needs a reply from its gateway before it takes over.
@@ -358,20 +388,31 @@ fn wait_for_holder(fleet: &Fleet) -> String {
     status.vips[0].holder.clone()
 }
 
-/// Applies `event` to the fleet's holder and measures the downtime.
-fn inject_fleet_event(fleet: &mut Fleet, event: Event) -> Measurement {
+/// Applies `event` to the fleet's holder after `delay`, and measures the downtime.
+fn inject_fleet_event(fleet: &mut Fleet, event: Event, delay: Duration) -> Measurement {
     let holder = wait_for_holder(fleet);
     let standby = if holder == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
-    let successor =
-        if matches!(event, Event::Restarted | Event::Partitioned) { None } else { Some(standby) };
+    let successor = event.must_move_the_vip().then_some(standby);
+    let count_calls =
+        |fleet: &Fleet| fleet.notify_calls(LVS_1.0).len() + fleet.notify_calls(LVS_2.0).len();
+    let mut calls_before = 0;
     let measurement = measure_event(
         &Watcher::start(&fleet.lab, fleet.client(), VIP),
         &holder,
+        delay,
         || match event {
             Event::Silent => fleet.lab.cut_off(&holder),
             Event::Killed => fleet.agent(&holder).process().signal(Signal::SIGKILL),
             Event::Stopped => fleet.agent(&holder).process().signal(Signal::SIGTERM),
             Event::Partitioned => partition_holder_briefly(&fleet.lab, &holder),
+            Event::HolderPaused | Event::AllPaused => {
+                calls_before = count_calls(fleet);
+                // The holder resumes last, so that the others must wait for it.
+                let mut paused = fleet.node_names();
+                paused.retain(|name| event == Event::AllPaused && *name != holder);
+                paused.push(holder.clone());
+                pause_briefly(&fleet.lab, &paused.iter().map(String::as_str).collect::<Vec<_>>());
+            }
             Event::Restarted => {
                 for name in [holder.as_str(), standby] {
                     eventually("it can be stopped", WAIT_TIMEOUT, || {
@@ -396,9 +437,13 @@ fn inject_fleet_event(fleet: &mut Fleet, event: Event) -> Measurement {
                 agent.restart_if_exited().then_some(())
             });
         }
+        Event::HolderPaused | Event::AllPaused => {
+            wait_for_holder(fleet);
+        }
         Event::Moved | Event::Restarted | Event::Partitioned => {}
     }
-    measurement
+    let script_calls = event.is_pause().then(|| count_calls(fleet) - calls_before);
+    Measurement { script_calls, ..measurement }
 }
 
 /// Formats a timing profile: its name, or its promise, lease and heartbeat interval.
@@ -409,6 +454,66 @@ fn format_timing(profile: &str) -> String {
         }
         _ => profile.to_owned(),
     }
+}
+
+/// Measures the cases of a phase that `options` select. In each round, keepalived and the releases take turns.
+fn run_phase(
+    (profile, cases): Phase,
+    options: &Options,
+    scheduling: Scheduling,
+) -> Vec<Comparison> {
+    let is_selected = |(event, ..): &Case| {
+        let name = format!("{event:?}/{profile}").to_lowercase();
+        options.filters.is_empty()
+            || options.filters.iter().any(|filter| name.contains(&filter.to_lowercase()))
+    };
+    let cases: Vec<Case> = cases.iter().copied().filter(is_selected).collect();
+    if cases.is_empty() || options.rounds == 0 {
+        return Vec::new();
+    }
+    let has_pauses = cases.iter().any(|(event, ..)| event.is_pause());
+    let releases = compared_releases();
+    let mut fleets = Vec::new();
+    let mut echoes = Vec::new();
+    for (_, directory) in &releases {
+        let fleet = start_fleet(&FleetOptions {
+            release_directory: directory.clone(),
+            extra_config: if has_pauses { RECORD_NOTIFY_CALLS.to_owned() } else { String::new() },
+            ..fleet_options(profile, options.realtime, options.pair)
+        });
+        echoes
+            .extend(fleet.lab.nodes().iter().filter(|node| node.name != CLIENT.0).map(Echo::start));
+        fleets.push(fleet);
+    }
+    let timing = format_timing(profile);
+    let empty_rows = |&(event, interval, max_ratio): &Case| Comparison {
+        event,
+        max_ratio,
+        keepalived: Row::new(format!("{event:?}, keepalived with adverts of {interval} s")),
+        releases: releases
+            .iter()
+            .map(|(release, _)| Row::new(format!("{event:?}, {release} at {timing}")))
+            .collect(),
+    };
+    let mut comparisons: Vec<Comparison> = cases.iter().map(empty_rows).collect();
+    for round in 1..=options.rounds {
+        println!("{profile}, round {round}");
+        let delay = phase_offset(round);
+        for (&(event, interval, _), comparison) in cases.iter().zip(&mut comparisons) {
+            let mut pair = KeepalivedPair::start(&fleets[0].lab, interval, scheduling);
+            comparison.keepalived.add_round(pair.inject_event(event, delay));
+            drop(pair);
+            let mut turns: Vec<_> = fleets.iter_mut().zip(&mut comparison.releases).collect();
+            if round.is_multiple_of(2) {
+                turns.reverse();
+            }
+            for (fleet, row) in turns {
+                row.add_round(inject_fleet_event(fleet, event, delay));
+            }
+        }
+    }
+    drop(echoes);
+    comparisons
 }
 
 fn main() -> ExitCode {
@@ -426,52 +531,9 @@ fn main() -> ExitCode {
         load_average().trim()
     );
 
-    let mut rows: Vec<(Row, Row)> = Vec::new();
-    let phases: [(&str, &[(Event, &'static str)]); 3] = [
-        (
-            "default",
-            &[
-                (Event::Silent, "1"),
-                (Event::Silent, "0.1"),
-                (Event::Killed, "0.1"),
-                (Event::Stopped, "1"),
-                (Event::Moved, "0.1"),
-            ],
-        ),
-        ("fast", &[(Event::Silent, "0.05")]),
-        (FASTEST_TIMING, &[(Event::Silent, FASTEST_ADVERT_INTERVAL)]),
-    ];
-    let pair = [Event::Silent, Event::Stopped, Event::Killed, Event::Restarted, Event::Partitioned]
-        .map(|it| (it, "1"));
-    let phases = if options.pair { vec![("default", &pair[..])] } else { phases.to_vec() };
-    for (profile, cases) in phases.into_iter().filter(|_| options.rounds > 0) {
-        let mut fleet = start_fleet(profile, options.realtime, options.pair);
-        let _echoes: Vec<Echo> = fleet
-            .lab
-            .nodes()
-            .iter()
-            .filter(|node| node.name != CLIENT.0)
-            .map(Echo::start)
-            .collect();
-        let first_row = rows.len();
-        for (event, interval) in cases {
-            rows.push((
-                Row::new(format!("{event:?}, keepalived with adverts of {interval} s")),
-                Row::new(format!("{event:?}, lvsmesh at {}", format_timing(profile))),
-            ));
-        }
-        for round in 1..=options.rounds {
-            println!("{profile}, round {round}");
-            for ((event, interval), (keepalived_row, lvsmesh_row)) in
-                cases.iter().zip(&mut rows[first_row..])
-            {
-                let mut pair = KeepalivedPair::start(&fleet.lab, interval, scheduling);
-                keepalived_row.add_round(pair.inject_event(*event));
-                drop(pair);
-                lvsmesh_row.add_round(inject_fleet_event(&mut fleet, *event));
-            }
-        }
-    }
+    let phases = if options.pair { PAIR_PHASES } else { PHASES };
+    let comparisons: Vec<Comparison> =
+        phases.iter().flat_map(|phase| run_phase(*phase, &options, scheduling)).collect();
     let mut under_load = Vec::new();
     if options.hogs > 0 {
         under_load.push(run_stress_test(
@@ -497,79 +559,7 @@ fn main() -> ExitCode {
     }
 
     println!("load at the end {}", load_average().trim());
-    println!("{:56}{:>12}{:>10}{:>8}{:>8}", "", "dark, ms", "longest", "lost", "twice");
-    for row in rows.iter().flat_map(|(keepalived_row, lvsmesh_row)| [keepalived_row, lvsmesh_row]) {
-        let (median, longest) = (row.median_downtime_ms(), row.max_downtime_ms());
-        println!(
-            "{:56}{median:>12.1}{longest:>10.1}{:>8}{:>8}",
-            row.label,
-            row.median_lost_datagrams(),
-            row.total_double_answers()
-        );
-    }
-    let passed = check_thresholds(&rows, &under_load, options.pair);
+    print_table(&comparisons);
+    let passed = check_thresholds(&comparisons, &under_load, options.pair);
     if passed || options.no_gate { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// Maximum ratio of lvsmesh's downtime to keepalived's, for each table row. `None` sets no limit, because in that row
-/// keepalived keeps answering, has no such command, or sends six adverts per promise duration.
-const MAX_DOWNTIME_RATIOS: [Option<f64>; 7] =
-    [Some(0.1), Some(1.0), None, Some(0.25), None, Some(1.0), None];
-const PAIR_MAX_DOWNTIME_RATIOS: [Option<f64>; 5] = [Some(0.15), Some(0.25), None, None, None];
-
-/// Prints each threshold and returns whether all are met. Downtime ratios must be within their limits, and no request
-/// may be answered twice. Planned events must lose no datagram. Failover after a kill must take at most half as long as
-/// after a silent failure. Each run under load must pass [`stress::StressResult::passed`].
-fn check_thresholds(rows: &[(Row, Row)], under_load: &[stress::StressResult], pair: bool) -> bool {
-    let mut passed = true;
-    let mut check = |label: String, is_met: bool| {
-        println!("{} {label}", if is_met { "met   " } else { "MISSED" });
-        passed &= is_met;
-    };
-    for ((keepalived_row, lvsmesh_row), max) in rows.iter().zip(if pair {
-        PAIR_MAX_DOWNTIME_RATIOS.to_vec()
-    } else {
-        MAX_DOWNTIME_RATIOS.to_vec()
-    }) {
-        let ratio = lvsmesh_row.median_downtime_ms() / keepalived_row.median_downtime_ms();
-        println!("       {} / {}: {ratio:.3}", lvsmesh_row.label, keepalived_row.label);
-        if let Some(max) = max {
-            check(
-                format!(
-                    "{} / {}: {ratio:.3}, at most {max}",
-                    lvsmesh_row.label, keepalived_row.label
-                ),
-                ratio <= max,
-            );
-        }
-        check(
-            format!(
-                "{}: overlap {}",
-                lvsmesh_row.label,
-                if lvsmesh_row.total_double_answers() == 0 { "none" } else { "seen" }
-            ),
-            lvsmesh_row.total_double_answers() == 0,
-        );
-        if ["Stopped", "Moved", "Restarted"]
-            .iter()
-            .any(|event| lvsmesh_row.label.starts_with(event))
-        {
-            let max =
-                lvsmesh_row.rounds.iter().map(|result| result.lost_datagrams).max().unwrap_or(0);
-            check(
-                format!("{}: at most {max} lost in a round, allowed 0", lvsmesh_row.label),
-                max == 0,
-            );
-        }
-    }
-    if let [(_, silent), _, (_, killed), ..] = rows
-        && !pair
-    {
-        let ratio = killed.median_downtime_ms() / silent.median_downtime_ms();
-        check(format!("killed / silent: {ratio:.3}, at most 0.5"), ratio <= 0.5);
-    }
-    for result in under_load {
-        check(result.summary(), result.passed());
-    }
-    passed
 }

@@ -10,7 +10,9 @@ use lvsmesh_tests::watcher::Watcher;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use crate::{KeepalivedPair, Scheduling, format_timing, start_fleet, wait_for_holder};
+use crate::{
+    KeepalivedPair, Scheduling, fleet_options, format_timing, start_fleet, wait_for_holder,
+};
 
 const CPU_HOG_COUNT: usize = 24;
 
@@ -149,7 +151,8 @@ pub(crate) fn run_stress_test(
     without_witness: bool,
 ) -> StressResult {
     let original_affinity = matches!(stress, Stress::Stalls(_)).then(pin_to_first_cpu);
-    let fleet = start_fleet(profile, scheduling == Scheduling::RealTime, without_witness);
+    let fleet =
+        start_fleet(&fleet_options(profile, scheduling == Scheduling::RealTime, without_witness));
     let pair = KeepalivedPair::start(&fleet.lab, interval, scheduling);
     if let Some(original_affinity) = original_affinity {
         sched_setaffinity(Pid::from_raw(0), &original_affinity).expect("it had them before");
