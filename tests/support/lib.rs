@@ -24,6 +24,7 @@ pub mod browser;
 pub mod capture;
 pub mod cluster;
 pub mod connections;
+pub mod cpu_usage;
 pub mod ctl;
 pub mod differential;
 pub mod disk;
