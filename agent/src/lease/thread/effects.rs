@@ -160,7 +160,9 @@ impl LeaseThread {
         if !std::mem::take(&mut self.outputs.is_status_outdated) {
             return;
         }
-        let (now, mut new_status) = (self.clock.now(), LeaseStatus::default());
+        let now = self.clock.now();
+        let is_waiting_to_vote = now < self.engine.lease().status(now).silent_until;
+        let mut new_status = LeaseStatus { is_waiting_to_vote, ..LeaseStatus::default() };
         self.for_each_group(|group, context| group.add_to_status(now, context, &mut new_status));
         self.outputs.status_tx.send_if_modified(|status| {
             let changed = *status != new_status;

@@ -41,7 +41,7 @@ impl Group {
                 (AdvertFault::Mismatch(Mismatch::Addresses), UnrelatedRouter::DESCRIPTION.into());
             return context.report(Event::InvalidAdvert { source, fault, description });
         }
-        self.routers.last_advert_at = now;
+        self.routers.last_advert_at = Some(now);
         if advert.is_some() && packet.destination.is_multicast() {
             self.establish_vrid(context);
         }

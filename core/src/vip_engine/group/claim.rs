@@ -215,7 +215,7 @@ impl Group {
                 .for_each(|address| context.emit(GroupEffect::AddAddress(address)));
         }
         if due.send_advert {
-            self.routers.last_advert_at = now;
+            self.routers.last_advert_at = Some(now);
             context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Holder));
         }
         if due.send_announcement {

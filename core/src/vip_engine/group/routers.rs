@@ -15,8 +15,10 @@ use crate::vrrp::no_quorum_fallback::Policy;
 pub(super) struct Routers {
     /// End of the initial listening period. Before it, missing adverts do not prove that no other node advertises.
     listening_until: Mono,
-    /// When an advert of this virtual router was last received or sent, or else when the group was opened.
-    pub(super) last_advert_at: Mono,
+    /// When an advert of this virtual router was last received or sent.
+    pub(super) last_advert_at: Option<Mono>,
+    /// When the group was opened, or its interface last came up.
+    pub(super) up_since: Mono,
     /// When another member last advertised, with its priority and address. Cleared by a priority-0 advert.
     pub(super) last_member_advert: Option<(Mono, (u8, IpAddr))>,
     /// Source addresses of members' adverts that the configuration does not list.
@@ -48,7 +50,8 @@ impl Routers {
     pub(super) fn new(now: Mono, advert_interval: Duration) -> Self {
         Self {
             listening_until: now.after(advert_interval * 6 / 5),
-            last_advert_at: now,
+            last_advert_at: None,
+            up_since: now,
             last_member_advert: None,
             learned_member_sources: BTreeSet::new(),
             unrelated: None,
@@ -111,7 +114,16 @@ impl Group {
     /// Whether the holder's multicast adverts are expected on this interface, but none has arrived recently.
     #[must_use]
     pub fn is_missing_adverts(&self, now: Mono) -> bool {
-        self.expects_adverts() && !self.is_advert_recent(now, self.routers.last_advert_at)
+        let expected_since =
+            self.routers.up_since.max(self.routers.last_advert_at.unwrap_or_default());
+        self.expects_adverts() && !self.is_advert_recent(now, expected_since)
+    }
+
+    /// Whether adverts are expected, but none has shown yet that this node reaches the network.
+    #[must_use]
+    pub fn awaits_first_advert(&self) -> bool {
+        self.expects_adverts()
+            && self.routers.last_advert_at.is_none_or(|at| at < self.routers.up_since)
     }
 
     fn expects_adverts(&self) -> bool {

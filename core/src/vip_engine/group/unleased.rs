@@ -202,7 +202,7 @@ impl Group {
         self.step_fallback(Input::Fit(settings.is_eligible && !self.is_down), context);
         if was_down && !self.is_down {
             // The announcements were lost while the group was down.
-            self.routers.last_advert_at = now;
+            self.routers.up_since = now;
             self.reassert(now);
         }
     }

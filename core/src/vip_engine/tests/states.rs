@@ -122,3 +122,16 @@ fn standby_is_fenced_only_while_a_member_holds_and_no_local_program_has_the_vip(
         );
     }
 }
+
+#[test]
+fn standby_awaits_an_advert_after_its_start_and_after_its_link_returns() {
+    let mut director = Director::standby(Policy::Strict, web());
+    for _ in 0..2 {
+        assert!(director.group().awaits_first_advert());
+        director.receive_advert(PEER_ADDRESS, advert(200));
+        assert!(!director.group().awaits_first_advert());
+        director.send(Input::DownGroups(["web".to_owned()].into()));
+        director.run(100);
+        director.send(Input::DownGroups([].into()));
+    }
+}
