@@ -72,7 +72,7 @@ impl Routing {
         installed_groups: watch::Sender<BTreeSet<String>>,
         shutdown: CancellationToken,
     ) {
-        let mut installed = Installed::default();
+        let (mut installed, mut previously_attached) = (Installed::default(), BTreeSet::new());
         let (mut desired, mut next_verify_at) = (Vec::new(), Instant::now());
         loop {
             let mut must_verify = false;
@@ -85,6 +85,10 @@ impl Routing {
                 Ok(()) = self.links.changed() => must_verify = true,
                 () = sleep_until(next_verify_at) => must_verify = true,
             }
+            // The kernel removes a route with its source address, and refuses it without that address.
+            let attached = self.outlook.borrow().attached.clone();
+            must_verify |= !attached.is_subset(&previously_attached);
+            previously_attached = attached;
             let claimed: BTreeSet<String> =
                 self.outlook.borrow().claimed_groups().cloned().collect();
             let groups = self.desired_groups(&claimed);

@@ -151,7 +151,8 @@ impl Lease {
         }
     }
 
-    fn delay_campaign(&mut self, now: Mono, delay: Duration) {
+    /// Delays the next campaign, in addition to the delay for this node's rank. That affects only speed.
+    pub(crate) fn delay_campaign(&mut self, now: Mono, delay: Duration) {
         self.campaign_timers.earliest_campaign_at = self
             .campaign_timers
             .earliest_campaign_at

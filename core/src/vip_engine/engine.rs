@@ -34,6 +34,7 @@ pub struct Engine {
     pub(super) reported_standing: Standing,
     /// When the caller should next run the engine. A much later step shows a stall.
     next_step_due_at: Mono,
+    last_timer_at: Mono,
     /// The release margin of the timing profile, and the one in use.
     release_margins: (Duration, Duration),
     /// The group whose timers run first in the next step, so that none starves.
@@ -54,6 +55,7 @@ impl Engine {
             tenure: TenureState::default(),
             reported_standing: Standing::default(),
             next_step_due_at: Mono(u64::MAX),
+            last_timer_at: Mono(0),
             release_margins: (config.timing.release_margin, config.timing.release_margin),
             next_group: GroupId(0),
             last_announced_at_by_ifindex: BTreeMap::new(),
@@ -99,7 +101,10 @@ impl Engine {
     #[must_use]
     pub fn deadline(&self) -> Mono {
         let groups = self.groups.values().filter_map(Group::deadline);
-        groups.chain(self.tenure.renewed_at).fold(self.lease.deadline(), Mono::min)
+        groups
+            .chain(self.tenure.renewed_at)
+            .chain(self.stall_check_at())
+            .fold(self.lease.deadline(), Mono::min)
     }
 
     /// Processes one input, and appends the effects to `out`.
@@ -165,19 +170,32 @@ impl Engine {
         self.update_tenure(now, out);
         self.update_election_rank(now, out);
         if is_timer {
+            self.last_timer_at = now;
             self.next_step_due_at = self.deadline().max(now);
         }
     }
 
-    /// Tells the groups if this step is late by more than half a promise. With a lease, its expiry shows a stall.
+    /// Tells the groups if this step is late by more than a quarter of a promise. With a lease, its expiry shows a stall.
     fn notice_stall(&mut self, now: Mono, out: &mut Vec<Effect>) {
-        let stall = now.since(self.next_step_due_at);
-        if stall > self.lease.span().promise / 2 {
-            self.next_step_due_at = now;
-            if !self.tenure.has_lease {
-                self.for_each_group(now, out, |group, context| group.on_stall(stall, context));
-            }
+        let (stall, promise) = (now.since(self.next_step_due_at), self.lease.span().promise);
+        if stall <= promise / 4 || self.tenure.has_lease {
+            return;
         }
+        self.next_step_due_at = now;
+        let mut has_restarted = false;
+        self.for_each_group(now, out, |group, context| {
+            has_restarted |= group.on_stall(stall, context)
+        });
+        if has_restarted {
+            self.lease.delay_campaign(now, promise);
+        }
+    }
+
+    /// Returns a time between the last heartbeat and a takeover, if that has not passed. Only a timer can show a stall.
+    fn stall_check_at(&self) -> Option<Mono> {
+        let promise = self.lease.promise().filter(|_| self.settings.policy == Policy::Vrrp)?;
+        Some(promise.until.before(self.lease.span().promise / 2))
+            .filter(|at| *at > self.last_timer_at)
     }
 
     fn handle_lease_input(&mut self, now: Mono, input: lease::Input, out: &mut Vec<Effect>) {

@@ -1,5 +1,7 @@
 //! Connects the lease to the groups, and derives from both whether this node holds VIPs.
 
+use std::time::Duration;
+
 use super::effect::Effect;
 use super::engine::Engine;
 use super::group::{Group, GroupState};
@@ -36,6 +38,8 @@ pub(super) struct TenureState {
     pub(super) renewed_at: Option<Mono>,
     /// A holder that has kept VIPs beyond its lease votes for no other node before this time, so that it is reelected.
     withholds_votes_until: Mono,
+    /// Whether another member advertises below a group's configured priority.
+    has_rival: bool,
     /// Set while any group is held without a lease, or probes before such a claim.
     unleased: Option<UnleasedTenure>,
     /// The last [`Effect::Tenure`].
@@ -139,9 +143,7 @@ impl Engine {
                     self.tenure.renewed_at = None;
                     if std::mem::take(&mut self.tenure.has_lease) {
                         let end = self.classify_lease_end(now, why, previous);
-                        // This node campaigns two promises after the end of a tenure.
-                        self.tenure.withholds_votes_until =
-                            now.after(self.lease.span().promise * 3);
+                        self.tenure.withholds_votes_until = now.after(self.reelection_period());
                         self.for_each_group(now, out, |group, context| {
                             group.on_lease_ended(end, context);
                         });
@@ -164,6 +166,11 @@ impl Engine {
             }
         }
         self.lease_effects = Some(effects);
+    }
+
+    /// Returns the time that a holder needs to get a lease again. It campaigns two promises after the end of a tenure.
+    fn reelection_period(&self) -> Duration {
+        self.lease.span().promise * 3
     }
 
     fn awaits_reelection(&self, now: Mono) -> bool {
@@ -261,6 +268,11 @@ impl Engine {
     /// Passes this node's rank and eligibility to the lease state machine. A holder without a lease ranks first, so
     /// that it wins the next election.
     pub(super) fn update_election_rank(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        let has_rival = self.groups().any(|group| group.rival(now).is_some());
+        if !std::mem::replace(&mut self.tenure.has_rival, has_rival) && has_rival {
+            // The holder has just lost its lease, and still serves.
+            self.lease.delay_campaign(now, self.reelection_period());
+        }
         let reported = self.reported_standing;
         let rank = if self.groups().any(Group::is_held_without_lease) {
             0

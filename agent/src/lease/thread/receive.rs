@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use lvsmesh_core::lease::wire::RelinquishSender;
 use lvsmesh_core::lease::{self, Message};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::vip_engine::internal::{AddressClaim, Group, GroupId, Input, Packet};
+use lvsmesh_core::vip_engine::internal::{AddressClaim, Group, GroupId, GroupState, Input, Packet};
 
 use super::state::LeaseThread;
 use crate::lease::segment::SegmentKey;
@@ -150,11 +150,13 @@ impl LeaseThread {
         }
     }
 
-    /// Whether the frame is this node's own, which a switch port has reflected.
+    /// Whether the frame is this node's own, which a switch port has reflected. A silent holder sends none.
     fn is_own_virtual_mac(&self, id: GroupId, claim: AddressClaim) -> bool {
-        self.engine
-            .group(id)
-            .is_some_and(|group| group.is_claimed() && group.vip().virtual_mac() == Some(claim.mac))
+        self.engine.group(id).is_some_and(|group| {
+            group.is_claimed()
+                && group.state() != GroupState::Verifying
+                && group.vip().virtual_mac() == Some(claim.mac)
+        })
     }
 
     /// Answers the queued ARP and NDP requests. Requests beyond the limit wait for the next iteration.

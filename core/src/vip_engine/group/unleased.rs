@@ -105,15 +105,23 @@ impl Group {
         is_reclaiming
     }
 
-    /// Handles a wake-up that is late by `stall`, on a node without a lease.
-    pub(in crate::vip_engine) fn on_stall(&mut self, stall: Duration, context: &mut Context<'_>) {
+    /// Handles a wake-up that is late by `stall`, on a node without a lease. Returns whether the group has restarted its
+    /// takeover timers.
+    pub(in crate::vip_engine) fn on_stall(
+        &mut self,
+        stall: Duration,
+        context: &mut Context<'_>,
+    ) -> bool {
+        if !self.is_held_without_lease() {
+            return self.fallback.restart_timers(context.now);
+        }
         // Other directors take over from a holder without a lease after two missing adverts.
-        if self.fallback.is_reclaiming()
-            || (self.fallback.is_master() && stall > self.vip.vrrp.advert_interval)
+        if stall > self.vip.vrrp.advert_interval
+            || (self.fallback.is_reclaiming() && self.fallback.count_restart())
         {
             self.begin_reclaim(context);
         }
-        self.fallback.restart_timers(context.now);
+        false
     }
 
     /// Records that all packets from before `polled_at` have been received.

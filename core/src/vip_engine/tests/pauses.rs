@@ -117,3 +117,13 @@ fn paused_standby_restarts_its_takeover_timers_a_limited_number_of_times() {
         assert_eq!(director.state(), expected);
     }
 }
+
+#[test]
+fn holder_that_keeps_waking_late_still_completes_its_probes() {
+    let mut director = late_holder(Director::holder(Policy::Vrrp, web()));
+    for _ in 0..6 {
+        director.pause(150);
+        director.send(Input::Lease(lease::Input::Timer));
+    }
+    assert_eq!(director.state(), GroupState::HoldingWithoutLease);
+}

@@ -51,5 +51,6 @@ impl HolderEvidence {
     pub(super) fn forget(&mut self) {
         (self.probe_test, self.last_heartbeat_at, self.has_resigned) =
             (ProbeTest::default(), None, false);
+        self.timer_restarts = 0;
     }
 }

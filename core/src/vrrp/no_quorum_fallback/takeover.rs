@@ -14,19 +14,25 @@ const SHORT_PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum time for a preempted holder to release, and for an arbiter to answer a holder that has woken late. A failed
 /// preemption is retried after five times as long.
 const PREEMPT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Limit on consecutive restarts of the takeover timers, so that a standby that keeps stalling still takes over.
+/// Limit on consecutive restarts of the takeover timers, so that a director that keeps stalling still claims.
 const MAX_TIMER_RESTARTS: u8 = 3;
 
 impl Fallback {
-    /// Restarts the takeover timers of a standby that was stalled. The holder may have been paused at the same time.
-    pub(crate) fn restart_timers(&mut self, now: Mono) {
-        if !self.is_master()
-            && !self.is_reclaiming()
-            && self.holder.timer_restarts < MAX_TIMER_RESTARTS
-        {
-            self.holder.timer_restarts += 1;
+    /// Restarts the takeover timers of a standby that was stalled, because the holder may have been paused at the same
+    /// time. Returns whether it did.
+    pub(crate) fn restart_timers(&mut self, now: Mono) -> bool {
+        let restarts =
+            self.config.policy == Policy::Vrrp && !self.is_master() && self.count_restart();
+        if restarts {
             (self.phase, self.quorum_seen_at, self.holder.seen_at) = (Phase::Idle, now, now);
         }
+        restarts
+    }
+
+    /// Counts a restart of the timers or probes. Returns `false` if there have been too many.
+    pub(crate) const fn count_restart(&mut self) -> bool {
+        self.holder.timer_restarts = self.holder.timer_restarts.saturating_add(1);
+        self.holder.timer_restarts <= MAX_TIMER_RESTARTS
     }
 
     /// Makes a holder that has woken late gather the evidence that a new claim needs. Returns the first probe, or
