@@ -28,6 +28,9 @@ pub(super) struct Interface {
     pub(super) is_router: bool,
     /// The configured arbiters, or else the interface's gateways. Their replies show that this node reaches the network.
     pub(super) arbiters: Vec<IpAddr>,
+    /// For each arbiter, this node's address from which to probe it. A probe without a sender address would make an
+    /// arbiter that is starting take its own address for a duplicate (RFC 4862 §5.4.3, RFC 5227 §2.1.1).
+    pub(super) probe_sources: BTreeMap<IpAddr, IpAddr>,
 }
 
 impl Interface {
@@ -139,7 +142,17 @@ fn resolve_interface(
     } else {
         vip.arbiters.clone()
     };
-    Ok(Interface { index, mac, advert_source, netmask, is_router, arbiters })
+    let probe_source = |arbiter: &IpAddr| {
+        let own = || {
+            found.addresses.iter().filter(|own| {
+                own.addr().is_ipv4() == arbiter.is_ipv4() && !all_vips.contains(&own.addr())
+            })
+        };
+        let source = own().find(|own| own.contains(arbiter)).or_else(|| own().next())?;
+        Some((*arbiter, source.addr()))
+    };
+    let probe_sources = arbiters.iter().filter_map(probe_source).collect();
+    Ok(Interface { index, mac, advert_source, netmask, is_router, arbiters, probe_sources })
 }
 
 /// Returns this machine's first usable IPv4 address, as the advert source for an unnumbered interface.
@@ -198,6 +211,7 @@ mod tests {
             netmask: Some("255.255.255.0".parse().unwrap()),
             is_router: false,
             arbiters: vec![],
+            probe_sources: BTreeMap::new(),
         };
         let directors = [
             addresses(&["192.168.3.101"]),

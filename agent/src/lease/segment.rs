@@ -247,15 +247,26 @@ impl Segment {
         }
     }
 
-    /// Sends an ARP or NDP probe for `address`. A probe does not claim any address for this machine.
-    pub(super) fn send_probe(&self, address: IpAddr) -> Result<(), Errno> {
-        match address {
-            IpAddr::V4(address) => {
-                self.frame_sender.send(&self.arp_target, &arp::probe(self.current_mac(), address))
+    /// Sends an ARP request or neighbour solicitation for `address`. Without a `source`, it is an address probe.
+    pub(super) fn send_probe(&self, address: IpAddr, source: Option<IpAddr>) -> Result<(), Errno> {
+        let (sender, mac) = (&self.frame_sender, self.current_mac());
+        match (address, source) {
+            (IpAddr::V4(target), Some(IpAddr::V4(source))) => {
+                let request = arp::Packet {
+                    operation: arp::Operation::Request,
+                    sender_mac: mac,
+                    sender: source,
+                    target_mac: [0; 6],
+                    target,
+                };
+                sender.send(&self.arp_target, &request.encode(arp::BROADCAST))
             }
-            IpAddr::V6(address) => {
-                self.frame_sender.send(&self.ipv6_target, &ndp::probe(self.current_mac(), address))
-            }
+            (IpAddr::V6(target), Some(IpAddr::V6(source))) => sender.send(
+                &self.ipv6_target,
+                &ndp::solicitation(mac, source, ndp::solicited_node(target), target),
+            ),
+            (IpAddr::V4(target), _) => sender.send(&self.arp_target, &arp::probe(mac, target)),
+            (IpAddr::V6(target), _) => sender.send(&self.ipv6_target, &ndp::probe(mac, target)),
         }
     }
 

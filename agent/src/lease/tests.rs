@@ -49,6 +49,8 @@ enum Observed {
     },
     /// An ARP probe for the VIP (sender address 0.0.0.0).
     Question,
+    /// An ARP request for the neighbour's own address, with its sender address.
+    NeighbourRequest(IpAddr),
     /// An ARP reply for the VIP.
     Answer,
     Advert {
@@ -202,6 +204,8 @@ fn run_neighbour(
                 let _ = observed.send(Observed::Announcement { vip, mac: packet.sender_mac });
             } else if packet.sender.is_unspecified() && vip == 100 {
                 let _ = observed.send(Observed::Question);
+            } else if packet.operation == Operation::Request && packet.target == own {
+                let _ = observed.send(Observed::NeighbourRequest(packet.sender.into()));
             }
         }
         while let Ok(Some(packet)) = vrrp.receive(&mut buffer) {
@@ -546,5 +550,14 @@ fn missing_interface_is_reported_and_used_once_it_appears() {
     wait_until("it is used", || holder.handle.outlook.borrow().faults.is_empty());
     holder.elect();
     wait_until("the VIP comes", vip_is_on_interface);
+    holder.stop();
+}
+
+#[test]
+fn arbiter_is_probed_from_the_interfaces_own_address() {
+    let neighbour = Neighbour::new();
+    let holder = Holder::start();
+    holder.elect_with_group(Vip { arbiters: vec![ip(3)], ..reference_vip() });
+    neighbour.wait_for(Observed::NeighbourRequest(ip(101)));
     holder.stop();
 }

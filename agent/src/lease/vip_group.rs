@@ -111,7 +111,7 @@ impl VipGroup {
             }
             GroupEffect::Announce(address) => self.announce(address, context),
             GroupEffect::Advertise(advert, kind) => self.advertise(&advert, kind, context),
-            GroupEffect::Probe(address) => self.probe(address, context),
+            GroupEffect::Probe(address) => self.probe(address, None, context),
             GroupEffect::ProbeArbiters => self.probe_arbiters(context),
             GroupEffect::Report(event) => self.report(event, context),
         }

@@ -169,8 +169,15 @@ impl VipGroup {
         );
     }
 
-    pub(super) fn probe(&self, address: IpAddr, context: &GroupContext<'_>) {
-        if let Some(Err(error)) = self.segment(context).map(|segment| segment.send_probe(address)) {
+    pub(super) fn probe(
+        &self,
+        address: IpAddr,
+        source: Option<IpAddr>,
+        context: &GroupContext<'_>,
+    ) {
+        if let Some(Err(error)) =
+            self.segment(context).map(|segment| segment.send_probe(address, source))
+        {
             tracing::debug!(vip = %self.vip.name, %address, %error, "cannot send an ARP or NDP probe");
         }
     }
@@ -179,7 +186,7 @@ impl VipGroup {
         let (Some(key), Ok(interface)) = (self.segment_key(), &self.interface) else { return };
         for &arbiter in &interface.arbiters {
             if context.probed_arbiters.insert((key, arbiter)) {
-                self.probe(arbiter, context);
+                self.probe(arbiter, interface.probe_sources.get(&arbiter).copied(), context);
             }
         }
     }
