@@ -34,7 +34,7 @@ use super::input::{Link, Packet};
 use super::settings::NodeSettings;
 use crate::model::{Vip, Vrrp};
 use crate::time::Mono;
-use crate::vrrp::no_quorum_fallback::Input as FallbackInput;
+use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 use crate::vrrp::{Coexist, Fallback, foreign_master_coexistence};
 
 /// One VIP group on this node.
@@ -103,8 +103,10 @@ impl Group {
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);
         self.routers.other_masters = old.routers.other_masters;
-        let is_held = !matches!(old.claim, Claim::Released);
-        self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), is_held);
+        // Under `strict` a standby may claim without probes, although the holder has left an address to another host.
+        let may_skip_probes =
+            !matches!(old.claim, Claim::Released) || context.settings.policy == Policy::Strict;
+        self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
         if old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip) {
             // Unicast adverts have shown nothing about the VRID, and are not affected by it.
             if self.vrid_use != VridUse::Established
@@ -130,7 +132,7 @@ impl Group {
             context.report(Event::HandedBack);
             self.send_priority_zero(context);
             self.release(context);
-        } else if was_held_without_lease {
+        } else if was_held_without_lease && old.link.is_some() {
             self.fallback = old.fallback;
             self.apply_settings(context);
             if self.is_serving() {

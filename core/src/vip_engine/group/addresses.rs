@@ -27,7 +27,7 @@ const ADDED_ADDRESS_PROBES: (u8, Duration) = (3, Duration::from_millis(10));
 pub(super) struct Addresses {
     pub(super) conflicts: AddressConflicts,
     next_conflict_probe_at: Mono,
-    /// Addresses that were added while the group was claimed, and have not been found free yet.
+    /// Addresses that were added to the group, and that this node has not found free yet.
     added: BTreeMap<IpAddr, AddedAddress>,
     /// The most recent claim by another host that affected the whole group.
     pub(super) last_claim: Option<AddressClaim>,
@@ -44,15 +44,15 @@ struct AddedAddress {
 }
 
 impl Addresses {
-    /// Inherits the addresses that `old` had not found free. If `is_held`, those that `old_vip` lacks join them.
+    /// Inherits the addresses that `old` had not found free. If `includes_new`, those that `old_vip` lacks too.
     pub(super) fn inherit_added(
         &mut self,
         old: &Self,
         (old_vip, vip): (&Vip, &Vip),
-        is_held: bool,
+        includes_new: bool,
     ) {
         let state = |address: &IpAddr| {
-            let is_new = is_held && !old_vip.addresses.contains(address);
+            let is_new = includes_new && !old_vip.addresses.contains(address);
             old.added
                 .get(address)
                 .copied()

@@ -155,13 +155,10 @@ impl Group {
                 return false;
             }
             // Under the other policies, a member may also advertise while it is only probing.
-            if let Some(advert) = advert.filter(|_| is_strict && packet.marked) {
-                if !self.matches_own(advert) {
-                    // The holder may have left an address to another host.
-                    self.coexist.require_probes();
-                } else if advert.priority != PRIORITY_GOODBYE {
-                    self.coexist.record_member_ownership(now);
-                }
+            let proves_ownership =
+                |advert: &Advert| advert.priority != PRIORITY_GOODBYE && self.matches_own(advert);
+            if is_strict && packet.marked && advert.is_some_and(proves_ownership) {
+                self.coexist.record_member_ownership(now);
             }
         }
         if let Some(advert) = advert {

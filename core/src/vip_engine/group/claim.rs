@@ -9,7 +9,6 @@ use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, GroupEffect};
 use crate::vip_engine::schedule::Schedule;
-use crate::vrrp::no_quorum_fallback::Policy;
 use crate::vrrp::{Advert, PRIORITY_GOODBYE};
 
 /// Interval at which a holder probes its arbiters until one shows that its announcements reach the network.
@@ -161,12 +160,7 @@ impl Group {
     /// Returns the group's advert, with the priority that applies to its state.
     #[must_use]
     pub fn advert(&self) -> Advert {
-        let mut advert = Advert { priority: self.advert_priority(), ..Advert::from_vip(&self.vip) };
-        // Under `strict`, an IPv4 advert that lists all addresses lets the next holder claim them without probes.
-        if self.fallback.config().policy == Policy::Strict {
-            advert.addresses.retain(|address| address.is_ipv6() || self.may_use(*address));
-        }
-        advert
+        Advert { priority: self.advert_priority(), ..Advert::from_vip(&self.vip) }
     }
 
     pub(super) fn advert_priority(&self) -> u8 {

@@ -36,7 +36,6 @@ fn added_address_is_left_to_a_host_that_answers_until_it_stops() {
         director.run(200);
     }
     assert_eq!(director.group().conflicting_address(), Some((ADDED, Some([2, 0, 0, 0, 0, 9]))));
-    assert_eq!(director.group().advert().addresses, [VIP]);
     assert!(!uses_added_address(&director.take_effects()));
     director.run(1000);
     assert!(uses_added_address(&director.take_effects()));
@@ -52,14 +51,13 @@ fn added_address_is_left_to_a_program_on_this_machine() {
 }
 
 #[test]
-fn successor_probes_if_the_holder_did_not_advertise_every_address() {
-    for (advertised, state) in
-        [(extended(), GroupState::HoldingWithLease), (web(), GroupState::Probing)]
-    {
-        let mut director = Director::standby(Policy::Strict, extended());
-        director.receive_advert(PEER_ADDRESS, Advert::from_vip(&extended()));
-        director.receive_advert(PEER_ADDRESS, Advert::from_vip(&advertised));
-        director.elect();
-        assert_eq!(director.state(), state);
-    }
+fn successor_that_claims_without_probes_still_probes_an_added_address() {
+    let mut director = Director::standby(Policy::Strict, web());
+    director.set_group(ID, extended());
+    director.receive_advert(PEER_ADDRESS, Advert::from_vip(&extended()));
+    director.elect();
+    director.run(15);
+    assert_eq!(director.state(), GroupState::HoldingWithLease);
+    let effects = director.take_effects();
+    assert!(effects.contains(&GroupEffect::Probe(ADDED)) && !uses_added_address(&effects));
 }
