@@ -21,6 +21,7 @@ use crate::doctor::Doctor;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::FailureImpact;
 use crate::fleet::handle::FleetHandle;
+use crate::lease::LeaseCommand;
 use crate::scripts::Runner;
 use voter_connectivity::LinkTester;
 
@@ -145,6 +146,9 @@ async fn monitor_other_vrrp_daemon(prober: &Prober) {
             let programs = spawn_blocking(socket_listing::vrrp_speakers).await.unwrap_or_default();
             (known_sockets, daemon) =
                 (sockets, programs.into_iter().flatten().next().map(|(name, _)| name));
+        }
+        if daemon.is_some() != previous.is_some() {
+            prober.fleet.lease.inputs.send_command(LeaseCommand::LocalVrrpDaemon(daemon.is_some()));
         }
         // Report an exited daemon for one more round, so that its STOP scripts can run.
         prober

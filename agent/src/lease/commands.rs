@@ -66,6 +66,8 @@ pub enum LeaseCommand {
     Received(BTreeSet<String>, Mono),
     /// Reports a split brain: another director held VIPs at the same time as this node.
     OtherMaster,
+    /// Whether another VRRP daemon runs on this machine.
+    LocalVrrpDaemon(bool),
     /// Release the VIPs and stop the thread.
     Stop,
 }

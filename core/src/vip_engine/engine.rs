@@ -147,6 +147,10 @@ impl Engine {
                     group.update_local_conflict(context.settings);
                 });
             }
+            Input::LocalVrrpDaemon(is_running) => {
+                self.settings.has_local_vrrp_daemon = is_running;
+                self.apply_settings(now, out);
+            }
             Input::FramesReceived(names, since) => {
                 self.for_each_group(now, out, |group, context| {
                     if names.contains(&group.vip().name) {
@@ -178,13 +182,13 @@ impl Engine {
     /// Tells the groups if this step is late by more than a quarter of a promise. With a lease, its expiry shows a stall.
     fn notice_stall(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let (stall, promise) = (now.since(self.next_step_due_at), self.lease.span().promise);
+        self.next_step_due_at = self.next_step_due_at.max(now);
         if stall <= promise / 4 || self.tenure.has_lease {
             return;
         }
-        self.next_step_due_at = now;
         let mut has_restarted = false;
         self.for_each_group(now, out, |group, context| {
-            has_restarted |= group.on_stall(stall, context)
+            has_restarted |= group.on_stall(stall, context);
         });
         if has_restarted {
             self.lease.delay_campaign(now, promise);

@@ -51,6 +51,8 @@ pub enum Input {
     MemberAddresses(BTreeSet<IpAddr>),
     /// The VIPs that other programs have configured on the groups' interfaces.
     LocalAddresses(LocalAddresses),
+    /// Whether another VRRP daemon runs on this machine.
+    LocalVrrpDaemon(bool),
     /// The interfaces of the named groups have received frames since the given time.
     FramesReceived(BTreeSet<String>, Mono),
     /// Another director has reported that it held VIPs at the same time as this node.

@@ -34,6 +34,7 @@ pub(super) struct NodeSettings {
     pub(super) member_addresses: BTreeSet<IpAddr>,
     /// The VIPs that other programs on this machine have.
     pub(super) local_addresses: LocalAddresses,
+    pub(super) has_local_vrrp_daemon: bool,
 }
 
 impl NodeSettings {
@@ -51,6 +52,7 @@ impl NodeSettings {
             posture: Posture::default(),
             member_addresses: BTreeSet::new(),
             local_addresses: LocalAddresses::new(),
+            has_local_vrrp_daemon: false,
         }
     }
 

@@ -48,6 +48,9 @@ impl LeaseThread {
             LeaseCommand::Received(groups, since) => {
                 self.step(Input::FramesReceived(groups, since));
             }
+            LeaseCommand::LocalVrrpDaemon(is_running) => {
+                self.step(Input::LocalVrrpDaemon(is_running));
+            }
             LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
             LeaseCommand::Opened => self.handle_opened_groups(),
             LeaseCommand::InterfacesPolled => self.handle_polled_interfaces(),

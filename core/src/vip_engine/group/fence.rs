@@ -1,7 +1,7 @@
 //! Keeps the kernel of a standby from answering for VIPs that are on `lo`, even if `arp_ignore` is reset.
 //!
-//! The fence stands only while another member advertises. A keepalived on this machine takes over after three missing
-//! adverts, and must then be able to answer.
+//! A keepalived on this machine must be able to take over. So there is no fence while one is known to run, nor once the
+//! holder's adverts stop.
 
 use super::Group;
 use crate::model::Attach;
@@ -31,6 +31,7 @@ impl Group {
             && self.fence_expiry().is_some_and(|expiry| context.now < expiry)
             && !self.is_claimed()
             && self.local_conflict().is_none()
+            && !context.settings.has_local_vrrp_daemon
             && !context.settings.is_stopping;
         if std::mem::replace(&mut self.is_fenced, is_fenced) != is_fenced {
             context.emit(GroupEffect::UpdateFence);

@@ -100,7 +100,8 @@ fn holder_yields_to_a_backup_whose_advert_is_its_first_input_after_a_pause() {
 
 #[test]
 fn standby_is_fenced_only_while_a_member_holds_and_no_local_program_has_the_vip() {
-    let ends: [fn(&mut Director); 4] = [
+    let ends: [fn(&mut Director); 5] = [
+        |it| it.send(Input::LocalVrrpDaemon(true)),
         |it| it.run(2600),
         |it| it.receive_advert(PEER_ADDRESS, advert(0)),
         |it| it.send(Input::LocalAddresses([("eth0".to_owned(), VIP)].into())),
