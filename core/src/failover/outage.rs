@@ -122,7 +122,7 @@ impl FleetView {
     fn missing_evidence(&self, successor: &NodeView, holder: &NodeView) -> Option<Outage> {
         let is_untested = |group: &&String| {
             let awaits_result = successor.awaiting_first_probe.contains(*group)
-                || (successor.awaiting_first_advert.contains(*group) && !holder.yielding);
+                || successor.awaiting_first_advert.contains(*group);
             awaits_result
                 && successor.fitness.connected.get(*group) != Some(&true)
                 && !holder.fitness.unclaimable.contains_key(*group)

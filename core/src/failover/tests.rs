@@ -185,11 +185,7 @@ fn a_stop_needs_no_advert_if_the_gateway_replies_or_the_holder_sends_none() {
     };
     let unclaimable: Fault =
         |node| node.fitness.unclaimable = [("web".into(), "no carrier".into())].into();
-    let views = [
-        pair_view(HEALTHY, gateway_replies),
-        pair_view(|node| node.yielding = true, AWAITING_ADVERT),
-        pair_view(unclaimable, AWAITING_ADVERT),
-    ];
+    let views = [pair_view(HEALTHY, gateway_replies), pair_view(unclaimable, AWAITING_ADVERT)];
     for view in views {
         assert_eq!(view.outage(HOLDER, Loss::Stop), None, "{view:?}");
     }
