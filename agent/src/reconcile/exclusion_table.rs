@@ -65,7 +65,10 @@ impl ExclusionTable {
         if is_current && has_exclusion_rules().await {
             return Ok(());
         }
-        let was_absent = !self.may_exist();
+        // Record the table first, so that it is removed even after a crash.
+        if let Ok(Err(error)) = timeout(MARKER_TIMEOUT, tokio::fs::write(&self.marker, "")).await {
+            tracing::warn!(%error, path = %self.marker.display(), "cannot record the nftables table");
+        }
         let result = replace_exclusion_table(vips).await;
         match &result {
             Ok(()) => {
@@ -75,11 +78,8 @@ impl ExclusionTable {
             Err(error) if error.is_uncertain() => self.contents = Contents::Unknown,
             Err(_) => {}
         }
-        if was_absent && self.may_exist() {
-            let written = timeout(MARKER_TIMEOUT, tokio::fs::write(&self.marker, "")).await;
-            if let Ok(Err(error)) = written {
-                tracing::warn!(%error, path = %self.marker.display(), "cannot record the nftables table");
-            }
+        if !self.may_exist() {
+            self.remove_marker().await;
         }
         result
     }
@@ -89,9 +89,13 @@ impl ExclusionTable {
             delete_exclusion_table().await?;
             tracing::info!("no longer dropping clients' packets to the VIPs");
             self.contents = Contents::Absent;
-            // A marker that remains costs only one more deletion.
-            drop(timeout(MARKER_TIMEOUT, tokio::fs::remove_file(&self.marker)).await);
+            self.remove_marker().await;
         }
         Ok(())
+    }
+
+    /// A marker that remains costs only one more deletion.
+    async fn remove_marker(&self) {
+        drop(timeout(MARKER_TIMEOUT, tokio::fs::remove_file(&self.marker)).await);
     }
 }
