@@ -48,6 +48,7 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_tests::split_brain::MARKER;
 use node::DiskBug;
 use site::{Accident, DiskFault, Site};
+use world::restores::Scenario;
 use world::{
     DisabledRule, MS, RunConfig, Summary, Violation, false_alarms, liveness, pairs, restores,
     run_simulation,
@@ -322,7 +323,7 @@ fn opening_a_log_that_lost_its_last_entry_is_detected() {
 fn read_served_without_a_lease_is_detected() {
     let violation = find_violation(
         "read unvouched",
-        RunConfig { reads_without_lease: true, ..default_config(134) },
+        RunConfig { reads_without_lease: true, ..default_config(166) },
     );
     assert!(violation.contains("answered a read"), "{violation}");
 }
@@ -334,20 +335,22 @@ fn change_applied_twice_after_a_lost_response_is_detected() {
     assert!(violation.contains("change-"), "{violation}");
 }
 
-/// A seed in which a restored sole voter would hold at the same time as the other director.
-const RESTORE_SPLIT_BRAIN_SEED: u64 = 215;
-/// A seed in which the restored image has committed entries that the other node lacks.
-const RESTORED_LOG_AHEAD_SEED: u64 = 444;
+/// Seeds for the scripted scenarios, in which a clean stop may still be interrupted.
+const SCRIPTED_RESTORE_SEEDS: Range<u64> = 0..10;
 
 #[test]
 fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
     let ((seeds, trace), mut reported) = (selected_seeds(), 0);
-    for seed in seeds
-        .clone()
-        .chain([RESTORE_SPLIT_BRAIN_SEED, RESTORED_LOG_AHEAD_SEED].into_iter().filter(|_| !trace))
-    {
-        let ending = restores::run(RunConfig { trace, ..default_config(seed) });
-        let ending = ending.unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
+    let scripted =
+        [Scenario::TwoSoleVoters, Scenario::ImageAheadOfPeer].into_iter().flat_map(|scenario| {
+            SCRIPTED_RESTORE_SEEDS
+                .filter(|seed| !trace || seeds.contains(seed))
+                .map(move |seed| (seed, scenario))
+        });
+    for (seed, scenario) in seeds.clone().map(|seed| (seed, Scenario::Random)).chain(scripted) {
+        let ending = restores::run(RunConfig { trace, ..default_config(seed) }, scenario);
+        let ending = ending
+            .unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}, {scenario:?}: {violation}"));
         reported += usize::from(ending == restores::RunOutcome::RestoreReported);
     }
     println!("seeds {seeds:?}: {reported} ended with a reported fault, the others serving");
@@ -361,8 +364,7 @@ fn sole_voter_campaigning_without_consent_causes_split_brain() {
             .map(|it| it.to_string())
             .unwrap_or_default()
     };
-    let found =
-        seeds_starting_at(RESTORE_SPLIT_BRAIN_SEED).find(|seed| violation(*seed).contains(MARKER));
+    let found = SCRIPTED_RESTORE_SEEDS.into_iter().find(|seed| violation(*seed).contains(MARKER));
     println!("seed {} has two holders", found.expect("no seed shows two holders"));
 }
 

@@ -45,18 +45,36 @@ pub(crate) enum RunOutcome {
     RestoreReported,
 }
 
-pub(crate) fn run(config: RunConfig) -> Result<RunOutcome, Violation> {
-    run_with_pair_state(config, PairState::default())
+/// The faults of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scenario {
+    Random,
+    /// Each node becomes the sole voter in turn. Then the first gets its old disk back, while the two are partitioned.
+    TwoSoleVoters,
+    /// A sole voter commits entries, and gets its newest image back before the other node has them.
+    ImageAheadOfPeer,
+}
+
+pub(crate) fn run(config: RunConfig, scenario: Scenario) -> Result<RunOutcome, Violation> {
+    run_with_pair_state(config, scenario, PairState::default())
 }
 
 pub(crate) fn run_without_peer_consent(config: RunConfig) -> Result<RunOutcome, Violation> {
-    run_with_pair_state(config, PairState { trusts_disk: true, ..PairState::default() })
+    run_with_pair_state(
+        config,
+        Scenario::TwoSoleVoters,
+        PairState { trusts_disk: true, ..PairState::default() },
+    )
 }
 
-fn run_with_pair_state(config: RunConfig, initial: PairState) -> Result<RunOutcome, Violation> {
+fn run_with_pair_state(
+    config: RunConfig,
+    scenario: Scenario,
+    initial: PairState,
+) -> Result<RunOutcome, Violation> {
     let mut world = World::new(config);
     world.pair_state = Some(PairState { victim: world.rng.index(2), ..initial });
-    let result = world.run_pair();
+    let result = world.run_pair(scenario);
     result
         .map_err(|Violation(message)| Violation(format!("after {} ms: {message}", world.now / MS)))
 }
@@ -70,16 +88,7 @@ impl World {
         self.machines[node].agent.as_ref().map(|agent| agent.raft.view().clone())
     }
 
-    fn run_pair(&mut self) -> Result<RunOutcome, Violation> {
-        let disks = [0, 1].map(|node| self.machines[node].disk.clone());
-        fleet::write_initial_logs(
-            &disks,
-            &fleet::state_with_fixed_document(&mut self.rng, 2, 2),
-            true,
-        );
-        self.machines
-            .iter_mut()
-            .for_each(|machine| machine.lease_timing = Profile::Default.timing());
+    fn run_random_steps(&mut self) -> Result<(), Violation> {
         let (victim, may_restore) = (self.pair_state_mut().victim, self.rng.chance_permille(800));
         let mut healed_at = 0;
         for step in 0..STEP_COUNT {
@@ -114,7 +123,55 @@ impl World {
             let duration = self.rng.in_range(0..1200 * MS);
             self.run_controllers_for(duration, true)?;
         }
-        self.run_until(healed_at.max(self.now))?;
+        self.run_until(healed_at.max(self.now))
+    }
+
+    /// Restores an image from the time when the victim was the sole voter.
+    fn restore_sole_voter(&mut self, scenario: Scenario) -> Result<(), Violation> {
+        const SETTLING_TIME: Time = 3_000 * MS;
+        let victim = self.pair_state_mut().victim;
+        let run_both_and_stop = |world: &mut Self, node: usize| {
+            (0..2).try_for_each(|node| world.start_agent_if_stopped(node))?;
+            world.run_controllers_for(SETTLING_TIME, true)?;
+            if world.machines[node].agent.is_some() {
+                world.stop_cleanly(node)?;
+            }
+            world.run_controllers_for(SETTLING_TIME / 3, true)
+        };
+        run_both_and_stop(self, 1 - victim)?;
+        self.kill_agent(victim);
+        let image = self.machines[victim].disk.image();
+        self.pair_state_mut().images.push(image);
+        if scenario == Scenario::TwoSoleVoters {
+            run_both_and_stop(self, victim)?;
+        }
+        self.restore_disk(victim);
+        let cut = Fault::Cut { from: 3, to: 3, lease: true, raft: true };
+        self.begin_fault(cut)?;
+        // The other node learns of the victim's return only when the partition ends.
+        self.start_agent(victim)?;
+        self.run_controllers_for(SETTLING_TIME, true)?;
+        self.pair_state_mut().away.stopping.clear();
+        self.end_fault(cut)
+    }
+
+    fn run_pair(&mut self, scenario: Scenario) -> Result<RunOutcome, Violation> {
+        let disks = [0, 1].map(|node| self.machines[node].disk.clone());
+        fleet::write_initial_logs(
+            &disks,
+            &fleet::state_with_fixed_document(&mut self.rng, 2, 2),
+            true,
+        );
+        self.machines
+            .iter_mut()
+            .for_each(|machine| machine.lease_timing = Profile::Default.timing());
+        match scenario {
+            Scenario::Random => self.run_random_steps()?,
+            Scenario::TwoSoleVoters | Scenario::ImageAheadOfPeer => {
+                self.restore_sole_voter(scenario)?;
+            }
+        }
+        let victim = self.pair_state_mut().victim;
         (0..2).try_for_each(|node| self.start_agent_if_stopped(node))?;
         self.run_controllers_for(CONVERGENCE_TIME, false)?;
         let Err(violation) = self.checker.check_final_state(&self.machines[..2], self.now) else {
