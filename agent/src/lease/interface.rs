@@ -26,7 +26,8 @@ pub(super) struct Interface {
     pub(super) netmask: Option<IpAddr>,
     /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
     pub(super) is_router: bool,
-    /// The configured arbiters, or else the interface's gateways. Their replies show that this node reaches the network.
+    /// The configured arbiters, or else the interface's gateways. Their replies show that this node reaches the
+    /// network.
     pub(super) arbiters: Vec<IpAddr>,
     /// For each arbiter, this node's address from which to probe it. A probe without a sender address would make an
     /// arbiter that is starting take its own address for a duplicate (RFC 4862 §5.4.3, RFC 5227 §2.1.1).

@@ -179,7 +179,8 @@ impl Engine {
         }
     }
 
-    /// Tells the groups if this step is late by more than a quarter of a promise. With a lease, its expiry shows a stall.
+    /// Tells the groups if this step is late by more than a quarter of a promise. With a lease, its expiry shows a
+    /// stall.
     fn notice_stall(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let (stall, promise) = (now.since(self.next_step_due_at), self.lease.span().promise);
         self.next_step_due_at = self.next_step_due_at.max(now);

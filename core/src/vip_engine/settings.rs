@@ -11,8 +11,8 @@ use crate::vrrp::no_quorum_fallback::{
     FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
 };
 
-/// How long a holder without a lease ignores further ARP conflicts after the first, from the lowest rank to the highest.
-/// Each value ends between two announcements of a burst.
+/// How long a holder without a lease ignores further ARP conflicts after the first, from the lowest rank to the
+/// highest. Each value ends between two announcements of a burst.
 const CONFLICT_GRACE_MS: [u64; 4] = [100, 200, 500, 1000];
 
 #[derive(Clone, Debug)]

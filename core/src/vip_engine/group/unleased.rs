@@ -105,8 +105,8 @@ impl Group {
         is_reclaiming
     }
 
-    /// Handles a wake-up that is late by `stall`, on a node without a lease. Returns whether the group has restarted its
-    /// takeover timers.
+    /// Handles a wake-up that is late by `stall`, on a node without a lease. Returns whether the group has restarted
+    /// its takeover timers.
     pub(in crate::vip_engine) fn on_stall(
         &mut self,
         stall: Duration,
