@@ -24,6 +24,12 @@ impl Fallback {
         let restarts =
             self.config.policy == Policy::Vrrp && !self.is_master() && self.count_restart();
         if restarts {
+            // An interrupted early takeover is repeated, instead of waiting for the advert timeout.
+            let reason = self.phase.takeover_reason();
+            self.holder.has_resigned |= reason == Some(TakeoverReason::PriorityZero);
+            if reason == Some(TakeoverReason::HeartbeatsStopped) {
+                self.holder.last_heartbeat_at = Some(now);
+            }
             (self.phase, self.quorum_seen_at, self.holder.seen_at) = (Phase::Idle, now, now);
         }
         restarts

@@ -397,6 +397,22 @@ fn pair_fails_over_early_only_if_the_holder_used_to_answer_probes() {
 }
 
 #[test]
+fn standby_that_stalls_while_probing_still_fails_over_early() {
+    for (last_input, claim_ms) in [(Input::Asked, 1650), (Input::Goodbye, 1560)] {
+        let mut machine = pair_standby(false, Takeover::Forbidden);
+        for ms in (0..=1000).step_by(25) {
+            if machine.step(at_ms(ms), Input::Asked) == PROBE {
+                assert_eq!(machine.step(at_ms(ms), Input::Sighted), None);
+            }
+        }
+        assert_eq!(machine.step(at_ms(1000), last_input), None);
+        assert_eq!(machine.step(at_ms(1200), Input::Timer), PROBE);
+        assert!(machine.restart_timers(at_ms(1300)));
+        assert_eq!(run_timers(&mut machine, 60_000), Some((claim_ms, Effect::Claim)));
+    }
+}
+
+#[test]
 fn takeover_needs_recently_received_frames_when_gateway_does_not_answer() {
     for (received, claims) in [(900, false), (1100, true)] {
         let mut machine = pair_standby(true, Takeover::Allowed);
