@@ -211,11 +211,22 @@ fn a_drained_director_holds_only_while_no_other_can_serve() {
 
 #[test]
 fn standby_of_a_pair_replaces_a_dead_holder_without_waiting_for_the_advert_timeout() {
+    assert_pair_fails_over_before_the_advert_timeout(|cluster| cluster.power_off(HOLDER));
+}
+
+#[test]
+fn standby_of_a_pair_replaces_a_holder_without_addresses_before_the_advert_timeout() {
+    assert_pair_fails_over_before_the_advert_timeout(|cluster| {
+        cluster.lab.run_on(HOLDER, "ip -4 address flush label eth*");
+    });
+}
+
+fn assert_pair_fails_over_before_the_advert_timeout(inject_fault: impl FnOnce(&mut Cluster)) {
     let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     let slow = Document { advert_interval: "200s", ..cluster.document() }.to_yaml();
     let applied = cluster.ctl(HOLDER).apply(&slow, &[]).expect_success();
     assert!(!applied.contains("no_quorum"), "{applied}");
     assert_vip_stays_on(&clients, HOLDER);
-    cluster.power_off(HOLDER);
+    inject_fault(&mut cluster);
     clients.wait_until_served_by(STANDBY);
 }

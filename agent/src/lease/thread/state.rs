@@ -50,6 +50,7 @@ pub(super) struct LeaseThread {
     pub(super) dispatch: Dispatch,
     /// The arbiters that have been probed for the current step's effects.
     pub(super) probed_arbiters: BTreeSet<(SegmentKey, IpAddr)>,
+    pub(super) is_interface_poll_due: bool,
     pub(super) socket_opener: SocketOpener,
     pub(super) interface_poller: InterfacePoller,
     pub(super) kernel: KernelHandles,
@@ -169,6 +170,7 @@ impl LeaseThread {
             segments: BTreeMap::new(),
             dispatch: Dispatch::default(),
             probed_arbiters: BTreeSet::new(),
+            is_interface_poll_due: false,
             socket_opener: SocketOpener::new(config.inputs.clone()),
             interface_poller: InterfacePoller::start(config.inputs.clone())
                 .map_err(system_error("thread"))?,
@@ -238,6 +240,7 @@ impl LeaseThread {
             status_tx: &self.outputs.status_tx,
             directors: &self.fleet.director_addresses,
             probed_arbiters: &mut self.probed_arbiters,
+            is_interface_poll_due: &mut self.is_interface_poll_due,
         };
         (&mut self.groups, context)
     }

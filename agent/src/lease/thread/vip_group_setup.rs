@@ -18,13 +18,14 @@ impl LeaseThread {
     /// Checks for changes that cause no event: new or changed interfaces, and routers that have timed out.
     pub(super) fn run_periodic_checks(&mut self) {
         let now = self.clock.now();
-        if now < self.timers.next_periodic_check_at {
+        let is_due = now >= self.timers.next_periodic_check_at;
+        if (std::mem::take(&mut self.is_interface_poll_due) || is_due) && !self.groups.is_empty() {
+            self.interface_poller.request_snapshot(self.vips());
+        }
+        if !is_due {
             return;
         }
         self.timers.next_periodic_check_at = now.after(PERIODIC_CHECK_INTERVAL);
-        if !self.groups.is_empty() {
-            self.interface_poller.request_snapshot(self.vips());
-        }
         self.for_each_group(VipGroup::remove_leftover_addresses);
         if now >= self.timers.next_filter_reattach_at {
             self.timers.next_filter_reattach_at = now.after(FILTER_REATTACH_INTERVAL);

@@ -30,6 +30,8 @@ pub(in crate::lease) struct GroupContext<'a> {
     pub(in crate::lease) directors: &'a [BTreeSet<IpAddr>],
     /// The arbiters that have been probed for the current step's effects. All groups receive the reply.
     pub(in crate::lease) probed_arbiters: &'a mut BTreeSet<(SegmentKey, IpAddr)>,
+    /// Set to have the interfaces polled without waiting for the periodic check.
+    pub(in crate::lease) is_interface_poll_due: &'a mut bool,
 }
 
 impl VipGroup {

@@ -68,7 +68,7 @@ impl VipGroup {
         &mut self,
         advert: &Advert,
         kind: AdvertKind,
-        context: &GroupContext<'_>,
+        context: &mut GroupContext<'_>,
     ) {
         let (Some(segment), Some((_, source))) = (self.segment(context), self.segment_key()) else {
             return;
@@ -104,6 +104,9 @@ impl VipGroup {
             }
             // A director may have no address on this network.
             Err(error) if kind == AdvertKind::Holder && !self.is_diverted() => {
+                // The interface may have lost its address. The group is then released without a priority-0 advert,
+                // which must happen before it answers a standby's probes, or the standby waits for the advert timeout.
+                *context.is_interface_poll_due |= !self.errors.contains_key(&Operation::Advertise);
                 self.record_error(
                     Operation::Advertise,
                     format!("sending an advert: {error}"),
