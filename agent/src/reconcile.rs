@@ -250,7 +250,7 @@ fn handle_kernel_event<K: Kernel>(
             }
             runner.is_planned_vip(*address)
         }
-        // The lease thread refreshes its own addresses twice a second.
+        // The lease thread refreshes its own addresses periodically.
         Event::Address { interface, address } => {
             interface == "lo" && runner.is_planned_vip(*address)
         }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,6 +19,9 @@ use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 /// removes its predecessor's filters.
 const FENCED_LIFETIME: Duration = Duration::from_secs(10);
 
+/// Number of half-second renewals that are skipped after an address has been given [`FENCED_LIFETIME`].
+const SKIPPED_FENCED_RENEWALS: u8 = 3;
+
 struct AddressRenewal {
     /// `None` once the address is released. Locked during a renewal, so that no renewal can follow the removal.
     address: Mutex<Option<PreparedAddress>>,
@@ -26,6 +29,8 @@ struct AddressRenewal {
     is_queued: AtomicBool,
     /// Result of the last renewal; 0 on success.
     last_errno: AtomicI32,
+    /// How many of the next renewals are unnecessary, because the last one has set the long lifetime.
+    skips_left: AtomicU8,
 }
 
 pub(crate) struct AddressManager {
@@ -50,9 +55,10 @@ impl AddressManager {
                     &mut *renewal.address.lock().unwrap_or_else(PoisonError::into_inner)
                     && renewal.is_queued.swap(false, Ordering::Relaxed)
                 {
-                    renewal
-                        .last_errno
-                        .store(to_raw_errno(socket.claim(address)), Ordering::Relaxed);
+                    let result = socket.claim(address);
+                    let skips = if result.is_ok() { SKIPPED_FENCED_RENEWALS } else { 0 };
+                    renewal.last_errno.store(to_raw_errno(result), Ordering::Relaxed);
+                    renewal.skips_left.store(skips, Ordering::Relaxed);
                 }
             }
         })?;
@@ -60,6 +66,17 @@ impl AddressManager {
             socket: RouteSocket::open()?,
             renewals_by_ifindex_and_address: BTreeMap::new(),
             renewal_queue,
+        })
+    }
+
+    /// Returns whether this renewal of a fenced address is unnecessary, and counts it if so.
+    pub(super) fn skip_fenced_renewal(&self, key: (u32, IpAddr)) -> bool {
+        self.renewals_by_ifindex_and_address.get(&key).is_some_and(|renewal| {
+            let count_down = |left: u8| left.checked_sub(1);
+            renewal
+                .skips_left
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
+                .is_ok()
         })
     }
 
@@ -84,6 +101,7 @@ impl AddressManager {
             // Cancel a queued renewal and wait for a running one, because either would restore the long lifetime.
             let _locked = renewal.address.lock().unwrap_or_else(PoisonError::into_inner);
             renewal.is_queued.store(false, Ordering::Relaxed);
+            renewal.skips_left.store(0, Ordering::Relaxed);
         }
         let result = self.socket.claim(address);
         self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {
@@ -92,6 +110,7 @@ impl AddressManager {
                 address,
                 is_queued: false.into(),
                 last_errno: to_raw_errno(result).into(),
+                skips_left: 0.into(),
             })
         });
         result

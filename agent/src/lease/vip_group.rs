@@ -106,6 +106,7 @@ impl VipGroup {
             GroupEffect::UpdateAdvertDestinations => self.register_priority_zero_adverts(context),
             GroupEffect::UpdateFence => self.update_fence(context),
             GroupEffect::AddAddress(address) => self.add_address(address, context),
+            GroupEffect::RenewAddress(address) => self.renew_address(address, context),
             GroupEffect::RemoveAddress(address) => {
                 self.remove_addresses(|_, added| added == address, context);
             }

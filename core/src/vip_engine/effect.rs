@@ -36,8 +36,10 @@ pub enum GroupEffect {
     UpdateFence,
     /// [`Group::may_multicast`](super::group::Group::may_multicast) has changed on a claimed group.
     UpdateAdvertDestinations,
-    /// Add the address to the interface, or renew its lifetime. Needs permission to emit.
+    /// Add the address to the interface, where it may be missing. Needs permission to emit.
     AddAddress(IpAddr),
+    /// Like [`Self::AddAddress`], but only to extend the lifetime. It may be skipped while enough of that is left.
+    RenewAddress(IpAddr),
     /// Remove the address from the interface, if this agent has added it.
     RemoveAddress(IpAddr),
     /// Send a gratuitous ARP or an unsolicited neighbour advertisement. Needs permission to emit.

@@ -35,6 +35,8 @@ pub struct Engine {
     /// When the caller should next run the engine. A much later step shows a stall.
     next_step_due_at: Mono,
     last_timer_at: Mono,
+    /// The result of [`Self::deadline`], which visits every group, if no step has run since it was computed.
+    cached_deadline: Option<Mono>,
     /// The release margin of the timing profile, and the one in use.
     release_margins: (Duration, Duration),
     /// The group whose timers run first in the next step, so that none starves.
@@ -56,6 +58,7 @@ impl Engine {
             reported_standing: Standing::default(),
             next_step_due_at: Mono(u64::MAX),
             last_timer_at: Mono(0),
+            cached_deadline: None,
             release_margins: (config.timing.release_margin, config.timing.release_margin),
             next_group: GroupId(0),
             last_announced_at_by_ifindex: BTreeMap::new(),
@@ -100,6 +103,10 @@ impl Engine {
     /// Returns when the next [`Input::Timer`] is due, or `Mono(u64::MAX)` if none is needed.
     #[must_use]
     pub fn deadline(&self) -> Mono {
+        self.cached_deadline.unwrap_or_else(|| self.compute_deadline())
+    }
+
+    fn compute_deadline(&self) -> Mono {
         let groups = self.groups.values().filter_map(Group::deadline);
         groups
             .chain(self.tenure.renewed_at)
@@ -109,6 +116,7 @@ impl Engine {
 
     /// Processes one input, and appends the effects to `out`.
     pub fn step(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
+        self.cached_deadline = None;
         self.notice_stall(now, out);
         self.notice_lease_expiry(now, &input, out);
         let is_timer = matches!(input, Input::Timer { .. });
@@ -175,6 +183,7 @@ impl Engine {
         self.update_election_rank(now, out);
         if is_timer {
             self.last_timer_at = now;
+            self.cached_deadline = Some(self.compute_deadline());
             self.next_step_due_at = self.deadline().max(now);
         }
     }

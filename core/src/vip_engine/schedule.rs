@@ -77,6 +77,11 @@ impl Schedule {
         self.announcements_started_at
     }
 
+    /// Whether the addresses have been refreshed since the claim or the last restart.
+    pub(super) fn has_refreshed_addresses(&self) -> bool {
+        self.next_address_refresh_at > self.announcements_started_at
+    }
+
     /// Makes the next advert due now, without announcements.
     pub(super) const fn advertise_now(&mut self, now: Mono) {
         self.next_advert_at = now;
@@ -259,7 +264,9 @@ mod tests {
     fn restart_makes_all_actions_due_again() {
         let mut schedule = default_schedule();
         schedule.take_due_actions(time_at_ms(10_000), false);
+        assert!(schedule.has_refreshed_addresses());
         schedule.restart(time_at_ms(10_100));
+        assert!(!schedule.has_refreshed_addresses(), "they may be missing");
         assert_eq!(
             schedule.take_due_actions(time_at_ms(10_100), false),
             DueActions { refresh_addresses: true, send_advert: true, send_announcement: true }

@@ -119,7 +119,7 @@ impl World {
             GroupEffect::Mute => {
                 self.tasks_mut(node).interfaces[network].filter_open_until = Mono(0);
             }
-            GroupEffect::AddAddress(_) => {
+            GroupEffect::AddAddress(_) | GroupEffect::RenewAddress(_) => {
                 if may_emit
                     && !std::mem::replace(
                         &mut self.tasks_mut(node).interfaces[network].has_vip,

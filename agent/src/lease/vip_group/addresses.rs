@@ -101,6 +101,13 @@ impl VipGroup {
                 .is_some_and(|ifindex| context.egress_filter.interface_fault(ifindex).is_none())
     }
 
+    pub(super) fn renew_address(&mut self, address: IpAddr, context: &mut GroupContext<'_>) {
+        let is_fresh = |ifindex| context.address_manager.skip_fenced_renewal((ifindex, address));
+        if !(self.is_filtered(context) && self.ifindex().is_some_and(is_fresh)) {
+            self.add_address(address, context);
+        }
+    }
+
     pub(super) fn add_address(&mut self, address: IpAddr, context: &mut GroupContext<'_>) {
         let (Some(ifindex), is_filtered) = (self.ifindex(), self.is_filtered(context)) else {
             return;

@@ -203,10 +203,14 @@ impl Group {
                 Sending { schedule, announcement: None, reach_test: self.new_reach_test(now) }
             }
         };
+        let refresh = if sending.schedule.has_refreshed_addresses() {
+            GroupEffect::RenewAddress
+        } else {
+            GroupEffect::AddAddress
+        };
         let due = sending.schedule.take_due_actions(now, sending.announcement.is_some());
         if due.refresh_addresses {
-            self.served_addresses()
-                .for_each(|address| context.emit(GroupEffect::AddAddress(address)));
+            self.served_addresses().for_each(|address| context.emit(refresh(address)));
         }
         if due.send_advert {
             self.routers.last_advert_at = Some(now);
