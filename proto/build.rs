@@ -35,7 +35,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 5] = [
     ),
     (
         r#"skip_serializing_if = "Vec::is_empty""#,
-        "RemoveNodeResponse.still_announced VipStatus.reasons",
+        "GetUpgradeResponse.warnings RemoveNodeResponse.still_announced VipStatus.reasons",
     ),
     (
         r#"serialize_with = "crate::or_default""#,

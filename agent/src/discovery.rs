@@ -227,6 +227,9 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
             self.safeguards.apply(&self.pool, result, previous.as_ref(), in_use.as_ref(), now);
         let can_record_health = self.state.borrow().state.allows(Feature::UnhealthyInstances);
         note_unhealthy(&mut outcome.discovered, unhealthy, previous.as_ref(), can_record_health);
+        if !self.state.borrow().state.allows(Feature::ConnectionExpiry) {
+            outcome.discovered.unlisted.clear();
+        }
         let flapping = outcome.restless.iter().map(|address| {
             format!("{address} is flapping, and gets new connections once it is stable")
         });

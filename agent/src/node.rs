@@ -1,6 +1,7 @@
-//! This machine's local state: its identity file, the record of its kernel objects, its listening sockets, and the
-//! paths that systemd hides from the agent.
+//! This machine's local state: its identity file, the record of its kernel objects, its listening sockets, the
+//! paths that systemd hides from the agent, and a pause of IPVS connection expiry.
 
+pub(crate) mod expiry_pause;
 pub mod identity;
 pub mod listening_sockets;
 pub mod owned_kernel_objects;

@@ -154,6 +154,9 @@ impl Command {
     pub fn level(&self) -> u32 {
         let delta = |amend: &Amend| level(&amend.amendment.new).max(Feature::Deltas.level());
         match self {
+            Self::Discovered(discovered) if !discovered.unlisted.is_empty() => {
+                Feature::ConnectionExpiry.level()
+            }
             Self::Discovered(discovered) if !discovered.unhealthy.is_empty() => {
                 Feature::UnhealthyInstances.level()
             }
@@ -329,6 +332,8 @@ pub struct Discovered {
     pub real_servers: Vec<RealServer>,
     /// The real servers that the source reports as unhealthy. They count as down.
     pub unhealthy: BTreeSet<SocketAddr>,
+    /// The real servers that the source no longer lists. They stay with weight 0 while their connections drain.
+    pub unlisted: BTreeSet<SocketAddr>,
 }
 
 /// Whether a discovery result is up to date.

@@ -76,6 +76,7 @@ pub fn merge_discovery_result(
                 status: SourceStatus::Synced,
                 real_servers: by_address.into_values().collect(),
                 unhealthy: BTreeSet::new(),
+                unlisted: BTreeSet::new(),
             };
         }
         Ok(_) => "the discovery source returned no real servers".to_owned(),
@@ -87,7 +88,13 @@ pub fn merge_discovery_result(
     } else {
         SourceStatus::Stale(failure)
     };
-    Discovered { pool: pool.to_owned(), status, real_servers, unhealthy: BTreeSet::new() }
+    Discovered {
+        pool: pool.to_owned(),
+        status,
+        real_servers,
+        unhealthy: BTreeSet::new(),
+        unlisted: BTreeSet::new(),
+    }
 }
 
 /// Marks the real servers that the source reports as unhealthy. A stale source keeps its last report. If the cluster
@@ -127,6 +134,7 @@ mod tests {
             status: SourceStatus::Synced,
             real_servers: vec![real_server(3, 80, 1)],
             unhealthy: [].into(),
+            unlisted: [].into(),
         };
         let empty = "the discovery source returned no real servers";
         let stale = |reason: &str| SourceStatus::Stale(reason.into());
@@ -143,8 +151,13 @@ mod tests {
             ("failed after good",       Err("timed out".into()),                Some(&good),    stale("timed out"),     vec![real_server(3, 80, 1)]),
         ];
         for (reason, result, last, status, real_servers) in cases {
-            let expected =
-                Discovered { pool: "web".into(), status, real_servers, unhealthy: [].into() };
+            let expected = Discovered {
+                pool: "web".into(),
+                status,
+                real_servers,
+                unhealthy: [].into(),
+                unlisted: [].into(),
+            };
             assert_eq!(merge_discovery_result("web", result, last), expected, "{reason}");
         }
     }

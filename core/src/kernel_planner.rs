@@ -4,7 +4,9 @@
 //! [`NodePlan`](crate::plan::NodePlan). [`explain()`] and [`explain_weights()`] describe the same decisions as text.
 //! One function decides real server eligibility for all of them, so status output never contradicts the IPVS table.
 
+mod connection_expiry;
 mod director_settings;
+mod directors_in_pools;
 mod document_index;
 mod eligibility;
 mod exclusion;

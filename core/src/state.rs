@@ -496,6 +496,7 @@ impl State {
                     status,
                     real_servers,
                     unhealthy: BTreeSet::new(),
+                    unlisted: BTreeSet::new(),
                 };
                 self.discovered.insert(pool.name.clone(), kept);
             }

@@ -72,10 +72,12 @@ pub enum Feature {
     FitnessReports,
     /// Events for the data path, and routes that are exported in one address family.
     PathReports,
+    /// `expire_nodest_conn` is set by default, and discovery results name the real servers that left their source.
+    ConnectionExpiry,
 }
 
 impl Feature {
-    /// All features, oldest first.
+    /// The features up to level 5, oldest first. The length is part of the released interface.
     pub const ALL: [Self; 23] = [
         Self::Level3Keys,
         Self::Drains,
@@ -129,6 +131,7 @@ impl Feature {
             | Self::TokenEviction
             | Self::FitnessReports
             | Self::PathReports => 5,
+            Self::ConnectionExpiry => 6,
         }
     }
 
@@ -153,6 +156,10 @@ impl Feature {
             Self::TokenEviction => "expired and used join tokens do not count towards the limit",
             Self::PathReports => {
                 "events for failing data paths; BGP export for each address family"
+            }
+            Self::ConnectionExpiry => {
+                "removing a real server resets its connections (expire_nodest_conn); \
+                 persistent clients leave a real server that left its discovery source"
             }
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"

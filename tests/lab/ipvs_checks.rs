@@ -37,8 +37,12 @@ fn command_check_sets_dynamic_weight_on_every_director() {
     let apply = |runner: &str| {
         let document = Document::reference("0s");
         let check = format!("kind: command, command: load, dynamic: true, by: {runner}");
+        // A standby that is in the pool would have no IPVS table.
+        let without_lvs_2 = document
+            .pools_and_services
+            .replace(&LVS_2.1.to_string(), &AGENTLESS_SERVER.1.to_string());
         fleet.apply(&Document {
-            pools_and_services: document.pools_and_services.replace("kind: tcp", &check),
+            pools_and_services: without_lvs_2.replace("kind: tcp", &check),
             ..document
         });
     };

@@ -141,11 +141,11 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
             _ if protocol == "udp" => "",
             // By default, a failover resets the connections that are open at that moment.
             Operation::Failover => ", ipvs: { connections: keep }",
-            // By default, IPVS drops a SYN from a port whose last connection went to a server that has been removed.
-            Operation::Discovery | Operation::Sorry | Operation::Rollback => {
-                ", ipvs: { sysctls: { values: [{ name: expire_nodest_conn, value: 1 }] } }"
-            }
-            Operation::Drain | Operation::Failure => "",
+            Operation::Discovery
+            | Operation::Sorry
+            | Operation::Rollback
+            | Operation::Drain
+            | Operation::Failure => "",
         };
         document.to_yaml()
     }

@@ -2,9 +2,11 @@
 
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
+use lvsmesh_core::document::feature_level::internal::fit_sysctl_profile;
 use lvsmesh_core::document::feature_level::{Need, keep_hidden, newest_unsupported_key};
 use lvsmesh_core::kernel_planner::implied_sysctls;
-use lvsmesh_core::model::{Document, DocumentDelta};
+use lvsmesh_core::kernel_planner::internal::{connection_expiry_warnings, missing_role_warnings};
+use lvsmesh_core::model::{Document, DocumentDelta, SysctlProfile};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
@@ -118,8 +120,27 @@ pub(super) fn feature_needed_by_confirm_within(document: &Document) -> Need {
     newest_unsupported_key(document, command.level).unwrap_or(command)
 }
 
+/// Returns the cluster version that the fleet has once the document is applied.
+fn cluster_version_after(state: &State, document: &Document) -> u32 {
+    state.cluster_version().max(document::feature_level::level(document))
+}
+
+/// Converts the sysctl profile to the one that the cluster version can store. Returns a warning if that drops it.
+fn store_sysctl_profile(document: &mut Document, state: &State) -> Option<String> {
+    let version = cluster_version_after(state, document);
+    let sysctls = &mut document.fleet.ipvs.sysctls;
+    let given = sysctls.profile;
+    fit_sysctl_profile(sysctls, version);
+    (given == SysctlProfile::Kernel && sysctls.profile != given).then(|| {
+        format!(
+            "fleet.ipvs.sysctls.profile: cluster version {version} cannot store `kernel` without `values`; apply this \
+             document again after `lvsctl upgrade finalize`, or set expire_nodest_conn to 0 under `values`"
+        )
+    })
+}
+
 /// Restores the current values of the document keys that the client is too old to support, then validates the result
-/// against the fleet. Returns a warning for each restored key.
+/// against the fleet. Returns a warning for each key that is not stored as it was sent.
 pub(super) fn restore_hidden_keys_and_validate(
     document: &mut Document,
     state: &State,
@@ -136,7 +157,7 @@ pub(super) fn restore_hidden_keys_and_validate(
     let warning = |path| {
         format!("{path} keeps its current value: this client is too old to show or change it")
     };
-    Ok(kept.into_iter().map(warning).collect())
+    Ok(kept.into_iter().map(warning).chain(store_sysctl_profile(document, state)).collect())
 }
 
 /// Applies a document on the leader. If `within_ms` is set, the change is rolled back unless it is confirmed in time.
@@ -322,8 +343,11 @@ pub(super) async fn document_warnings(fleet: &FleetHandle, document: &Document) 
     for (name, reason) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {reason}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
-    // Use the planned voters, because a node that has just joined does not vote yet.
     let state = fleet.applied_state();
+    let version = cluster_version_after(&state, document);
+    warnings.extend(connection_expiry_warnings(&state, document, version));
+    warnings.extend(missing_role_warnings(&state, document));
+    // Use the planned voters, because a node that has just joined does not vote yet.
     let voters = lvsmesh_core::membership::voters(state.members());
     let directors = state.members().filter(|it| it.is_director() && voters.contains(&it.id));
     warnings.extend(document::advice_on_voters(document, voters.len(), directors.count()));

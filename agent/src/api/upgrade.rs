@@ -1,6 +1,7 @@
 //! `lvsctl upgrade status` and `lvsctl upgrade finalize`.
 
 use lvsmesh_core::document::feature_level::Need;
+use lvsmesh_core::kernel_planner::internal::connection_expiry_warnings;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_proto::v1;
@@ -29,12 +30,14 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
             Err(error) => v1::NodeVersion { name, error: error.to_string(), ..Default::default() },
         }
     };
-    let pending = Feature::ALL.into_iter().filter(|feature| !state.allows(*feature));
+    let features = Feature::ALL.into_iter().chain([Feature::ConnectionExpiry]);
+    let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {
         cluster_version: state.cluster_version(),
         latest: LEVEL,
         nodes: state.members().map(node).collect(),
         pending: pending.filter_map(Feature::benefit).map(str::to_owned).collect(),
+        warnings: connection_expiry_warnings(&state, state.document(), LEVEL),
     }
 }
 

@@ -9,6 +9,7 @@ mod voter_connectivity;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_planner::internal::is_forwarded_to;
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::socket_listing;
 use tokio::sync::watch;
@@ -90,8 +91,9 @@ async fn monitor_files_and_modules(prober: &Prober) {
             // table.
             let modules_verified = checked_revision.replace(revision) == Some(revision)
                 && prober.readiness.borrow().missing_modules.is_empty();
-            let needed = (own.is_real_server() && !modules_verified)
-                .then(|| prober.doctor.needed_modules(&state));
+            let needed = (!modules_verified
+                && (own.is_real_server() || is_forwarded_to(&state, own)))
+            .then(|| prober.doctor.needed_modules(&state));
             let (config, document) =
                 (Arc::clone(&prober.config.borrow()), state.document().clone());
             let found = spawn_blocking(move || {

@@ -29,6 +29,7 @@ use super::liveness_lock::{LOCK, acquire_guard_lock, wait_for_liveness_lock};
 use super::protocol::{Credentials, Goodbye};
 use super::shared_memory::{CHECKS_UNTIL_HUNG, HangDetector, SharedMemory};
 use super::{Line, Vip};
+use crate::node::expiry_pause::ExpiryPause;
 use crate::transport::lease_hmac::Authenticator;
 
 /// How long a new guard waits for its predecessor to finish cleaning up.
@@ -547,8 +548,11 @@ fn try_remove_services(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelE
         let mut kernel = Linux::open()?;
         let removals: Vec<Action> =
             services.iter().map(|key| TableAction::RemoveService(*key).into()).collect();
+        let pause = ExpiryPause::begin(&mut kernel).await.unwrap_or_default();
+        let outcomes = kernel.perform_all(&removals.iter().collect::<Vec<_>>()).await;
+        pause.end(&mut kernel).await;
         let mut not_removed = 0;
-        for outcome in kernel.perform_all(&removals.iter().collect::<Vec<_>>()).await {
+        for outcome in outcomes {
             match outcome {
                 // ESRCH is a success: the service does not exist.
                 Err(error) if error.errno() != Some(Errno::ESRCH) => {

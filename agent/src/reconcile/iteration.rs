@@ -9,12 +9,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::kernel_planner::internal::undeclared_address_warnings;
 use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces, needs_table};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::plan::hash_schedulers::RestingWeights;
 use lvsmesh_core::plan::{
-    Action, Destination, Extent, HostAction, NodePlan, Observed, Op, Owned, Plan, ServiceKey,
-    Sysctl, TableAction, arp_fault, diff_within, real_server_fault,
+    Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
+    arp_fault, diff_within, real_server_fault,
 };
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
@@ -25,6 +26,7 @@ use super::report::{NodeReport, truncate_lines};
 use super::table_cache::{ReadDepth, TableCache};
 use crate::crash_guard::Guard;
 use crate::lease::Tenure;
+use crate::node::expiry_pause::ExpiryPause;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 
@@ -178,16 +180,10 @@ impl<K: Kernel> RoundRunner<K> {
                 resting.map(|_| TableAction::SetDestination(*service, address, settings).into()),
             );
         }
-        // If this sysctl is on, the kernel drops a real server's connections even when it is removed only briefly.
-        let name = Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
-        let scope = Scope { sysctls: [name.clone()].into(), ..Scope::default() };
-        let Ok(observed) = self.kernel.observe(&scope).await else { return };
-        if let Some(&value) = observed.sysctls.get(&name).filter(|value| **value != 0) {
-            actions.insert(0, HostAction::SetSysctl { name: name.clone(), value: 0 }.into());
-            actions.push(HostAction::SetSysctl { name, value }.into());
-        }
+        let Ok(pause) = ExpiryPause::begin(&mut self.kernel).await else { return };
         tracing::info!(%service, real_servers = real_servers.len(), "reordering real servers so that the hash scheduler agrees with the other directors");
         let outcomes = self.kernel.perform_all(&actions.iter().collect::<Vec<_>>()).await;
+        pause.end(&mut self.kernel).await;
         self.report.operations += outcomes.iter().flatten().count() as u64;
         if outcomes.iter().any(Result::is_err) {
             self.resting_weights.forget();
@@ -269,12 +265,16 @@ impl<K: Kernel> RoundRunner<K> {
         };
         self.update_plan(applied, tenure != Tenure::None);
         let plan = self.planner.plan();
-        let is_dual_role_holder =
-            member.is_director() && member.is_real_server() && tenure != Tenure::None;
+        let is_dual_role_holder = acts_in_both_roles(member, &plan) && tenure != Tenure::None;
         self.has_holder_only_services |= is_dual_role_holder;
         match self.run_pass_with_retry(member, &plan, depth).await {
             Ok(outcome) => {
                 self.has_holder_only_services = is_dual_role_holder;
+                if tenure == Tenure::None {
+                    let addresses = &outcome.observed.addresses;
+                    let warnings = undeclared_address_warnings(member, &plan.table, addresses);
+                    self.report.warnings.extend(warnings);
+                }
                 let needs_ipvs = member.is_director() && needs_table(state);
                 self.record_round_outcome(member, &plan, outcome, needs_ipvs, links);
                 true
@@ -350,7 +350,7 @@ impl<K: Kernel> RoundRunner<K> {
         self.persist_ownership(&work.record)?;
         self.detect_drift(&work.ops);
 
-        let is_dual_role = member.is_director() && member.is_real_server();
+        let is_dual_role = acts_in_both_roles(member, plan);
         if let Some(guard) = &self.guard {
             // Register before the first operation. The table of a director that is not a real server should outlive its
             // agent.
@@ -372,7 +372,13 @@ impl<K: Kernel> RoundRunner<K> {
                 has_new_failure: false,
             });
         }
+        // A dual-role node removes its services at every failover, and needs their connections if the VIPs return.
+        let pause = match is_dual_role {
+            true => ExpiryPause::for_service_removals(&mut self.kernel, &work.ops).await,
+            false => ExpiryPause::default(),
+        };
         let result = execute_ops(&mut self.kernel, &work.ops).await;
+        pause.end(&mut self.kernel).await;
         self.report.operations += result.success_count;
         self.write_resting_weights(&resting_actions).await;
         if result.failures.is_empty() {
@@ -539,6 +545,11 @@ impl<K: Kernel> RoundRunner<K> {
         self.report.last_drift = format!("{latest_change} at {now}");
         self.report.drifted = Some(Instant::now());
     }
+}
+
+/// Whether the node is a director and a real server, by its roles or because a pool lists it.
+fn acts_in_both_roles(member: &Member, plan: &NodePlan) -> bool {
+    member.is_director() && (member.is_real_server() || !plan.real_server.addresses.is_empty())
 }
 
 /// Returns the owned services except those of routed groups, which keep forwarding if the agent dies.

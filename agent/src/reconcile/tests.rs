@@ -1,4 +1,5 @@
 mod crash;
+mod dual_role;
 mod scale;
 
 use std::collections::BTreeMap;
@@ -100,7 +101,7 @@ async fn reordering_readds_real_servers_one_by_one_and_keeps_table() {
     let request = ReorderRequest { service: web_service_key(), real_servers: real_servers.clone() };
     machine.runner.reorder_real_servers(&request).await;
     let performed = machine.take_executed_actions();
-    let [one, two, three, four] = performed.as_slice() else { panic!("{performed:?}") };
+    let [_, one, two, three, four, _] = performed.as_slice() else { panic!("{performed:?}") };
     assert!(one.starts_with("remove") && one.contains(&second.to_string()), "{one}");
     assert!(two.starts_with("add") && two.contains(&second.to_string()), "{two}");
     assert!(three.starts_with("remove") && three.contains(&first.to_string()), "{three}");
@@ -116,7 +117,6 @@ async fn reordering_temporarily_disables_expire_nodest_conn() {
     let mut machine = Machine::new(LVS_1);
     machine.run_round(Tenure::None).await;
     let name = Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
-    machine.kernel.state().sysctls.insert(name.clone(), 1);
     let real_servers = machine.kernel.state().table.as_ref().unwrap()[&web_service_key()]
         .destinations
         .keys()
@@ -141,7 +141,7 @@ async fn first_round_converges_and_reports_status() {
     let mut director = Machine::new(LVS_1);
     let report = director.run_round(Tenure::None).await;
     assert!(report.converged, "{report:?}");
-    assert_eq!((report.revision, report.operations), (1, 3));
+    assert_eq!((report.revision, report.operations), (1, 4));
     assert_eq!(report.ineligible, None);
     assert_eq!(report.warnings, [""; 0]);
 
@@ -224,7 +224,7 @@ async fn plan_change_is_not_counted_as_drift() {
     changed.services[0].scheduler = Scheduler::Rr;
     machine.fleet.apply_document(changed);
     let report = machine.run_round(Tenure::None).await;
-    assert_eq!((report.revision, report.operations, report.drift_repaired), (2, 4, 0));
+    assert_eq!((report.revision, report.operations, report.drift_repaired), (2, 5, 0));
 }
 
 #[tokio::test]
@@ -248,7 +248,8 @@ async fn rejected_service_does_not_block_other_services() {
     });
     let mut machine = Machine::new(LVS_1);
     machine.fleet = TestFleet::with_document(two_services);
-    machine.kernel.fail(1, Errno::ENOENT);
+    // The first operation sets `expire_nodest_conn`.
+    machine.kernel.fail(2, Errno::ENOENT);
     let report = machine.run_round(Tenure::None).await;
     assert!(!report.converged);
     let warning = report.warnings.iter().find(|line| line.contains("192.168.3.100:80")).unwrap();
@@ -296,36 +297,7 @@ async fn ownership_is_persisted_before_first_operation() {
     machine.run_round(HOLDING).await;
     let owned = OwnerRecord::in_data_dir(&missing_dir).load().unwrap();
     assert!(owned.addresses.contains(&("lo".to_owned(), ip(100))), "{owned:?}");
-    assert_eq!(owned.sysctls.len(), 4, "with what each sysctl was: {owned:?}");
-}
-
-#[tokio::test]
-async fn dual_role_node_has_ipvs_services_only_as_holder() {
-    let mut machine = Machine::new(LVS_2);
-    machine.run_round(Tenure::None).await;
-    assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 0);
-    assert!(!machine.runner.is_holder_table_ready(&machine.fleet.applied()));
-
-    machine.take_executed_actions();
-    machine.run_round(Tenure::Preparing { epoch: 7 }).await;
-    assert!(machine.runner.is_holder_table_ready(&machine.fleet.applied()));
-    assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 1);
-    assert!(!machine.runner.must_remove_holder_services(HOLDING));
-    assert!(machine.runner.must_remove_holder_services(Tenure::None));
-
-    machine.take_executed_actions();
-    let report = machine.run_round(Tenure::None).await;
-    assert_eq!(machine.take_executed_actions(), ["remove service tcp 192.168.3.100:80"]);
-    assert!(
-        machine
-            .kernel
-            .state()
-            .addresses
-            .iter()
-            .any(|a| a.interface == "lo" && a.address == ip(100))
-    );
-    assert_eq!(report.drift_repaired, 0);
-    assert!(!machine.runner.must_remove_holder_services(Tenure::None));
+    assert_eq!(owned.sysctls.len(), 5, "with what each sysctl was: {owned:?}");
 }
 
 #[tokio::test]

@@ -133,6 +133,14 @@ impl Safeguards {
             }
             keep
         });
+        // A new leader has no drain times until the source responds, so it keeps the replicated list meanwhile.
+        let inherited = last.filter(|_| next.status != SourceStatus::Synced);
+        let is_unlisted = |address: &SocketAddr| {
+            self.draining_since.contains_key(address)
+                || inherited.is_some_and(|last| last.unlisted.contains(address))
+        };
+        next.unlisted =
+            next.real_servers.iter().map(RealServer::socket_addr).filter(is_unlisted).collect();
         SafeguardedResult { discovered: next, again: reevaluate_at, restless: flapping }
     }
 

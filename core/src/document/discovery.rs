@@ -36,7 +36,9 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
     Key::new("kubernetes", Kind::Map(&kubernetes::KUBERNETES_SOURCE), "EndpointSlices of a Kubernetes service"),
     Key::new("nacos", Kind::Map(&nacos::NACOS_SOURCE), "Enabled instances of a Nacos service"),
     Key::new("hold_back", Kind::Duration(&HOLD_BACK_DELAY), "Delay before accepting a result that shrinks the pool by more than half").default("`30s`"),
-    Key::new("drain", Kind::Duration(&DRAIN_TIMEOUT), "How long a removed real server keeps its established connections").default("`5m`"),
+    Key::new("drain", Kind::Duration(&DRAIN_TIMEOUT),
+        "How long a removed real server keeps its established connections. By default, a persistent service does not \
+        wait").default("`5m`"),
 ] };
 
 #[rustfmt::skip]

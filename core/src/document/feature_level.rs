@@ -10,11 +10,17 @@
 mod key_levels;
 mod older_clients;
 mod pool;
+mod sysctl_profile;
 mod vip;
 
 pub use key_levels::Need;
 use key_levels::{Needs, as_old_as_its_parent};
 pub use older_clients::{for_client, keep_hidden};
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::sysctl_profile::fit_sysctl_profile;
+}
 
 use crate::model::{
     Connections, ConsulAgent, DnsZone, Document, Failback, Fleet, Ipvs, Mail, MailTls, NoQuorum,
@@ -104,7 +110,7 @@ as_old_as_its_parent! {
     Timeouts => Timeouts { tcp: _, tcp_fin: _, udp: _ },
     Sync => Sync { interface: _, id: _, group: _, port: _, ttl: _, maxlen: _ },
     Sysctls => Sysctls { profile: _, values: _ },
-    SysctlProfile => SysctlProfile::Kernel | SysctlProfile::Recommended,
+    SysctlProfile => SysctlProfile::Kernel | SysctlProfile::Recommended | SysctlProfile::Unset,
     Connections => Connections::Drop | Connections::Keep,
     Mail => Mail {
         to: _, from: _, server: _, port: _, tls: _, verify: _, user: _, password_file: _, helo: _, timeout: _,

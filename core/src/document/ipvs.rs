@@ -46,7 +46,7 @@ settings! {
 
 #[rustfmt::skip]
 pub(crate) const SYSCTLS: Object = Object { name: "IpvsSysctls", planned: &[], keys: &[
-    Key::new("profile", Kind::Word(&PROFILE), "Preset of IPVS sysctls. `recommended` sets `backup_only`, `expire_nodest_conn`, `expire_quiescent_template` and `ignore_tunneled` to 1").default("`kernel`"),
+    Key::new("profile", Kind::Word(&PROFILE), "Preset of IPVS sysctls. `kernel` keeps the kernel's values. `recommended` sets `backup_only`, `expire_nodest_conn`, `expire_quiescent_template` and `ignore_tunneled` to 1").default("only `expire_nodest_conn` is set"),
     Key::new("values", Kind::List(&Kind::Map(&SYSCTL)), "Sysctls that override the profile"),
 ] };
 
@@ -161,7 +161,8 @@ fn write_sysctls(sysctls: &Sysctls) -> Value {
     let value = |(name, value): &(&&'static str, &i64)| {
         write_object(&SYSCTL, [Some((**name).into()), Some(Value::Integer((**value).into()))])
     };
-    write_object(&SYSCTLS, [Some(sysctls.profile.name().into()), Some(write_list(&entries, value))])
+    let profile = (sysctls.profile != SysctlProfile::Unset).then(|| sysctls.profile.name().into());
+    write_object(&SYSCTLS, [profile, Some(write_list(&entries, value))])
 }
 
 pub(super) fn validate(ipvs: &Ipvs, findings: &mut Findings) {
@@ -235,11 +236,16 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
         sync(old).unwrap_or_default(),
         sync(new).unwrap_or_default(),
     );
-    difference.compare_field(
-        "ipvs.sysctls.profile",
-        old.sysctls.profile.name(),
-        new.sysctls.profile.name(),
-    );
+    // The history is rebuilt from the log, and must keep the text `kernel -> recommended` of earlier revisions.
+    let profiles = [old.sysctls.profile, new.sysctls.profile];
+    let [old_profile, new_profile] = profiles.map(|profile| {
+        if profile == SysctlProfile::Unset && profiles.contains(&SysctlProfile::Recommended) {
+            SysctlProfile::Kernel.name()
+        } else {
+            profile.name()
+        }
+    });
+    difference.compare_field("ipvs.sysctls.profile", old_profile, new_profile);
     let names = old.sysctls.values.keys().chain(new.sysctls.values.keys()).collect::<BTreeSet<_>>();
     for name in names {
         let value =

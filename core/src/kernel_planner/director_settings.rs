@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::connection_expiry::{EXPIRE_NODEST_CONN, expires_connections_by_default};
 use super::ipvs_table::service_key;
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
@@ -23,7 +24,7 @@ const ROUTED_SYSCTLS: [(&str, i64); 3] =
 const ROUTED_SYNC_SYSCTLS: [(&str, i64); 4] =
     [("sync_threshold", 0), ("sync_period", 0), ("sync_refresh_period", 10), ("backup_only", 0)];
 
-/// Returns the IPVS sysctls that are enabled automatically to move clients off a dead real server, each with its
+/// Returns the IPVS sysctls that are enabled under every profile to move clients off a dead real server, each with its
 /// purpose and side effect. Omits sysctls that the document sets.
 #[must_use]
 pub fn implied_sysctls(document: &Document) -> Vec<(&'static str, &'static str)> {
@@ -37,7 +38,7 @@ pub fn implied_sysctls(document: &Document) -> Vec<(&'static str, &'static str)>
     let candidates = [
         (
             has_udp_service,
-            "expire_nodest_conn",
+            EXPIRE_NODEST_CONN,
             "so that UDP flows leave a dead real server; it also ends TCP connections to a removed real server at their next packet",
         ),
         (
@@ -63,6 +64,10 @@ pub(super) fn plan_director_settings(
     nat_sysctls: &BTreeMap<Sysctl, Want>,
 ) -> DirectorSettings {
     let mut director = settings_from_document(state.document(), is_holder);
+    if expires_connections_by_default(state.document(), state.cluster_version()) {
+        let name = Sysctl(format!("net/ipv4/vs/{EXPIRE_NODEST_CONN}"));
+        director.sysctls.insert(name, Want::Exactly(1));
+    }
     for vip in state.document().routed() {
         let addresses =
             vip.served().filter(|address| !real_server_config.addresses.contains(address));

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use super::connection_expiry::removes_unlisted_servers;
 use super::forwarding_setup;
 use super::lookup_cache::{LookupCache, ReportedConfig};
 use crate::command::{Drain, Override, Place, Verdict};
@@ -90,6 +91,7 @@ impl Remedy {
 /// - `min_healthy` keeps enough unhealthy real servers to reach the minimum, in pool order. Real servers with weight 0
 ///   do not count, because they get no new connections.
 /// - A real server that has never been checked is up.
+/// - A real server that has left its discovery source is omitted if the service does not drain it.
 /// - Overrides take precedence over the document's weight and the health check.
 pub(super) fn assess_real_servers<'a>(
     lookup: &mut LookupCache<'a>,
@@ -105,7 +107,14 @@ pub(super) fn assess_real_servers<'a>(
     let real_servers = state.real_servers(pool);
     let mixed = allows_mixed_families(state.document(), real_servers, vip);
     let routed_group = lookup.document_index.vip_group(service).filter(|group| group.is_routed());
+    let removed = state
+        .discovered(&pool.name)
+        .filter(|_| removes_unlisted_servers(state.document(), service, pool))
+        .map(|discovered| &discovered.unlisted);
     for listed in real_servers {
+        if removed.is_some_and(|removed| removed.contains(&listed.socket_addr())) {
+            continue;
+        }
         let listed = state.dynamic_weights().with_dynamic_weight(&pool.name, listed);
         let name = Some(service.name.as_str());
         let drained = state.drained(&listed, name);

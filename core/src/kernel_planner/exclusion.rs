@@ -40,9 +40,6 @@ pub fn blocked_vips(state: &State, node: NodeId) -> BlockedVips {
     let responder_groups = document.held().filter(|vip| vip.attach == Attach::Responder);
     let mut blocked: BlockedVips =
         responder_groups.flat_map(Vip::served).map(|address| (address, BTreeMap::new())).collect();
-    if !member.is_real_server() {
-        return blocked;
-    }
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         if vip.is_routed() {

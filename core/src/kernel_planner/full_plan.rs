@@ -6,7 +6,7 @@ use super::ipvs_table::virtual_services;
 use super::lookup_cache::LookupCache;
 use super::real_server_setup::plan_real_server_config;
 use crate::model::{NodeId, Vip};
-use crate::plan::{NodePlan, RealServerConfig, Table};
+use crate::plan::{NodePlan, Table};
 use crate::state::State;
 
 /// Computes the desired kernel state of `node`. `is_holder` is also true while the node prepares to take over.
@@ -35,10 +35,7 @@ pub(super) fn plan_from_scratch(
         let real_server = plan_real_server_config(state, document, &lookup.document_index, member);
         return NodePlan { revision, real_server, ..NodePlan::default() };
     }
-    let real_server = match member.is_real_server() {
-        true => lookup.real_server_config(member).clone(),
-        false => RealServerConfig::default(),
-    };
+    let real_server = lookup.real_server_config(member).clone();
 
     let mut table = Table::new();
     for (index, service) in document.services.iter().enumerate() {

@@ -195,7 +195,7 @@ impl CachedPlan {
         // Changes to managed real servers need a full plan, because a node's configuration depends on all services.
         let mut lookup =
             LookupCache::with_real_server_configs(state, self.real_server_configs.take());
-        let managed_addresses = lookup.real_server_node_addresses();
+        let managed_addresses = lookup.member_addresses();
         let mut old_keys: BTreeSet<ServiceKey> = BTreeSet::new();
         let mut table = Table::new();
         let mut affected_services: Vec<(usize, &Service)> = Vec::new();
@@ -340,8 +340,8 @@ impl CachedPlan {
         for (left, right) in [(old_state, state), (state, old_state)] {
             let discovered = left.discovery_results().filter(|(pool, discovery)| {
                 right.discovered(pool).is_none_or(|it| {
-                    (&it.real_servers, &it.unhealthy)
-                        != (&discovery.real_servers, &discovery.unhealthy)
+                    (&it.real_servers, &it.unhealthy, &it.unlisted)
+                        != (&discovery.real_servers, &discovery.unhealthy, &discovery.unlisted)
                 })
             });
             touched.extend(discovered.map(|(pool, _)| pool));

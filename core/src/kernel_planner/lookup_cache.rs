@@ -113,8 +113,8 @@ impl<'a> LookupCache<'a> {
         (self.real_server_configs, reported.collect())
     }
 
-    pub(super) fn real_server_node_addresses(&self) -> BTreeSet<IpAddr> {
-        self.real_server_nodes_by_address.keys().copied().collect()
+    pub(super) fn member_addresses(&self) -> BTreeSet<IpAddr> {
+        self.state.members().flat_map(|member| member.addresses.iter().copied()).collect()
     }
 
     /// Returns the configuration with `digest` that an earlier revision required of `node`, if any.

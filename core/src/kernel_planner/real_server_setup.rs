@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::directors_in_pools::gets_vip_packets;
 use super::document_index::DocumentIndex;
 use super::forwarding_setup;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
@@ -10,7 +11,7 @@ use crate::model::{Document, Member, NodeId};
 use crate::plan::{RealServerConfig, arp_sysctls};
 use crate::state::State;
 
-/// The required configuration of each member with the real server role.
+/// The required configuration of each member as a real server.
 pub(super) type RealServerConfigs = BTreeMap<NodeId, RealServerConfig>;
 
 /// Returns the configuration that `member` needs for the services of `document`, using the real servers discovered so
@@ -26,7 +27,8 @@ pub(super) fn plan_real_server_config(
     configs.remove(&member.id).unwrap_or_default()
 }
 
-/// Computes in one pass the configuration of each of `members` that has the real server role.
+/// Computes in one pass the configuration of each of `members` as a real server. A member without that role is
+/// configured only where it [gets packets for a VIP](gets_vip_packets).
 pub(super) fn plan_real_server_configs<'a>(
     state: &State,
     document: &Document,
@@ -35,7 +37,7 @@ pub(super) fn plan_real_server_configs<'a>(
 ) -> RealServerConfigs {
     let mut configs = RealServerConfigs::new();
     let mut owners: BTreeMap<IpAddr, Vec<&Member>> = BTreeMap::new();
-    for member in members.filter(|member| member.is_real_server()) {
+    for member in members {
         configs.insert(member.id, RealServerConfig::default());
         for address in &member.addresses {
             owners.entry(*address).or_default().push(member);
@@ -48,6 +50,8 @@ pub(super) fn plan_real_server_configs<'a>(
             let real_servers = state.real_servers(pool);
             for real_server in real_servers {
                 let owners = owners.get(&real_server.address).into_iter().flatten();
+                let owners = owners
+                    .filter(|it| it.is_real_server() || gets_vip_packets(service, real_server));
                 for member in owners.filter(|it| !(vip.is_routed() && vip.routed.includes(it))) {
                     let config = configs.entry(member.id).or_default();
                     if service.forwarding_to(real_server).keeps_ports() {

@@ -37,7 +37,8 @@ enum PoolRank {
 ///
 /// The active pool is the first with its quorum, otherwise the first with a real server up, otherwise the first with
 /// real servers kept by `min_healthy`. In earlier pools, real servers that are up stay in the table with weight 0, so
-/// that open connections continue. Real servers of later pools are not in the table.
+/// that open connections continue. Real servers of later pools are not in the table, unless no pool accepts new
+/// connections: draining the last sorry server must not end its connections.
 pub(super) fn assess_tiers<'a>(
     lookup: &mut LookupCache<'a>,
     service: &Service,
@@ -49,6 +50,7 @@ pub(super) fn assess_tiers<'a>(
         pools.into_iter().map(|pool| Tier::new(lookup, service, pool, vip)).collect();
     // `min_by_key` returns the first of equally ranked pools.
     let best = tiers.iter().enumerate().min_by_key(|(_, tier)| tier.health_rank());
+    let all_empty = best.is_some_and(|(_, tier)| tier.health_rank() == PoolRank::Empty);
     let best = best.map_or(0, |(index, _)| index);
     for (index, tier) in tiers.iter_mut().enumerate() {
         if index == best {
@@ -56,7 +58,9 @@ pub(super) fn assess_tiers<'a>(
         } else {
             // The `dh` hash table includes weight 0 entries and refuses the clients that map to them.
             let drains = eligibility::drains_on_failure(tier.pool, service);
-            tier.deactivate(index < best && service.scheduler != Scheduler::Dh, drains);
+            let keep_connections =
+                (index < best || all_empty) && service.scheduler != Scheduler::Dh;
+            tier.deactivate(keep_connections, drains);
         }
     }
     tiers

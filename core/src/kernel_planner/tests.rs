@@ -3,6 +3,8 @@
 
 mod checks;
 mod combined;
+mod connection_expiry;
+mod directors_in_pools;
 mod exclusion;
 mod host;
 mod incremental_planning;
@@ -293,24 +295,6 @@ fn real_server_gets_vip_on_lo_and_arp_sysctls() {
 }
 
 #[test]
-fn dual_role_node_forwards_vips_it_serves_only_when_it_is_holder() {
-    let mut document = reference_document();
-    document.vips.push(vip("mail", &[110], &[]));
-    document.pools.push(pool("mail", &[real_server_at(3, 1)]));
-    document.services.push(service("mail", "mail", "mail"));
-    let fleet = TestFleet::with_ready_nodes(document);
-
-    let services = |holding| -> Vec<String> {
-        plan_node(&fleet.state, LVS_2, holding).table.keys().map(ToString::to_string).collect()
-    };
-    assert_eq!(services(false), ["tcp 192.168.3.110:80"], "only the VIP that is not on its lo");
-    assert_eq!(services(true), ["tcp 192.168.3.100:80", "tcp 192.168.3.110:80"]);
-    let standby = plan_node(&fleet.state, LVS_2, false);
-    assert_eq!(standby.real_server, plan_node(&fleet.state, LVS_2, true).real_server);
-    assert_eq!(standby.vips.len(), 2, "it may claim both");
-}
-
-#[test]
 fn non_member_has_empty_plan() {
     let fleet = TestFleet::with_ready_nodes(reference_document());
     let plan = plan_node(&fleet.state, NodeId(9), true);
@@ -377,23 +361,6 @@ fn drained_real_server_stays_in_table_with_weight_zero() {
     assert_eq!(fleet.table(), [(100, vec![(3, 0), (102, 3)])]);
     fleet.undrain(3);
     assert_eq!(fleet.table(), [(100, vec![(3, 9), (102, 3)])]);
-}
-
-#[test]
-fn address_without_real_server_node_is_unmanaged() {
-    let mut document = reference_document();
-    // No node owns .9, and the node at .101 is only a director.
-    document.pools[0].source =
-        PoolSource::Listed(vec![real_server_at(9, 1), real_server_at(101, 0)]);
-    let mut fleet = TestFleet::new(document);
-    assert_eq!(fleet.table(), [(100, vec![(9, 1), (101, 0)])]);
-    assert_eq!(
-        fleet.status_lines(),
-        ["web 192.168.3.9:80 unmanaged true -", "web 192.168.3.101:80 unmanaged true -"]
-    );
-    assert_eq!(explain(&fleet.state)[0].ready(), 1, "weight 0 gets no new connections");
-    fleet.report_health(9, Some("timed out"));
-    assert_eq!(fleet.table(), [(100, vec![(101, 0)])]);
 }
 
 #[test]
@@ -562,6 +529,7 @@ fn discovered_pool_uses_latest_discovery_result() {
         status: SourceStatus::Synced,
         real_servers,
         unhealthy: [].into(),
+        unlisted: [].into(),
     }));
     assert_eq!(fleet.table(), [(100, vec![(9, 4)])]);
     fleet.report_readiness(WEB_1, None);
@@ -647,7 +615,8 @@ fn link_local_vip_in_responder_mode_is_not_added_to_lo() {
     document.vips[0].vrrp.version = VrrpVersion::V3;
     let plan = plan_node(&TestFleet::new(document).state, LVS_1, true);
     assert_eq!(plan.director.addresses, BTreeSet::from(["fd00:3::64".parse().unwrap()]));
-    assert_eq!(plan.director.sysctls, BTreeMap::new(), "IPv6 needs none");
+    let expiry = (Sysctl("net/ipv4/vs/expire_nodest_conn".into()), Want::Exactly(1));
+    assert_eq!(plan.director.sysctls, BTreeMap::from([expiry]), "IPv6 needs no ARP sysctls");
     assert_eq!(plan.vips[0].addresses.len(), 2);
 }
 

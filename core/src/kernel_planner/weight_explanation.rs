@@ -16,7 +16,7 @@ use crate::command::{Drain, FULL_WEIGHT_TENTHS, Override, SourceStatus, Verdict}
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::{By, Check, NodeId, NodeName, Pool, PoolSource, Service, text};
-use crate::plan::{RealServerConfig, ServiceKey, Table};
+use crate::plan::{ServiceKey, Table};
 use crate::state::State;
 
 /// Weight explanations for one pool of a service: the primary pool or a sorry pool.
@@ -149,10 +149,7 @@ pub fn desired_service_table(
         Some((service, vip, pool, state.member(director)?))
     });
     let Some((service, vip, pool, member)) = parts else { return Table::new() };
-    let real_server_config = match member.is_real_server() {
-        true => lookup.real_server_config(member).clone(),
-        false => RealServerConfig::default(),
-    };
+    let real_server_config = lookup.real_server_config(member).clone();
     virtual_services(&mut lookup, service, vip, pool, is_holder, &real_server_config)
         .into_iter()
         .collect()

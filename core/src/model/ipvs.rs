@@ -64,21 +64,25 @@ pub struct Sysctls {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SysctlProfile {
     /// Leaves the kernel's values unchanged.
-    #[default]
     Kernel,
     /// Uses [`Setting::recommended`].
     Recommended,
+    /// The document names no profile. Like `Kernel`, but sets `expire_nodest_conn` from cluster version 6.
+    #[default]
+    Unset,
 }
 
 impl SysctlProfile {
+    /// The profiles that a document can name.
     pub const ALL: [Self; 2] = [Self::Kernel, Self::Recommended];
 
-    /// Returns the keyword used in the document.
+    /// Returns the keyword used in the document, or `none` if the profile is unset.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Kernel => "kernel",
             Self::Recommended => "recommended",
+            Self::Unset => "none",
         }
     }
 }
@@ -157,11 +161,11 @@ pub const SETTINGS: [Setting; 28] = [
     setting("amemthresh",                INT_RANGE,            1024, None,    "Free memory pages below which the automatic defences start"),
     setting("backup_only",               BOOL_RANGE,         0,    Some(1), "1 stops a backup director from scheduling, which prevents packet loops on nodes that are both director and real server"),
     setting("cache_bypass",              BOOL_RANGE,         0,    None,    "1 forwards packets to their original destination if no real server is available; only for transparent caches"),
-    setting("conn_reuse_mode",           (0, 7),         1,    None,    "1 reschedules a connection when a client reuses its port"),
+    setting("conn_reuse_mode",           (0, 7),         1,    None,    "1 reschedules a reused client port once the old connection is fully closed; 3 also after a FIN with direct routing and tunnels"),
     setting("conntrack",                 BOOL_RANGE,         0,    None,    "1 creates a conntrack entry for each connection; needed for masquerading"),
     setting("drop_entry",                MODE_RANGE,           0,    None,    "Flood defence; 1 enables it when memory is low"),
     setting("drop_packet",               MODE_RANGE,           0,    None,    "Flood defence; 1 enables it when memory is low"),
-    setting("expire_nodest_conn",        BOOL_RANGE,         0,    Some(1), "1 resets connections to a removed real server at their next packet"),
+    setting("expire_nodest_conn",        BOOL_RANGE,         0,    Some(1), "1 resets connections to a removed real server at their next packet, and reschedules a reused client port whose real server has weight 0"),
     setting("expire_quiescent_template", BOOL_RANGE,         0,    Some(1), "1 moves persistent clients off a real server with weight 0, so that a drain finishes"),
     setting("ignore_tunneled",           BOOL_RANGE,         0,    Some(1), "1 does not reschedule packets that came out of a tunnel; Linux 6.1 ignores it"),
     setting("nat_icmp_send",             BOOL_RANGE,         0,    None,    "1 sends ICMP errors to a NAT real server for packets of unknown connections"),
@@ -193,7 +197,7 @@ impl Sysctls {
     #[must_use]
     pub fn effective(&self) -> BTreeMap<&'static str, i64> {
         let profile = match self.profile {
-            SysctlProfile::Kernel => None,
+            SysctlProfile::Kernel | SysctlProfile::Unset => None,
             SysctlProfile::Recommended => Some(
                 SETTINGS.iter().filter_map(|setting| Some((setting.name, setting.recommended?))),
             ),

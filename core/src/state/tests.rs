@@ -82,6 +82,7 @@ fn discovery_result(servers: &[u8], status: SourceStatus) -> Command {
         status,
         real_servers,
         unhealthy: [].into(),
+        unlisted: [].into(),
     })
 }
 
@@ -512,7 +513,7 @@ fn snapshot_restore_fails_on_invalid_members_but_not_on_reports_of_unknown_objec
         ("readiness of a stranger",     |p| p.readiness.push(Readiness { node: NodeId(7), digest: 0, fault: None, items: None })),
         ("health of a stranger",        |p| p.health.push(HealthChange { pool: "other".into(), ..p.health[0].clone() })),
         ("a source for a listed pool",  |p| p.discovered.push(Discovered {
-                                            pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![], unhealthy: [].into() })),
+                                            pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![], unhealthy: [].into(), unlisted: [].into() })),
     ];
     for (case, corrupt) in cases {
         let mut parts = good.clone();
@@ -602,6 +603,7 @@ fn discovered_server_is_down_until_probed_and_survives_snapshot() {
             status: SourceStatus::Synced,
             real_servers: last_octets.iter().map(|&last| server(last)).collect(),
             unhealthy: [].into(),
+            unlisted: [].into(),
         })
     };
     fleet.apply_command(discover(&[3]));

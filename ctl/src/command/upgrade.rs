@@ -30,13 +30,18 @@ impl Upgrade {
         let status = fetch_upgrade_status(&client).await?;
         let Self::Finalize { yes } = self else {
             let table = || render::render_upgrade_status(&status);
-            return format_output(format, &render::json(&status), table).map(Outcome::success);
+            let text = format_output(format, &render::json(&status), table)?;
+            return Ok(Outcome::success(text).with_warnings(&status.warnings));
         };
         let (from, to) = (status.cluster_version, status.latest);
+        let warnings: String =
+            status.warnings.iter().map(|line| format!("warning: {line}\n")).collect();
         let question = format!(
-            "This raises the cluster version from {from} to {to}. Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
+            "{warnings}This raises the cluster version from {from} to {to}. \
+             Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
         );
-        if from < to && !yes && prompt::is_interactive() && !prompt::ask_yes_no(&question)? {
+        let asks = from < to && !yes && prompt::is_interactive();
+        if asks && !prompt::ask_yes_no(&question)? {
             return Err(Failure::new(Exit::Failed, "nothing was changed"));
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
@@ -52,7 +57,8 @@ impl Upgrade {
                 "cluster version raised from {from} to {to}; nodes can no longer be downgraded\n"
             ),
         };
-        format_output(format, &json, table).map(Outcome::success)
+        let outcome = Outcome::success(format_output(format, &json, table)?);
+        Ok(if asks { outcome } else { outcome.with_warnings(&status.warnings) })
     }
 }
 

@@ -7,7 +7,7 @@ use super::Align::{Left, Right};
 use super::format_columns;
 
 pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
-    let GetUpgradeResponse { cluster_version, latest, nodes, pending } = status;
+    let GetUpgradeResponse { cluster_version, latest, nodes, pending, .. } = status;
     let row = |node: &NodeVersion| {
         let state = match node.error.as_str() {
             "" if node.level < *latest => "needs upgrade".to_owned(),
@@ -84,6 +84,7 @@ mod tests {
                 node("rs-1", "", "", 0, "connection refused"),
             ],
             pending: vec!["fleet.notifications.webhooks[].url_file".into()],
+            warnings: Vec::new(),
         };
         let expected = "\
 cluster version 3, not finalized: nodes can be downgraded to a release of feature level 3

@@ -81,6 +81,24 @@ fn result_with_less_than_half_of_pool_applies_only_after_delay() {
 }
 
 #[test]
+fn result_names_the_unlisted_real_servers_also_under_a_new_leader() {
+    let unlisted = |pool: &TestPool| pool.last_discovered.clone().unwrap().unlisted;
+    let third = BTreeSet::from([server_address(3)]);
+    let mut pool = TestPool::new(Guard::default(), &[1, 2, 3]);
+    pool.servers_in_use = third.clone();
+    pool.apply_result(1, Ok(vec![real_server(1, 1), real_server(2, 0)]));
+    assert_eq!(unlisted(&pool), third, "the second is listed with weight 0");
+
+    pool.safeguards = Safeguards::new(Guard::default());
+    pool.apply_result(2, Err("timed out".into()));
+    assert_eq!(unlisted(&pool), third);
+    pool.discover(3, &[1, 2]);
+    assert_eq!(unlisted(&pool), third);
+    pool.discover(4, &[1, 2, 3]);
+    assert_eq!(unlisted(&pool), BTreeSet::new());
+}
+
+#[test]
 fn unlisted_real_server_drains_until_idle_or_timeout() {
     let mut pool = TestPool::new(Guard::default(), &[1, 2, 3]);
     pool.servers_in_use = BTreeSet::from([server_address(1), server_address(3)]);

@@ -6,6 +6,7 @@
 
 use std::mem::take;
 
+use super::sysctl_profile::{fit_sysctl_profile, restore_sysctl_profile};
 use super::vip::level_4_keys;
 use crate::document::grammar::simple_fields::Settings;
 use crate::document::pool::{SETTINGS, check_path};
@@ -27,6 +28,7 @@ const fn is_webhook_hidden(webhook: &Webhook, level: u32) -> bool {
 #[must_use]
 pub fn for_client(document: &Document, level: u32) -> Document {
     let mut visible = document.clone();
+    fit_sysctl_profile(&mut visible.fleet.ipvs.sysctls, level);
     visible.fleet.notifications.webhooks.retain(|webhook| !is_webhook_hidden(webhook, level));
     if level < 4 {
         take_level_4_keys(&mut visible);
@@ -63,6 +65,9 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
             webhooks.insert(index.min(webhooks.len()), webhook.clone());
             restored.push(format!("fleet.notifications.webhooks[{index}].url_file"));
         }
+    }
+    if restore_sysctl_profile(&mut sent.fleet.ipvs.sysctls, &current.fleet.ipvs.sysctls, level) {
+        restored.push("fleet.ipvs.sysctls.profile".to_owned());
     }
     if level < 4 {
         restore_level_4_vip_keys(sent, current, &mut restored);

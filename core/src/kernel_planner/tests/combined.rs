@@ -43,6 +43,7 @@ impl TestFleet {
             status,
             real_servers: real_servers.to_vec(),
             unhealthy,
+            unlisted: [].into(),
         }));
     }
 
@@ -118,7 +119,7 @@ fn assert_no_refusal_or_starvation(fleet: &TestFleet, case: &str) {
 
     let sysctls = plan_node(&fleet.state, LVS_1, true).director.sysctls;
     let is_set = |name: &str| sysctls.contains_key(&Sysctl(format!("net/ipv4/vs/{name}")));
-    assert_eq!(is_set("expire_nodest_conn"), service.is_udp(), "{case}");
+    assert!(is_set("expire_nodest_conn"), "{case}");
     if destinations.keys().any(|address| fleet.state.fault("web", *address).is_some()) {
         assert!(!service.is_udp(), "{case}: UDP flows stay with a dead server");
         assert!(

@@ -267,6 +267,7 @@ impl TestFleet {
                         .map(|last| real_server_at(last, 1))
                         .collect(),
                     unhealthy: [].into(),
+                    unlisted: [].into(),
                 }));
             }
             Event::Health(pool, server, up) => {

@@ -112,6 +112,7 @@ impl From<&Ipvs> for v1::Ipvs {
         let profile = match sysctls.profile {
             SysctlProfile::Kernel => v1::SysctlProfile::Kernel,
             SysctlProfile::Recommended => v1::SysctlProfile::Recommended,
+            SysctlProfile::Unset => v1::SysctlProfile::Unspecified,
         };
         let connections = match connections {
             Connections::Drop => v1::Connections::Drop,

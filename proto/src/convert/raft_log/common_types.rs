@@ -188,6 +188,7 @@ impl From<&Discovered> for internal::Discovered {
             reason: reason.to_owned(),
             real_servers: discovered.real_servers.iter().map(Into::into).collect(),
             unhealthy: discovered.unhealthy.iter().map(ToString::to_string).collect(),
+            unlisted: discovered.unlisted.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -212,11 +213,14 @@ impl TryFrom<internal::Discovered> for Discovered {
             decode_all(wire.real_servers, |server| decode_discovered_server(&server))?;
         let unhealthy =
             wire.unhealthy.iter().map(|at| parse_field("discovered.unhealthy", at, "ADDRESS:PORT"));
+        let unlisted =
+            wire.unlisted.iter().map(|at| parse_field("discovered.unlisted", at, "ADDRESS:PORT"));
         Ok(Self {
             pool: wire.pool,
             status,
             real_servers,
             unhealthy: unhealthy.collect::<Result<_, _>>()?,
+            unlisted: unlisted.collect::<Result<_, _>>()?,
         })
     }
 }

@@ -264,7 +264,13 @@ fn arb_command() -> impl Strategy<Value = Command> {
             Command::Reports(nodes.into_iter().map(report).collect())
         }),
         (arb_text(), arb_source_status(), servers()).prop_map(|(pool, status, real_servers)| {
-            Command::Discovered(Discovered { pool, status, real_servers, unhealthy: [].into() })
+            Command::Discovered(Discovered {
+                pool,
+                status,
+                real_servers,
+                unhealthy: [].into(),
+                unlisted: [].into(),
+            })
         }),
     ]
 }
@@ -405,6 +411,7 @@ fn arb_state() -> impl Strategy<Value = State> {
                 status: status.clone(),
                 real_servers: discovered_servers.clone(),
                 unhealthy: [].into(),
+                unlisted: [].into(),
             };
             apply(&mut state, Command::Discovered(discovered));
             let down = listed.iter().map(|server| HealthChange {

@@ -223,7 +223,13 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         (arb_pool_member(), arb_source_status(), arb_servers())
             .prop_map(|((pool, _), status, real_servers)| {
-                Command::Discovered(Discovered { pool, status, real_servers, unhealthy: [].into() })
+                Command::Discovered(Discovered {
+                    pool,
+                    status,
+                    real_servers,
+                    unhealthy: [].into(),
+                    unlisted: [].into(),
+                })
             })
             .boxed(),
         last_octet().prop_map(|last_octet| Command::Admit(sample_node(last_octet))).boxed(),

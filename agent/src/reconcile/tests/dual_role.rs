@@ -1,0 +1,53 @@
+//! Tests for a director that is also a real server.
+
+use lvsmesh_core::model::{Pool, RealServer};
+
+use super::*;
+
+/// `lvs-2` has the real server role. `lvs-1` is only listed in the pool.
+#[tokio::test]
+async fn dual_role_node_has_ipvs_services_only_as_holder() {
+    for node_id in [LVS_1, LVS_2] {
+        let mut document = reference_document();
+        let real_servers = [101, 102].map(|last| RealServer::new(ip(last), 80, 1));
+        document.pools = vec![Pool::new("web", real_servers.to_vec())];
+        let mut machine = Machine::new(node_id);
+        machine.fleet = TestFleet::with_document(document);
+        machine.run_round(Tenure::None).await;
+        assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 0);
+        assert!(!machine.runner.is_holder_table_ready(&machine.fleet.applied()));
+
+        machine.run_round(Tenure::Preparing { epoch: 7 }).await;
+        assert!(machine.runner.is_holder_table_ready(&machine.fleet.applied()));
+        assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 1);
+        assert!(!machine.runner.must_remove_holder_services(HOLDING));
+        assert!(machine.runner.must_remove_holder_services(Tenure::None));
+
+        machine.take_executed_actions();
+        let report = machine.run_round(Tenure::None).await;
+        assert_eq!(
+            machine.take_executed_actions(),
+            [
+                "set net/ipv4/vs/expire_nodest_conn to 0",
+                "remove service tcp 192.168.3.100:80",
+                "set net/ipv4/vs/expire_nodest_conn to 1",
+            ],
+            "the kernel must keep the connections"
+        );
+        let is_vip_on_lo = |it: &Address| it.interface == "lo" && it.address == ip(100);
+        assert!(machine.kernel.state().addresses.iter().any(is_vip_on_lo));
+        assert!(report.converged && report.drift_repaired == 0, "{report:?}");
+        assert!(!machine.runner.must_remove_holder_services(Tenure::None));
+    }
+}
+
+#[tokio::test]
+async fn standby_warns_if_a_pool_has_an_address_that_it_did_not_declare() {
+    let mut machine = Machine::new(LVS_1);
+    let in_pool = Address { interface: "eth0".into(), address: ip(3), prefix: 24, marked: false };
+    machine.kernel.state().addresses.insert(in_pool);
+    let warnings = machine.run_round(Tenure::None).await.warnings;
+    let [warning] = warnings.as_slice() else { panic!("{warnings:?}") };
+    assert!(warning.starts_with("real server 192.168.3.3 is this director"), "{warning}");
+    assert_eq!(machine.run_round(HOLDING).await.warnings, [""; 0]);
+}

@@ -1,0 +1,89 @@
+//! Decides when clients are moved off a real server that no longer serves, if the document names no sysctl profile.
+//!
+//! With the kernel's defaults, a connection entry outlives its real server: its packets are dropped, and a client that
+//! reuses the port returns to a drained real server. `expire_nodest_conn` fixes both (`ip_vs_in_hook` in
+//! `ip_vs_core.c`), and leaves established connections and persistence templates alone while the weight is 0.
+
+use super::director_settings::implied_sysctls;
+use super::document_index::DocumentIndex;
+use crate::model::{Document, OnFailure, Pool, PoolSource, Service, SysctlProfile};
+use crate::state::State;
+use crate::version::Feature;
+
+/// The name of the sysctl below `net/ipv4/vs/`.
+pub const EXPIRE_NODEST_CONN: &str = "expire_nodest_conn";
+
+/// Whether directors set [`EXPIRE_NODEST_CONN`] because the document says nothing about it.
+pub(super) fn expires_connections_by_default(document: &Document, cluster_version: u32) -> bool {
+    let sysctls = &document.fleet.ipvs.sysctls;
+    cluster_version >= Feature::ConnectionExpiry.level()
+        && sysctls.profile == SysctlProfile::Unset
+        && !sysctls.values.contains_key(EXPIRE_NODEST_CONN)
+        && document.services.iter().any(|service| !service.one_packet)
+}
+
+/// Whether `service` removes a real server of `pool` as soon as it leaves its discovery source, instead of draining it.
+///
+/// Persistent clients ignore weight 0, unless `expire_quiescent_template` is set. That sysctl would also move them off
+/// every drained real server, so it is not a default. The drain stays if the document decides on either sysctl, which
+/// `on_failure: drain` also does.
+pub(super) fn removes_unlisted_servers(
+    document: &Document,
+    service: &Service,
+    pool: &Pool,
+) -> bool {
+    let sysctls = &document.fleet.ipvs.sysctls;
+    !service.persistence.timeout.is_zero()
+        && sysctls.profile == SysctlProfile::Unset
+        && sysctls.values.get(EXPIRE_NODEST_CONN) != Some(&0)
+        && !sysctls.values.contains_key("expire_quiescent_template")
+        && (pool.name != service.pool || pool.on_failure != OnFailure::Drain)
+}
+
+/// Returns a warning for each default that starts to affect existing services if the fleet changes to `document` and
+/// `cluster_version`.
+#[must_use]
+pub fn connection_expiry_warnings(
+    state: &State,
+    document: &Document,
+    cluster_version: u32,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let current = state.document();
+    let is_set_already = expires_connections_by_default(current, state.cluster_version())
+        || current.fleet.ipvs.sysctls.effective().get(EXPIRE_NODEST_CONN) == Some(&1)
+        || implied_sysctls(current).iter().any(|(name, _)| *name == EXPIRE_NODEST_CONN);
+    if !current.services.is_empty()
+        && !is_set_already
+        && expires_connections_by_default(document, cluster_version)
+    {
+        warnings.push(format!(
+            "fleet.ipvs.sysctls: from cluster version 6, {EXPIRE_NODEST_CONN} is set to 1 by default. Connections to a \
+             removed real server are then reset, also after a false health check failure. This sysctl affects every \
+             IPVS service on the directors; set it to 0 under `values` to keep it disabled"
+        ));
+    }
+    if !state.allows(Feature::ConnectionExpiry)
+        && cluster_version >= Feature::ConnectionExpiry.level()
+        && any_service_removes_unlisted_servers(document)
+    {
+        warnings.push(
+            "fleet.ipvs.sysctls: from cluster version 6, a persistent service removes a real server as soon as it \
+             leaves its discovery source, which resets its connections; set expire_quiescent_template under `values` \
+             to keep draining it"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
+fn any_service_removes_unlisted_servers(document: &Document) -> bool {
+    let document_index = DocumentIndex::new(document);
+    document.services.iter().enumerate().any(|(index, service)| {
+        let Some((_, pool)) = document_index.vip_and_pool(index, service) else { return false };
+        document_index.pool_and_sorry_pools(pool).any(|pool| {
+            matches!(pool.source, PoolSource::Discovery(_))
+                && removes_unlisted_servers(document, service, pool)
+        })
+    })
+}

@@ -1,0 +1,88 @@
+//! Directors whose own address is in a pool, although they lack the real server role.
+//!
+//! With direct routing and tunnels, the holder sends such a director packets that are still addressed to the VIP. If
+//! the director had an IPVS service for the VIP, it would forward them again. It is therefore configured like a node
+//! with both roles. It reports no readiness, so it counts as an unmanaged real server. NAT needs none of this.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::document_index::DocumentIndex;
+use super::real_server_setup::plan_real_server_config;
+use crate::model::{Document, Member, RealServer, Service};
+use crate::plan::{Address, Method, Table};
+use crate::state::State;
+
+/// Whether a director at the address of `real_server` gets packets for the VIP from other directors. IPVS delivers to a
+/// loopback address on the machine that schedules the packet.
+pub(super) fn gets_vip_packets(service: &Service, real_server: &RealServer) -> bool {
+    service.forwarding_to(real_server).keeps_ports() && !real_server.address.is_loopback()
+}
+
+/// Whether `member` is a real server with direct routing or a tunnel. A director then has the IPVS services of those
+/// VIPs only while it is the holder.
+#[must_use]
+pub fn is_forwarded_to(state: &State, member: &Member) -> bool {
+    let document = state.document();
+    let config = plan_real_server_config(state, document, &DocumentIndex::new(document), member);
+    !config.addresses.is_empty()
+}
+
+/// Returns a warning for each director that `document` uses as a real server although it lacks that role.
+#[must_use]
+pub fn missing_role_warnings(state: &State, document: &Document) -> Vec<String> {
+    let directors: Vec<&Member> =
+        state.members().filter(|it| it.is_director() && !it.is_real_server()).collect();
+    let document_index = DocumentIndex::new(document);
+    let mut first_uses = BTreeMap::new();
+    for (index, service) in document.services.iter().enumerate() {
+        let Some((_, pool)) = document_index.vip_and_pool(index, service) else { continue };
+        for pool in document_index.pool_and_sorry_pools(pool) {
+            let real_servers = state.real_servers(pool).iter();
+            for real_server in real_servers.filter(|it| gets_vip_packets(service, it)) {
+                let address = real_server.address;
+                if let Some(director) = directors.iter().find(|it| it.addresses.contains(&address))
+                {
+                    first_uses.entry(&director.name).or_insert((&pool.name, address));
+                }
+            }
+        }
+    }
+    let warnings = first_uses.into_iter().map(|(director, (pool, address))| {
+        format!(
+            "pools/{pool}: {address} is the director `{director}`, which lacks the role `realserver`, so it gets \
+             traffic without reporting that it is ready; add the role in its agent.toml and rejoin it with \
+             `lvs-agent join --replace`"
+        )
+    });
+    warnings.collect()
+}
+
+/// Returns a warning for each real server in a standby's `table` that is the machine itself, at an address that the
+/// fleet does not know as one of `member`. The planner cannot prevent that loop.
+#[must_use]
+pub fn undeclared_address_warnings(
+    member: &Member,
+    table: &Table,
+    local_addresses: &BTreeSet<Address>,
+) -> Vec<String> {
+    let undeclared: BTreeSet<IpAddr> = local_addresses
+        .iter()
+        .map(|local| local.address)
+        .filter(|address| !address.is_loopback() && !member.addresses.contains(address))
+        .collect();
+    let looping: BTreeSet<IpAddr> = table
+        .values()
+        .flat_map(|service| &service.destinations)
+        .filter(|(_, destination)| destination.method != Method::Masq)
+        .map(|(real_server, _)| real_server.ip())
+        .filter(|address| undeclared.contains(address))
+        .collect();
+    let warnings = looping.into_iter().map(|address| {
+        format!(
+            "real server {address} is this director, so packets loop between the directors; add the address to \
+             `addresses` in agent.toml and rejoin with `lvs-agent join --replace`"
+        )
+    });
+    warnings.collect()
+}
