@@ -2,6 +2,7 @@
 
 mod agent_configs;
 mod behaviour_differences;
+mod director_roles;
 mod interpret;
 mod keywords;
 mod lex;
@@ -94,6 +95,8 @@ pub fn import(
         );
     }
     report.sort_lines(&file_order);
+    let roles = director_roles::find_roles(&trees, &document);
+    report.prepend_remarks(roles.remarks);
     let differences = outcomes
         .behaviour_changes()
         .into_iter()
@@ -105,7 +108,8 @@ pub fn import(
             .collect(),
     );
     report.prepend_loss_summary();
-    let agents = agent_configs::build_agent_files(&directors, &checks, &document);
+    let agents =
+        agent_configs::build_agent_files(&directors, &roles.is_real_server, &checks, &document);
     Import { document, report, agents }
 }
 

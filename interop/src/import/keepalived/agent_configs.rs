@@ -132,9 +132,11 @@ pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcome
     }
 }
 
-/// Returns each director's `agent.toml`, with the name of its output directory.
+/// Returns each director's `agent.toml`, with the name of its output directory. `is_real_server` has one element for
+/// each director.
 pub(super) fn build_agent_files(
     directors: &[DirectorConfig],
+    is_real_server: &[bool],
     checks: &Entries,
     document: &Document,
 ) -> Vec<(String, AgentFile)> {
@@ -158,9 +160,11 @@ pub(super) fn build_agent_files(
     });
     let mut directories = object_names::UsedNames::new();
     let file = |(index, director): (usize, &DirectorConfig)| {
+        let mut roles = vec!["director".to_owned()];
+        roles.extend(is_real_server[index].then(|| "realserver".to_owned()));
         let file = AgentFile {
             name: director.name.clone(),
-            roles: vec!["director".to_owned()],
+            roles,
             interfaces: interface_mapping(director, document),
             checks: checks.clone(),
             track: Section {

@@ -2,6 +2,7 @@ mod floating_ip;
 mod groups;
 mod mail;
 mod review;
+mod roles;
 mod scripts;
 
 use std::path::Path;
