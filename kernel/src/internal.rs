@@ -3,3 +3,4 @@
 pub use crate::nft::exclusion::{
     delete_exclusion_table, has_exclusion_rules, replace_exclusion_table,
 };
+pub use crate::vip_probe::syn::send_syn;

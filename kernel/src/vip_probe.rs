@@ -4,6 +4,7 @@
 //! drops packets from it. So packets are built here and sent by a [`PacketSender`]. One [`ProbeReplySocket`] per local
 //! address receives the replies for all connections.
 
+pub(crate) mod syn;
 mod tcp;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,6 +112,15 @@ impl ProbeChannels {
         } else {
             local_address
         };
+        self.open_from(local_address, path, real_server).await.map(Some)
+    }
+
+    async fn open_from(
+        &self,
+        local_address: IpAddr,
+        path: ForwardingPath,
+        real_server: IpAddr,
+    ) -> io::Result<ProbeChannel> {
         // This socket never listens. It only reserves a unique port for the connection.
         let socket = Socket::new(
             Domain::for_address((local_address, 0).into()),
@@ -142,12 +152,12 @@ impl ProbeChannels {
             (Forwarding::Dr | Forwarding::Nat, None) => packet_sender.send(real_server, packet),
         };
         let local_address = SocketAddr::new(local_address, port);
-        Ok(Some(ProbeChannel {
+        Ok(ProbeChannel {
             local_address,
             send_packet: Box::new(send),
             replies,
             _reservation: Some(reservation),
-        }))
+        })
     }
 
     fn packet_sender(&self) -> io::Result<Arc<PacketSender>> {

@@ -1,21 +1,20 @@
 //! Runs `lvsctl probe` on one director. IPVS chooses which real server gets a probe, so each server is also tested
 //! directly.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::data_path::{
     BATCH, Clients, Diagnosis, Evidence, Hop, Listener, Probe, Reply, Scheduled, Server, diagnose,
 };
-use lvsmesh_core::health_probes::ForwardingPath;
 use lvsmesh_core::model::Forwarding;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::next_hop;
-use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
+use lvsmesh_kernel::internal::send_syn;
+use lvsmesh_kernel::vip_probe::ProbeChannels;
 use lvsmesh_proto::internal::status::HopResult;
 use lvsmesh_proto::v1;
-use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -153,11 +152,10 @@ async fn probe_bypassing_ipvs(
     let host = server.address.ip();
     let gateway = spawn_blocking(move || next_hop(host)?.gateway).await.unwrap_or_default();
     let port = listener.port().filter(|_| host.is_ipv6() == listener.vip.is_ipv6());
-    let direct =
-        async { connect_via_server(vip_sockets, server, listener.arrival(server, port?)).await };
+    let direct = async { probe_server(vip_sockets, server, listener.arrival(server, port?)).await };
     let tunnelled = port.filter(|_| matches!(server.forwarding, Forwarding::Tunnel(_)));
     let own_address =
-        async { connect_via_server(vip_sockets, server, SocketAddr::new(host, tunnelled?)).await };
+        async { probe_server(vip_sockets, server, SocketAddr::new(host, tunnelled?)).await };
     let (direct, own_address) = tokio::join!(direct, own_address);
     Evidence {
         direct,
@@ -167,24 +165,16 @@ async fn probe_bypassing_ipvs(
     }
 }
 
-/// Connects to `to` on `server` and returns the reply to the SYN, or `None` if the connection cannot be attempted.
-async fn connect_via_server(
+/// Returns the reply of `server` to a SYN for `to`, or `None` if the SYN cannot be sent.
+async fn probe_server(
     vip_sockets: &ProbeChannels,
     server: &Server,
     to: SocketAddr,
 ) -> Option<Reply> {
-    let attempt = async {
-        if server.forwarding == Forwarding::Nat {
-            return TcpStream::connect(to).await.map(drop);
-        }
-        let path = ForwardingPath { vip: to.ip(), forwarding: server.forwarding };
-        let passage =
-            vip_sockets.open(path, server.address.ip()).await?.ok_or(ErrorKind::Unsupported)?;
-        Stream::connect(passage, to, getrandom::u64().map_err(io::Error::from)?).await.map(drop)
-    };
+    let sequence = getrandom::u32().ok()?;
+    let attempt = send_syn(vip_sockets, server.forwarding, server.address.ip(), to, sequence);
     match timeout(SYN_TIMEOUT, attempt).await.map(|result| result.map_err(|error| error.kind())) {
-        Ok(Ok(())) => Some(Reply::Accepted),
-        Ok(Err(ErrorKind::ConnectionRefused)) => Some(Reply::Reset),
+        Ok(Ok(reply)) => Some(reply),
         Ok(Err(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable)) | Err(_) => {
             Some(Reply::Timeout)
         }

@@ -1,7 +1,6 @@
 //! Sends TCP SYNs for VIPs to another director's MAC address, and reads the replies (ADR 0015). Blocks.
 //!
-//! Each probe is reset, so that no server accepts a connection. IPVS ignores a reset in SYN_RECV and would count an
-//! active connection for a minute, so an ACK and a second reset follow.
+//! No segment acknowledges the server's SYN, so no server accepts a connection, whichever segments are lost.
 #![forbid(unsafe_code)]
 
 use std::collections::BTreeMap;
@@ -21,10 +20,15 @@ use crate::neighbour::Neighbour;
 
 const TCP_HEADER_LEN: u8 = 20;
 
+/// How far a probe's FIN is from acknowledging the server's SYN. Linux accepts a few adjacent numbers for a SYN cookie,
+/// and conntrack rejects numbers that are ahead of the server, or more than 66,000 behind it.
+const ACK_DISTANCE: usize = 4096;
+
 #[derive(Clone, Copy)]
-enum Flag {
+pub(crate) enum Flag {
     Syn,
-    Ack(TcpSeqNumber),
+    /// A FIN with this acknowledgement number.
+    Fin(TcpSeqNumber),
     Reset,
 }
 
@@ -90,9 +94,10 @@ pub fn send_syns(
         }
     }
     for ((local, _), target) in results.iter().zip(targets) {
-        for flag in
-            [Flag::Reset, Flag::Ack(acks.get(local).copied().unwrap_or_default()), Flag::Reset]
-        {
+        // IPVS ignores a reset in SYN_RECV, and would count an active connection for a minute. A FIN moves the entry to
+        // TIME_WAIT, where a reset closes it. An ACK would leave it ESTABLISHED if a firewall drops the reset.
+        let wrong_ack = acks.get(local).copied().unwrap_or_default() - ACK_DISTANCE;
+        for flag in [Flag::Reset, Flag::Fin(wrong_ack), Flag::Reset] {
             socket.send_to(
                 &build_segment(*local, *target, next_sequence, flag)?,
                 &director_address,
@@ -112,7 +117,7 @@ fn reserve_port(source: IpAddr) -> io::Result<(Socket, SocketAddr)> {
 }
 
 /// Builds a TCP segment with its IP header.
-fn build_segment(
+pub(crate) fn build_segment(
     from: SocketAddr,
     to: SocketAddr,
     sequence: u32,
@@ -133,7 +138,8 @@ fn build_segment(
     match flag {
         Flag::Syn => tcp.set_syn(true),
         Flag::Reset => tcp.set_rst(true),
-        Flag::Ack(number) => {
+        Flag::Fin(number) => {
+            tcp.set_fin(true);
             tcp.set_ack(true);
             tcp.set_ack_number(number);
         }
@@ -144,7 +150,7 @@ fn build_segment(
 }
 
 /// Returns a reply's source, destination and kind, and the number that acknowledges it.
-fn parse_reply(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply, TcpSeqNumber)> {
+pub(crate) fn parse_reply(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply, TcpSeqNumber)> {
     let (from, to, payload): (IpAddr, IpAddr, _) = if packet.first()? >> 4 == 4 {
         let ip = Ipv4Packet::new_checked(packet).ok()?;
         (ip.src_addr().into(), ip.dst_addr().into(), ip.payload())
