@@ -10,6 +10,7 @@ mod sample;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::data_path::{Fault, Listener, Monitor, Server, TICK, listeners};
@@ -18,7 +19,7 @@ use lvsmesh_core::model::{Listen, NodeName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::{Mutex, watch};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::fleet::handle::FleetHandle;
@@ -86,8 +87,9 @@ impl DataPath {
     async fn monitor_loop(&self) {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut next_round_at: Option<Instant> = None;
         for tick in 0_u64.. {
-            ticks.tick().await;
+            let tick_at = ticks.tick().await;
             let mut monitor_state = self.monitor_state.lock().await;
             self.update_listeners(&mut monitor_state);
             if monitor_state
@@ -99,7 +101,10 @@ impl DataPath {
                 if tick.is_multiple_of(AGENT_POLL_TICKS) {
                     self.poll_missing_listeners(&mut monitor_state).await;
                 }
-                self.run_probe_round(&mut monitor_state).await;
+                if next_round_at.is_none_or(|due_at| due_at <= tick_at) {
+                    let pause = self.run_probe_round(&mut monitor_state).await;
+                    next_round_at = Some(tick_at + pause);
+                }
             }
             self.path_faults
                 .send_replace(monitor_state.faults_by_service(&self.fleet.identity.name));
@@ -161,16 +166,18 @@ impl DataPath {
         }
     }
 
-    async fn run_probe_round(&self, monitor_state: &mut MonitorState) {
+    /// Sends the probes that are due and takes a sample. Returns the time until the next round.
+    async fn run_probe_round(&self, monitor_state: &mut MonitorState) -> Duration {
         let due = monitor_state.monitor.due(raw_now());
         let Some((mut sample, probes)) = self.probe_and_sample(monitor_state, &due).await else {
-            return;
+            return TICK;
         };
-        let now = raw_now();
+        let (now, pause) = (raw_now(), sample.interval());
         sample.entries.retain(|(client, _), _| !monitor_state.probe_sources.contains(&client.ip()));
         monitor_state.monitor.observe(now, sample);
         for ((index, _), probe) in due.into_iter().zip(probes) {
             monitor_state.monitor.record_probe(now, index, probe);
         }
+        pause
     }
 }

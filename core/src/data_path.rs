@@ -7,9 +7,11 @@
 mod diagnosis;
 mod listener;
 mod monitor;
+mod sample;
 #[cfg(test)]
 mod tests;
 
 pub use diagnosis::{Clients, Diagnosis, Evidence, Hop, Probe, Reply, Scheduled, diagnose};
 pub use listener::{Listener, Server, listeners};
-pub use monitor::{BATCH, Entry, Fault, Monitor, Sample, TICK};
+pub use monitor::{BATCH, Fault, Monitor};
+pub use sample::{Entry, Sample, TICK};

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use super::diagnosis::{Clients, Diagnosis, Evidence, Probe, Reply, Scheduled, diagnose};
 use super::listener::{Listener, Server};
+use super::sample::{Entry, Sample, TICK};
 use crate::time::Mono;
 
-/// Interval between samples of the connection table, and between batches of probes.
-pub const TICK: Duration = Duration::from_secs(5);
 /// Maximum number of probes in one batch.
 pub const BATCH: usize = 128;
 /// Minimum interval between routine probes of one address.
@@ -18,69 +17,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(14);
 const FAILURE_THRESHOLD: u32 = 3;
 /// Time after the last failed connection at which the failure count expires.
 const EVIDENCE_TTL: Duration = Duration::from_secs(60);
-
-/// A TCP connection in the IPVS table.
-#[derive(Clone, Debug)]
-pub struct Entry {
-    /// The real server.
-    pub destination: SocketAddr,
-    /// The kernel's name for the TCP state, such as `SYN_RECV`.
-    pub state: String,
-    /// Seconds until the entry expires. Each packet resets the timer.
-    pub expires: u64,
-    /// The entry's index in table order.
-    pub position: usize,
-}
-
-impl Entry {
-    fn is_half_open(&self) -> bool {
-        matches!(self.state.as_str(), "SYN_RECV" | "SYNACK")
-    }
-}
-
-/// A sample of the IPVS connection table: its first entries, in the kernel's hash order.
-#[derive(Clone, Debug, Default)]
-pub struct Sample {
-    /// Keyed by client address and virtual address.
-    pub entries: BTreeMap<(SocketAddr, SocketAddr), Entry>,
-    /// Whether the sample covers the whole table.
-    pub complete: bool,
-}
-
-impl Sample {
-    /// Returns the table position up to which `earlier` also sampled. Beyond it, an entry that `earlier` lacks may be
-    /// an old connection that entered the sample because the table shrank.
-    fn overlap_end(&self, earlier: &Self) -> usize {
-        if earlier.complete {
-            return usize::MAX;
-        }
-        let common = self.entries.iter().filter(|(key, _)| earlier.entries.contains_key(key));
-        common.map(|(_, entry)| entry.position).max().unwrap_or(0)
-    }
-
-    /// Combines a probe's reply with its table entry. Returns `None` if the probing machine, whose addresses are
-    /// `prober`, may be the chosen real server, because a machine drops packets that come from its own address.
-    #[must_use]
-    pub fn probe(
-        &self,
-        listener: &Listener,
-        source: SocketAddr,
-        reply: Reply,
-        prober: &[IpAddr],
-    ) -> Option<Probe> {
-        let is_prober =
-            |it: &Server| it.address.ip() == source.ip() || prober.contains(&it.address.ip());
-        let scheduled = match self.entries.get(&(source, listener.probe_address()?)) {
-            Some(entry) => Scheduled::To(
-                listener.server(entry.destination).filter(|it| !is_prober(it))?.address,
-            ),
-            None if self.complete => Scheduled::No,
-            None if listener.servers.iter().any(is_prober) => return None,
-            None => Scheduled::Unknown,
-        };
-        Some(Probe { reply, scheduled })
-    }
-}
 
 /// A problem on a service's data path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -217,14 +153,17 @@ impl Monitor {
     /// Updates the evidence by comparing `sample` with the previous one. The sample must not contain entries of probes.
     pub fn observe(&mut self, now: Mono, sample: Sample) {
         let mut stuck = BTreeSet::new();
-        let Some(PreviousSample { sample: previous, counted_half_open, vanished_connections }) =
-            self.previous_sample.take()
+        let comparable =
+            self.previous_sample.take().and_then(|it| Some((sample.overlap_end(&it.sample)?, it)));
+        let Some((
+            overlap,
+            PreviousSample { sample: previous, counted_half_open, vanished_connections },
+        )) = comparable
         else {
             self.previous_sample = Some(PreviousSample { sample, ..PreviousSample::default() });
             return;
         };
         let (mut answered, mut half_open) = (BTreeSet::new(), Vec::new());
-        let overlap = sample.overlap_end(&previous);
         for (key, entry) in &sample.entries {
             let old = previous.entries.get(key);
             let Some((index, server)) = self.find_listener_and_server(key.1, entry.destination)
@@ -301,13 +240,15 @@ impl Monitor {
         let state = &self.listener_states[index];
         let ServerStats { stuck_connection_count, last_stuck_at, last_client_served_at, .. } =
             state.servers.get(&server).copied().unwrap_or_default();
+        let interval = self.previous_sample.as_ref().map_or(TICK, |it| it.sample.interval());
         if self.listeners[index].service.passive_check
             && stuck_connection_count >= FAILURE_THRESHOLD
             && now.since(last_stuck_at) < EVIDENCE_TTL
         {
             Clients::Failing
         } else if last_client_served_at.is_some_and(|served_at| {
-            now.since(served_at) < if state.is_probe_filtered { EVIDENCE_TTL } else { 2 * TICK }
+            now.since(served_at)
+                < if state.is_probe_filtered { EVIDENCE_TTL } else { interval + TICK }
         }) {
             Clients::Served
         } else {

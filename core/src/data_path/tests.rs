@@ -122,6 +122,42 @@ fn old_connections_entering_partial_sample_do_not_hide_fault() {
 }
 
 #[test]
+fn old_connections_in_a_resized_table_do_not_hide_fault() {
+    let sample = |ports: Vec<u16>| {
+        let entry = |(position, port): (usize, u16)| {
+            let (destination, state) = (socket_addr(1, 80), "FIN_WAIT".into());
+            let key = (socket_addr(200, port), socket_addr(100, 80));
+            (key, Entry { destination, state, expires: 100, position })
+        };
+        Sample { entries: ports.into_iter().enumerate().map(entry).collect(), ..Sample::default() }
+    };
+    // The first table is not resized, and has a new connection.
+    for (ports, expected) in [
+        (Vec::from_iter(0..100), None),
+        (Vec::from_iter((0..100).map(|it: u16| 1 + it * 77 % 200)), Some(false)),
+        (Vec::from_iter((1000..1098).chain([7, 50])), Some(false)),
+    ] {
+        let mut monitor = Monitor::default();
+        monitor.configure(Mono(0), vec![listener_on_port(80)]);
+        monitor.observe(Mono(0), sample((1..=100).collect()));
+        (0..3).for_each(|_| monitor.record_probe(Mono(0), 0, DROPPED));
+        monitor.observe(Mono(0), sample(ports));
+        assert_eq!(monitor.fault(Mono(0), 0, |_| false).map(|it| it.clients_fail), expected);
+    }
+}
+
+#[test]
+fn served_clients_are_remembered_until_a_delayed_sample() {
+    let mut director = Director::new(listener_on_port(80));
+    director.table.cost = Sample::MAX_COST;
+    director.tick(&[(1, "ESTABLISHED")], None);
+    let clients = |ticks: u32| {
+        director.monitor.clients(director.now.after(TICK * ticks), 0, socket_addr(1, 80))
+    };
+    assert_eq!([5, 6].map(clients), [Clients::Served, Clients::Unknown]);
+}
+
+#[test]
 fn old_connection_skipped_by_one_sample_does_not_hide_fault() {
     for (new, probe, clients_fail) in [(&[][..], DROPPED, false), (&STUCK[..3], None, true)] {
         let mut director = Director::new(listener_on_port(80));
