@@ -1,6 +1,7 @@
 //! Compares the service verdict and `lvsctl probe` with what clients get, with and without classic LVS
 //! misconfigurations.
 
+mod probes;
 mod scene;
 
 use std::collections::BTreeSet;
@@ -38,7 +39,7 @@ const MISCONFIGURATIONS: [(Case, &str, &str); 18] = [
     (case("mtu-far", TUNNEL, "tunnel"), "", ""),
     (case("nat", NAT, ""), "reply", "gateway"),
     (case("nat-far", NAT, ""), "reply", "gateway"),
-    (case("nat-neighbor", NAT, "gateway"), "reply", "ip route add 192.168.3.10 via $VIP"),
+    (case("nat-neighbor", NAT, "gateway"), "reply", "ip route add 192.168.3.200/29 via $VIP"),
 ];
 
 #[test]

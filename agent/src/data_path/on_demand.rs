@@ -94,12 +94,17 @@ impl DataPath {
                 reply_arrives || accepts || evidence.decapsulates == Some(true),
                 reply_arrives,
             ];
-            paths.push(self.build_path_result(
-                listener,
-                Some(server),
-                diagnose(listener, server, evidence),
-                confirmed_hops,
-            ));
+            let diagnosis = diagnose(listener, server, evidence);
+            let warning = monitor_state
+                .monitor
+                .half_open_warning(raw_now(), index, server.address)
+                .filter(|_| diagnosis.is_none());
+            let mut path =
+                self.build_path_result(listener, Some(server), diagnosis, confirmed_hops);
+            if let Some(Diagnosis { cause, fix, .. }) = warning {
+                (path.cause, path.fix) = (cause, fix);
+            }
+            paths.push(path);
         }
         Ok(paths)
     }

@@ -81,6 +81,9 @@ pub enum Clients {
     Served,
     /// No connection completes.
     Failing,
+    /// No connection completes, but only one or two addresses try, and probes succeed. Health checks and port scans
+    /// that reset the handshake look like this, because IPVS ignores their reset.
+    Suspect,
 }
 
 /// The test results for the path to one real server. A field is `None` if its test did not run.

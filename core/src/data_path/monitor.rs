@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::diagnosis::{Clients, Diagnosis, Evidence, Probe, Reply, Scheduled, diagnose};
+use super::diagnosis::{Clients, Diagnosis, Evidence, Hop, Probe, Scheduled, diagnose};
 use super::listener::{Listener, Server};
 use super::sample::{Entry, Sample, TICK};
 use crate::time::Mono;
@@ -17,6 +17,10 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(14);
 const FAILURE_THRESHOLD: u32 = 3;
 /// Time after the last failed connection at which the failure count expires.
 const EVIDENCE_TTL: Duration = Duration::from_secs(60);
+/// Number of client addresses with stuck connections that outweighs a successful probe.
+const STUCK_CLIENT_THRESHOLD: usize = 3;
+/// Number of consecutive probes without a result after which a listener counts as not probed.
+const MAX_PROBES_WITHOUT_RESULT: u32 = 6;
 
 /// A problem on a service's data path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,23 +42,63 @@ impl Fault {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+/// The connections to one real server that stayed half-open since the last completed one.
+#[derive(Clone, Debug, Default)]
+struct StuckConnections {
+    count: u32,
+    /// The latest [`STUCK_CLIENT_THRESHOLD`] client addresses, each with the time of its last stuck connection.
+    clients: Vec<(IpAddr, Mono)>,
+}
+
+impl StuckConnections {
+    fn record(&mut self, now: Mono, client: IpAddr) {
+        let previous_count = if self.recent_clients(now).is_empty() { 0 } else { self.count };
+        self.count = previous_count.saturating_add(1);
+        self.clients.retain(|(address, _)| *address != client);
+        self.clients.insert(0, (client, now));
+        self.clients.truncate(STUCK_CLIENT_THRESHOLD);
+    }
+
+    fn recent_clients(&self, now: Mono) -> BTreeSet<IpAddr> {
+        let recent = self.clients.iter().filter(|(_, at)| now.since(*at) < EVIDENCE_TTL);
+        recent.map(|(address, _)| *address).collect()
+    }
+
+    fn format_clients(&self, now: Mono) -> String {
+        Vec::from_iter(self.recent_clients(now).iter().map(IpAddr::to_string)).join(", ")
+    }
+}
+
+#[derive(Clone, Debug, Default)]
 struct ServerStats {
-    /// The number of connections that stayed half-open since the last completed one.
-    stuck_connection_count: u32,
-    last_stuck_at: Mono,
+    stuck: StuckConnections,
     last_client_served_at: Option<Mono>,
-    passed_last_probe: bool,
+    /// `None` if no probe was scheduled to this server yet.
+    passed_last_probe: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct ListenerState {
     servers: BTreeMap<SocketAddr, ServerStats>,
     last_probe: Option<Probe>,
+    /// Like `last_probe`, but ignores probes without a result.
+    last_probe_result: Option<Probe>,
+    probes_without_result: u32,
     consecutive_probe_failures: u32,
     /// Whether clients were served while probes failed, which shows that probes are filtered.
     is_probe_filtered: bool,
     next_probe_at: Mono,
+}
+
+impl ListenerState {
+    /// Whether probes succeed, or their first result is still expected. Each probe reaches only one server, so a server
+    /// that got none is judged by the others.
+    fn probes_succeed(&self, server: &ServerStats) -> bool {
+        let failure = self.last_probe_result.filter(|it| it.has_failed());
+        self.probes_without_result < MAX_PROBES_WITHOUT_RESULT
+            && failure.is_none_or(|it| matches!(it.scheduled, Scheduled::To(_)))
+            && server.passed_last_probe.unwrap_or(failure.is_none())
+    }
 }
 
 /// The previous sample, and the state derived from its connections.
@@ -132,21 +176,22 @@ impl Monitor {
     }
 
     /// Records a probe result. `None` stands for a probe that was not sent or was inconclusive. A failure is retried in
-    /// the next batch until it is confirmed.
+    /// the next batch until it is confirmed, and so is a missing result while connections are stuck.
     pub fn record_probe(&mut self, now: Mono, index: usize, probe: Option<Probe>) {
         let state = &mut self.listener_states[index];
         let failed = probe.is_some_and(Probe::has_failed);
         (state.last_probe, state.consecutive_probe_failures) =
             (probe, if failed { state.consecutive_probe_failures.saturating_add(1) } else { 0 });
         state.is_probe_filtered &= failed || probe.is_none();
-        state.next_probe_at = if (1..FAILURE_THRESHOLD).contains(&state.consecutive_probe_failures)
-        {
-            Mono(0)
-        } else {
-            now.after(PROBE_INTERVAL)
-        };
+        state.last_probe_result = probe.or(state.last_probe_result);
+        state.probes_without_result =
+            if probe.is_some() { 0 } else { state.probes_without_result.saturating_add(1) };
+        let is_retried = (1..FAILURE_THRESHOLD).contains(&state.consecutive_probe_failures)
+            || ((1..MAX_PROBES_WITHOUT_RESULT).contains(&state.probes_without_result)
+                && state.servers.values().any(|it| !it.stuck.recent_clients(now).is_empty()));
+        state.next_probe_at = if is_retried { Mono(0) } else { now.after(PROBE_INTERVAL) };
         if let Some(Probe { scheduled: Scheduled::To(server), .. }) = probe {
-            state.servers.entry(server).or_default().passed_last_probe = !failed;
+            state.servers.entry(server).or_default().passed_last_probe = Some(!failed);
         }
     }
 
@@ -176,13 +221,7 @@ impl Monitor {
                     && stuck.insert(*key)
                     && !counted_half_open.contains(key)
                 {
-                    let previous_count = if now.since(stats.last_stuck_at) < EVIDENCE_TTL {
-                        stats.stuck_connection_count
-                    } else {
-                        0
-                    };
-                    stats.stuck_connection_count = previous_count.saturating_add(1);
-                    stats.last_stuck_at = now;
+                    stats.stuck.record(now, key.0.ip());
                 }
                 half_open.push(((index, server), *key));
                 continue;
@@ -202,11 +241,8 @@ impl Monitor {
             }
         }
         for (index, server) in &answered {
-            self.listener_states[*index]
-                .servers
-                .entry(*server)
-                .or_default()
-                .stuck_connection_count = 0;
+            self.listener_states[*index].servers.entry(*server).or_default().stuck =
+                StuckConnections::default();
         }
         // These half-open connections may predate the success, so they never count as stuck.
         stuck.extend(
@@ -237,16 +273,21 @@ impl Monitor {
     /// Returns whether new client connections to `server` complete.
     #[must_use]
     pub fn clients(&self, now: Mono, index: usize, server: SocketAddr) -> Clients {
-        let state = &self.listener_states[index];
-        let ServerStats { stuck_connection_count, last_stuck_at, last_client_served_at, .. } =
-            state.servers.get(&server).copied().unwrap_or_default();
+        let (listener, state) = (&self.listeners[index], &self.listener_states[index]);
+        let Some(stats) = state.servers.get(&server) else { return Clients::Unknown };
+        let stuck_clients = stats.stuck.recent_clients(now).len();
         let interval = self.previous_sample.as_ref().map_or(TICK, |it| it.sample.interval());
-        if self.listeners[index].service.passive_check
-            && stuck_connection_count >= FAILURE_THRESHOLD
-            && now.since(last_stuck_at) < EVIDENCE_TTL
+        if listener.service.passive_check
+            && stats.stuck.count >= FAILURE_THRESHOLD
+            && stuck_clients > 0
         {
-            Clients::Failing
-        } else if last_client_served_at.is_some_and(|served_at| {
+            let is_probed = listener.service.probe && listener.probe_address().is_some();
+            if stuck_clients < STUCK_CLIENT_THRESHOLD && is_probed && state.probes_succeed(stats) {
+                Clients::Suspect
+            } else {
+                Clients::Failing
+            }
+        } else if stats.last_client_served_at.is_some_and(|served_at| {
             now.since(served_at)
                 < if state.is_probe_filtered { EVIDENCE_TTL } else { interval + TICK }
         }) {
@@ -254,6 +295,32 @@ impl Monitor {
         } else {
             Clients::Unknown
         }
+    }
+
+    /// Returns a warning that names the clients, if those of `server` are [`Clients::Suspect`].
+    #[must_use]
+    pub fn half_open_warning(
+        &self,
+        now: Mono,
+        index: usize,
+        server: SocketAddr,
+    ) -> Option<Diagnosis> {
+        if self.clients(now, index, server) != Clients::Suspect {
+            return None;
+        }
+        let clients = self.listener_states[index].servers.get(&server)?.stuck.format_clients(now);
+        let host = server.ip();
+        Some(Diagnosis {
+            hop: Hop::Reply,
+            cause: format!(
+                "connections from {clients} to {host} stay half-open, but probes show no fault: a health check or port \
+                 scan, or the replies do not reach those clients"
+            ),
+            fix: format!(
+                "let the health check complete its handshake (HAProxy: `option tcp-check` and `tcp-check connect \
+                 linger`), or check the firewall on {host} and its route to {clients}"
+            ),
+        })
     }
 
     /// Returns the worst fault of a listener. `no_listener` returns whether a real server's agent finds no listening
@@ -280,9 +347,9 @@ impl Monitor {
                 |it| !matches!(it.scheduled, Scheduled::To(other) if other != server.address),
             );
             // DNAT rules and proxies in the kernel answer without a socket.
-            let no_listener = stats
-                .is_none_or(|it| it.last_client_served_at.is_none() && !it.passed_last_probe)
-                && no_listener(server);
+            let no_listener = stats.is_none_or(|it| {
+                it.last_client_served_at.is_none() && it.passed_last_probe != Some(true)
+            }) && no_listener(server);
             let (symptom, probe) = match () {
                 () if clients == Clients::Failing => {
                     ("new connections do not complete, probably", probe)
@@ -299,8 +366,20 @@ impl Monitor {
                 () => return None,
             };
             let evidence = Evidence { clients, probe, no_listener, ..Evidence::default() };
-            Some(fault(clients == Clients::Failing, symptom, diagnose(listener, server, evidence)?))
+            let mut diagnosis = diagnose(listener, server, evidence)?;
+            if let Some(stats) = stats.filter(|_| clients == Clients::Failing) {
+                diagnosis.cause +=
+                    &format!(" (latest clients: {})", stats.stuck.format_clients(now));
+            }
+            Some(fault(clients == Clients::Failing, symptom, diagnosis))
         };
-        listener.servers.iter().filter_map(server_fault).min_by_key(|it| !it.clients_fail)
+        let warning = |server: &Server| {
+            let Diagnosis { cause, fix, .. } =
+                self.half_open_warning(now, index, server.address)?;
+            Some(Fault { clients_fail: false, message: cause, fix })
+        };
+        let worst =
+            listener.servers.iter().filter_map(server_fault).min_by_key(|it| !it.clients_fail);
+        worst.or_else(|| listener.servers.iter().find_map(warning))
     }
 }

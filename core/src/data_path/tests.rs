@@ -6,6 +6,10 @@ use crate::time::Mono;
 
 const DROPPED: Option<Probe> = Some(Probe { reply: Reply::Timeout, scheduled: Scheduled::No });
 
+fn probe_to(server: u8, reply: Reply) -> Option<Probe> {
+    Some(Probe { reply, scheduled: Scheduled::To(socket_addr(server, 80)) })
+}
+
 fn socket_addr(last: u8, port: u16) -> SocketAddr {
     ([192, 0, 2, last], port).into()
 }
@@ -31,11 +35,13 @@ struct Director {
     monitor: Monitor,
     table: Sample,
     now: Mono,
+    /// The last bytes of the addresses that new connections come from in turn.
+    clients: Vec<u8>,
 }
 
 impl Director {
     fn new(listener: Listener) -> Self {
-        let mut director = Self::default();
+        let mut director = Self { clients: vec![200, 201, 202], ..Self::default() };
         director.table.complete = true;
         director.monitor.configure(director.now, vec![listener]);
         director.tick(&[], None);
@@ -49,7 +55,8 @@ impl Director {
         self.table.entries.values_mut().for_each(|entry| entry.expires -= 5);
         for &(server, state) in new_connections {
             let position = self.table.entries.len();
-            let client = socket_addr(200, position.try_into().ok()?);
+            let address = self.clients[position % self.clients.len()];
+            let client = socket_addr(address, position.try_into().ok()?);
             let entry = Entry {
                 destination: socket_addr(server, 80),
                 state: state.into(),
@@ -83,6 +90,68 @@ fn passive_check_raises_temporary_fault_after_three_stuck_connections() {
         let mut director = Director::new(listener);
         director.tick(&STUCK[..count], None);
         assert_eq!((0..30).filter_map(|_| director.tick(&[], None)).count(), ticks);
+    }
+}
+
+/// Returns a director on which `clients` have three stuck connections to server 1, and probes to server 2 succeed.
+fn director_with_stuck_clients(listener: Listener, clients: &[u8]) -> Director {
+    let mut director = Director::new(listener);
+    director.clients = clients.into();
+    for new in [&STUCK[..3], &[]] {
+        director.tick(new, probe_to(2, Reply::Accepted));
+    }
+    director
+}
+
+#[test]
+fn stuck_connections_from_one_or_two_addresses_only_warn_while_probes_succeed() {
+    for (clients, probe, clients_fail, text) in [
+        (&[200][..], true, false, "from 192.0.2.200 to 192.0.2.1 stay half-open"),
+        (&[200, 201][..], true, false, "from 192.0.2.200, 192.0.2.201 to"),
+        (&[200, 201, 202][..], true, true, "clients: 192.0.2.200, 192.0.2.201, 192.0.2.202"),
+        (&[200][..], false, true, "clients: 192.0.2.200)"),
+    ] {
+        let mut listener = listener_on_port(80);
+        listener.service.probe = probe;
+        let director = director_with_stuck_clients(listener, clients);
+        let fault = director.monitor.fault(director.now, 0, |_| false).unwrap();
+        assert!(fault.clients_fail == clients_fail && fault.message.contains(text), "{fault:?}");
+    }
+}
+
+#[test]
+fn one_stuck_client_is_a_failure_until_the_probe_of_its_server_succeeds() {
+    let mut director = director_with_stuck_clients(listener_on_port(80), &[200]);
+    for (probe, clients_fail) in [
+        (probe_to(1, Reply::Timeout), true),
+        (probe_to(2, Reply::Accepted), true),
+        (probe_to(1, Reply::Accepted), false),
+        (probe_to(2, Reply::Timeout), false),
+        (DROPPED, true),
+        (None, true),
+        (probe_to(1, Reply::Untranslated), false),
+    ] {
+        assert_eq!(director.tick(&STUCK[..1], probe), Some(clients_fail), "{probe:?}");
+    }
+}
+
+#[test]
+fn one_stuck_client_is_a_failure_after_retried_probes_have_no_result() {
+    let mut director = director_with_stuck_clients(listener_on_port(80), &[200]);
+    for _ in 0..5 {
+        assert_eq!(director.tick(&STUCK[..1], None), Some(false));
+        assert_eq!(director.monitor.due(director.now).len(), 1);
+    }
+    assert_eq!(director.tick(&STUCK[..1], None), Some(true));
+    assert!(director.monitor.due(director.now).is_empty());
+}
+
+#[test]
+fn occasional_port_scans_beside_a_health_check_do_not_add_up() {
+    let mut director = director_with_stuck_clients(listener_on_port(80), &[200]);
+    for tick in 0..60 {
+        director.clients = vec![if tick % 15 == 0 { 100 + tick } else { 200 }];
+        assert_eq!(director.tick(&STUCK[..1], probe_to(1, Reply::Accepted)), Some(false), "{tick}");
     }
 }
 

@@ -15,9 +15,12 @@ pub(crate) fn render_table(paths: &[v1::ProbedPath]) -> String {
     };
     let headings = ["VIP", "VIA", "TO", "DIRECTOR", "IPVS", "REAL SERVER", "REPLY"]
         .map(|name| (name, Align::Left));
-    let failed = paths.iter().filter(|it| !it.failed_hop.is_empty());
+    let describe = |path: &v1::ProbedPath| {
+        let label = if path.failed_hop.is_empty() { "warning" } else { "likely cause" };
+        format!("\n{label}: {}\nfix: {}\n", path.cause, path.fix)
+    };
     let causes: BTreeSet<String> =
-        failed.map(|it| format!("\nlikely cause: {}\nfix: {}\n", it.cause, it.fix)).collect();
+        paths.iter().filter(|it| !it.cause.is_empty()).map(describe).collect();
     format_columns(headings, &paths.iter().map(row).collect::<Vec<_>>(), "")
         + &String::from_iter(causes)
 }

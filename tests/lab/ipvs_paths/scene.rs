@@ -1,7 +1,9 @@
-//! A fleet with one service and one real server for each case. The client has an address in another network.
+//! A fleet with one service and one real server for each case. The client has addresses in another network.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lvsmesh_tests::ctl::CtlOutput;
@@ -13,7 +15,10 @@ use lvsmesh_tests::{Fleet, Lab};
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
 
-const REMOTE_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
+/// The client connects from three addresses in turn, because fewer do not outweigh a successful probe.
+const REMOTE_CLIENTS: [[u8; 4]; 3] = [[10, 9, 0, 1], [10, 9, 0, 2], [10, 9, 0, 3]];
+const REMOTE_NETWORK: &str = "10.9.0.0/29";
+const NEIGHBOR_CLIENTS: [[u8; 4]; 3] = [[192, 168, 3, 201], [192, 168, 3, 202], [192, 168, 3, 203]];
 
 const SHELL_FUNCTIONS: &str = r#"cd /proc/sys/net/ipv4/conf
 vip() { echo 1 >all/arp_ignore; echo 2 >all/arp_announce; ip address replace $VIP dev lo; }
@@ -49,6 +54,8 @@ struct Service {
     machine: String,
     server: IpAddr,
     endpoint: SocketAddr,
+    /// The number of connections from directors to the VIP that the application has accepted.
+    accepted_probes: Arc<AtomicUsize>,
 }
 
 impl Service {
@@ -67,6 +74,7 @@ impl Service {
             machine,
             server: to_family(server),
             endpoint: (to_family(VIP), 8000 + u16::from(number)).into(),
+            accepted_probes: Arc::default(),
         }
     }
 
@@ -76,7 +84,7 @@ impl Service {
 
     fn run_script(&self, lab: &Lab, script: &str) {
         let variables = format!(
-            "VIP={} PORT={} SERVER={} CLIENT={REMOTE_CLIENT}",
+            "VIP={} PORT={} SERVER={} CLIENT={REMOTE_NETWORK}",
             self.endpoint.ip(),
             self.endpoint.port(),
             self.server
@@ -94,7 +102,16 @@ impl Service {
             .namespace
             .run_inside(|| TcpListener::bind((address, self.endpoint.port())));
         let listener = listener.expect("the port is free");
-        std::thread::spawn(move || listener.incoming().for_each(drop));
+        let accepted_probes = Arc::clone(&self.accepted_probes);
+        std::thread::spawn(move || {
+            for (stream, peer) in std::iter::repeat_with(|| listener.accept()).flatten() {
+                let is_from_director =
+                    [LVS_1.1, LVS_2.1].map(IpAddr::V4).contains(&peer.ip().to_canonical());
+                let is_for_vip = stream.local_addr().is_ok_and(|it| it.ip().to_canonical() == VIP);
+                accepted_probes
+                    .fetch_add(usize::from(is_from_director && is_for_vip), Ordering::Relaxed);
+            }
+        });
     }
 
     /// Returns the YAML entries of the service's pool and of the service.
@@ -121,6 +138,8 @@ impl Service {
 pub(super) struct PathTestbed {
     pub(super) fleet: Fleet,
     services: Vec<Service>,
+    /// Selects the client's next source address.
+    connection_rounds: AtomicUsize,
 }
 
 fn build_lab(services: &[Service]) -> Lab {
@@ -130,11 +149,18 @@ fn build_lab(services: &[Service]) -> Lab {
     let lab = Lab::dual_stack(&Vec::from_iter(
         [LVS_1, LVS_2, RS_1, ROUTER, CLIENT].into_iter().chain(dedicated_servers),
     ));
+    let add_addresses = |addresses: [[u8; 4]; 3], device: &str| {
+        addresses.map(|it| format!("; ip address add {} dev {device}", Ipv4Addr::from(it))).concat()
+    };
     for node in lab.nodes() {
         let routes = match node.name.as_str() {
-            "client" => format!("echo 2 >all/arp_announce; ip address add {REMOTE_CLIENT} dev lo"),
+            "client" => format!(
+                "echo 2 >all/arp_announce{}{}",
+                add_addresses(REMOTE_CLIENTS, "lo"),
+                add_addresses(NEIGHBOR_CLIENTS, "eth0")
+            ),
             "router" => format!(
-                "echo 1 >all/forwarding; ip address add 10.8.0.254/24 dev eth0; ip route add {REMOTE_CLIENT} via {}",
+                "echo 1 >all/forwarding; ip address add 10.8.0.254/24 dev eth0; ip route add {REMOTE_NETWORK} via {}",
                 CLIENT.1
             ),
             _ => format!("ip route add default via {}", ROUTER.1),
@@ -177,7 +203,7 @@ impl PathTestbed {
         );
         let _applied = fleet.ctl.apply(&document, &["--yes", "--wait", "ready"]).expect_success();
         let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
-        Self { fleet, services }
+        Self { fleet, services, connection_rounds: AtomicUsize::new(0) }
     }
 
     pub(super) fn lvsctl(&self, command: &str) -> CtlOutput {
@@ -193,10 +219,19 @@ impl PathTestbed {
         }
     }
 
+    pub(super) fn endpoint(&self, case: Case) -> SocketAddr {
+        self.services.iter().find(|it| it.case == case).expect("a known case").endpoint
+    }
+
+    /// Returns how many probes of IPv4 services without NAT became connections of the application.
+    pub(super) fn accepted_probes(&self) -> usize {
+        self.services.iter().map(|it| it.accepted_probes.load(Ordering::Relaxed)).sum()
+    }
+
     /// Opens `count` connections, closes all but the last, and returns that one.
     pub(super) fn connect(&self, case: Case, count: usize) -> TcpStream {
-        let service = self.services.iter().find(|it| it.case == case).expect("a known case");
-        let connect = || TcpStream::connect(service.endpoint).expect("the service accepts");
+        let endpoint = self.endpoint(case);
+        let connect = || TcpStream::connect(endpoint).expect("the service accepts");
         self.fleet.client().namespace.run_inside(|| {
             (1..count).for_each(|_| drop(connect()));
             connect()
@@ -205,6 +240,7 @@ impl PathTestbed {
 
     /// Connects once to each service that has clients. Returns the services that have not accepted after two seconds.
     pub(super) fn unreachable_services(&self) -> BTreeSet<String> {
+        let round = self.connection_rounds.fetch_add(1, Ordering::Relaxed);
         let connect = |service: &Service| {
             let socket = Socket::new(
                 Domain::for_address(service.endpoint),
@@ -212,9 +248,11 @@ impl PathTestbed {
                 None,
             )
             .expect("a socket");
-            if service.endpoint.is_ipv4() && !service.has_option("neighbor") {
+            if service.endpoint.is_ipv4() {
+                let clients =
+                    if service.has_option("neighbor") { NEIGHBOR_CLIENTS } else { REMOTE_CLIENTS };
                 socket
-                    .bind(&SocketAddr::from((REMOTE_CLIENT, 0)).into())
+                    .bind(&SocketAddr::from((clients[round % clients.len()], 0)).into())
                     .expect("the client has that address");
             }
             let _in_progress = socket.connect(&service.endpoint.into());
