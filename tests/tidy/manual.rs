@@ -10,7 +10,7 @@ use std::process::Command;
 
 use lvsmesh_agent::metrics::{self, Kind};
 use lvsmesh_core::doctor::Check;
-use lvsmesh_core::model::ipvs::SETTINGS;
+use lvsmesh_core::model::ipvs::internal::all_settings;
 
 use super::{read_files, relative_path, workspace_root};
 use markdown::{code_spans, fenced_blocks};
@@ -102,7 +102,7 @@ fn every_metric_is_in_the_reference() {
 
 #[test]
 fn every_sysctl_of_ipvs_is_in_the_reference() {
-    let settings = SETTINGS.iter().map(|setting| {
+    let settings = all_settings().map(|setting| {
         let recommended = setting.recommended.map_or_else(String::new, |value| value.to_string());
         format!(
             "`{}` {} to {}, {}, {recommended}",

@@ -22,6 +22,7 @@ pub mod internal {
     pub use super::sysctl_profile::fit_sysctl_profile;
 }
 
+use crate::model::ipvs::is_newer_sysctl;
 use crate::model::{
     Connections, ConsulAgent, DnsZone, Document, Failback, Fleet, Ipvs, Mail, MailTls, NoQuorum,
     Notifications, Publication, Registry, Sync, SysctlProfile, Sysctls, Timeouts, TlsFiles,
@@ -69,7 +70,12 @@ pub fn newest_unsupported_key(document: &Document, level: u32) -> Option<Need> {
 }
 
 fn collect_fleet_key_levels(fleet: &Fleet, needs: &mut Needs) {
-    let Fleet { name: _, no_quorum: _, failback: _, ipvs: _, notifications, publish } = fleet;
+    let Fleet { name: _, no_quorum: _, failback: _, ipvs, notifications, publish } = fleet;
+    for (index, name) in ipvs.sysctls.values.keys().enumerate() {
+        if is_newer_sysctl(name) {
+            needs.add(6, format!("fleet.ipvs.sysctls.values[{index}]"), name);
+        }
+    }
     let Notifications { mail, webhooks } = notifications;
     if *notifications != Notifications::default() {
         needs.add(3, "fleet.notifications", if mail.is_some() { "mail" } else { "webhooks" });

@@ -12,7 +12,8 @@ use super::grammar::{
 };
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
-use crate::model::ipvs::{SETTINGS, setting_named};
+use crate::model::ipvs::internal::all_settings;
+use crate::model::ipvs::setting_named;
 use crate::model::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
 
 #[rustfmt::skip]
@@ -125,8 +126,14 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
     let has_value = map.contains_key("value");
     let value = map.required("value", integer).flatten();
     let Some(setting) = setting_named(&name) else {
-        if !name.is_empty() {
-            let names = SETTINGS.map(|setting| setting.name);
+        if name == "est_cpulist" {
+            map.reject_key(
+                "name",
+                "`est_cpulist` is not supported, because it lists the CPUs of one machine",
+                "set `net.ipv4.vs.est_cpulist` in /etc/sysctl.d on each director",
+            );
+        } else if !name.is_empty() {
+            let names: Vec<&str> = all_settings().map(|setting| setting.name).collect();
             map.reject_key(
                 "name",
                 &format!("unknown IPVS sysctl {name:?}"),

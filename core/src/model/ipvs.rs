@@ -56,7 +56,7 @@ impl Sync {
 pub struct Sysctls {
     /// Default values for the sysctls that are not in `values`.
     pub profile: SysctlProfile,
-    /// Values by name, each one of [`SETTINGS`].
+    /// Values by name, each one that [`setting_named`] knows.
     pub values: BTreeMap<&'static str, i64>,
 }
 
@@ -111,7 +111,7 @@ impl Connections {
     }
 }
 
-/// A sysctl under `net/ipv4/vs/` in Linux 6.1 (`ip_vs_ctl.c`, `vs_vars`; `ipvs-sysctl.rst`).
+/// A sysctl under `net/ipv4/vs/` (`ip_vs_ctl.c`, `vs_vars`; `ipvs-sysctl.rst`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The file name. The two numbers in the file `sync_threshold` are named `sync_threshold` and `sync_period`.
@@ -154,7 +154,7 @@ const INT_RANGE: (i64, i64) = (0, i32::MAX as i64);
 const BOOL_RANGE: (i64, i64) = (0, 1);
 const MODE_RANGE: (i64, i64) = (0, 3);
 
-/// All IPVS sysctls, sorted by name.
+/// The IPVS sysctls of Linux 6.1, sorted by name.
 #[rustfmt::skip]
 pub const SETTINGS: [Setting; 28] = [
     setting("am_droprate",               INT_RANGE,            10,   None,    "Drop rate of drop_packet in mode 3: one packet in this many"),
@@ -187,9 +187,33 @@ pub const SETTINGS: [Setting; 28] = [
     setting("sync_version",              BOOL_RANGE,         1,    None,    "Sync protocol version; 0 only for kernels before 2.6.39"),
 ];
 
+/// The IPVS sysctls that later kernels added. They need feature level 6.
+#[rustfmt::skip]
+const NEWER_SETTINGS: [Setting; 4] = [
+    setting("conn_lfactor", (-8, 8),      -4,      None, "Load factor of the connection table, as a power of two"),
+    setting("conn_max",     (0, 1 << 30), 1 << 30, None, "Maximum number of connections"),
+    setting("est_nice",     (-20, 19),    0,       None, "Nice value of the threads that estimate rates"),
+    setting("svc_lfactor",  (-8, 8),      -3,      None, "Load factor of the service table, as a power of two"),
+];
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    use super::{NEWER_SETTINGS, SETTINGS, Setting};
+
+    /// Returns the sysctls that a document can set.
+    pub fn all_settings() -> impl Iterator<Item = &'static Setting> {
+        SETTINGS.iter().chain(&NEWER_SETTINGS)
+    }
+}
+
 #[must_use]
 pub fn setting_named(name: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.name == name)
+    internal::all_settings().find(|setting| setting.name == name)
+}
+
+/// Returns whether a sysctl needs feature level 6.
+pub(crate) fn is_newer_sysctl(name: &str) -> bool {
+    NEWER_SETTINGS.iter().any(|setting| setting.name == name)
 }
 
 impl Sysctls {

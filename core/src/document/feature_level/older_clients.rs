@@ -12,6 +12,7 @@ use crate::document::grammar::simple_fields::Settings;
 use crate::document::pool::{SETTINGS, check_path};
 use crate::document::service;
 use crate::model::Vip;
+use crate::model::ipvs::is_newer_sysctl;
 use crate::model::{
     Check, ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource,
     KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
@@ -24,12 +25,17 @@ const fn is_webhook_hidden(webhook: &Webhook, level: u32) -> bool {
     level < 4 && matches!(webhook.url, WebhookUrl::File(_))
 }
 
+fn is_sysctl_hidden(name: &str, level: u32) -> bool {
+    level < 6 && is_newer_sysctl(name)
+}
+
 /// Returns the document without the keys and objects that a client at `level` cannot read.
 #[must_use]
 pub fn for_client(document: &Document, level: u32) -> Document {
     let mut visible = document.clone();
     fit_sysctl_profile(&mut visible.fleet.ipvs.sysctls, level);
     visible.fleet.notifications.webhooks.retain(|webhook| !is_webhook_hidden(webhook, level));
+    visible.fleet.ipvs.sysctls.values.retain(|name, _| !is_sysctl_hidden(name, level));
     if level < 4 {
         take_level_4_keys(&mut visible);
         // Older clients reject a group without `interface` and `vrrp`.
@@ -68,6 +74,12 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     }
     if restore_sysctl_profile(&mut sent.fleet.ipvs.sysctls, &current.fleet.ipvs.sysctls, level) {
         restored.push("fleet.ipvs.sysctls.profile".to_owned());
+    }
+    for (index, (&name, &value)) in current.fleet.ipvs.sysctls.values.iter().enumerate() {
+        if is_sysctl_hidden(name, level) && !sent.fleet.ipvs.sysctls.values.contains_key(name) {
+            sent.fleet.ipvs.sysctls.values.insert(name, value);
+            restored.push(format!("fleet.ipvs.sysctls.values[{index}]"));
+        }
     }
     if level < 4 {
         restore_level_4_vip_keys(sent, current, &mut restored);

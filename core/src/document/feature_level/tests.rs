@@ -133,6 +133,18 @@ fn newer_vip_keys_and_health_checks_survive_round_trip_through_older_client() {
 }
 
 #[test]
+fn sysctls_of_newer_kernels_survive_round_trip_through_older_client() {
+    let mut document = Document::default();
+    document.fleet.ipvs.sysctls.profile = SysctlProfile::Recommended;
+    document.fleet.ipvs.sysctls.values = [("conntrack", 1), ("est_nice", -5)].into();
+    let mut visible = for_client(&document, 5);
+    assert_eq!(visible.fleet.ipvs.sysctls.values, [("conntrack", 1)].into());
+    assert_eq!((level(&document), needs(&visible).len()), (6, 0));
+    assert_eq!(keep_hidden(&mut visible, &document, 5), ["fleet.ipvs.sysctls.values[1]"]);
+    assert_eq!([visible, for_client(&document, 6)], [document.clone(), document]);
+}
+
+#[test]
 fn vip_probe_key_and_addressless_groups_survive_round_trip_through_older_client() {
     let plain = crate::model::Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
     let mut document = Document { vips: vec![plain.clone(), plain.clone()], ..Document::default() };

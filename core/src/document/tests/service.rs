@@ -115,6 +115,10 @@ fn invalid_service_settings_are_rejected_with_a_reason() {
             ("pools.0.real_servers.0.lower_threshold", tree!(6)),
         ],
         &[("fleet.ipvs.sysctls.values", tree!([{ name: "sloppy", value: 1 }]))],
+        &[(
+            "fleet.ipvs.sysctls.values",
+            tree!([{ name: "est_nice", value: 5 }, { name: "est_cpulist", value: 1 }]),
+        )],
         &[("fleet.ipvs.timeouts.tcp", tree!("500ms"))],
         &[("fleet.ipvs.sync", tree!({ interface: "eth0", group: "192.0.2.1" }))],
     ] {
@@ -179,7 +183,9 @@ fn invalid_service_settings_are_rejected_with_a_reason() {
     # pools.0.real_servers.0.upper_threshold, pools.0.real_servers.0.lower_threshold
     pools[0].real_servers[0].lower_threshold: 6 is above upper_threshold, 5; the kernel requires lower_threshold to be at most upper_threshold
     # fleet.ipvs.sysctls.values
-    fleet.ipvs.sysctls.values[0].name: unknown IPVS sysctl "sloppy"; expected one of `am_droprate`, `amemthresh`, `backup_only`, `cache_bypass`, `conn_reuse_mode`, `conntrack`, `drop_entry`, `drop_packet`, `expire_nodest_conn`, `expire_quiescent_template`, `ignore_tunneled`, `nat_icmp_send`, `pmtu_disc`, `run_estimation`, `schedule_icmp`, `secure_tcp`, `sloppy_sctp`, `sloppy_tcp`, `snat_reroute`, `sync_period`, `sync_persist_mode`, `sync_ports`, `sync_qlen_max`, `sync_refresh_period`, `sync_retries`, `sync_sock_size`, `sync_threshold`, `sync_version`
+    fleet.ipvs.sysctls.values[0].name: unknown IPVS sysctl "sloppy"; expected one of `am_droprate`, `amemthresh`, `backup_only`, `cache_bypass`, `conn_reuse_mode`, `conntrack`, `drop_entry`, `drop_packet`, `expire_nodest_conn`, `expire_quiescent_template`, `ignore_tunneled`, `nat_icmp_send`, `pmtu_disc`, `run_estimation`, `schedule_icmp`, `secure_tcp`, `sloppy_sctp`, `sloppy_tcp`, `snat_reroute`, `sync_period`, `sync_persist_mode`, `sync_ports`, `sync_qlen_max`, `sync_refresh_period`, `sync_retries`, `sync_sock_size`, `sync_threshold`, `sync_version`, `conn_lfactor`, `conn_max`, `est_nice`, `svc_lfactor`
+    # fleet.ipvs.sysctls.values
+    fleet.ipvs.sysctls.values[1].name: `est_cpulist` is not supported, because it lists the CPUs of one machine; set `net.ipv4.vs.est_cpulist` in /etc/sysctl.d on each director
     # fleet.ipvs.timeouts.tcp
     fleet.ipvs.timeouts.tcp: 500ms is outside 1s to 744h
     fleet.ipvs.timeouts.tcp: 500ms is not in whole seconds; round it: the kernel stores this timeout in whole seconds
