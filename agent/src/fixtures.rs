@@ -38,6 +38,7 @@ pub(crate) fn reference_vip() -> Vip {
         prefixes: BTreeMap::new(),
         unnumbered: false,
         probe: true,
+        labels: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),
         name: "web".into(),
@@ -50,6 +51,7 @@ pub(crate) fn reference_vip() -> Vip {
         preference: vec!["lvs-1".into()],
         vrrp: Vrrp {
             virtual_mac: false,
+            sources: Vec::new(),
             vrid: 51,
             version: VrrpVersion::V2,
             advert_interval: Duration::from_secs(1),

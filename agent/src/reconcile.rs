@@ -242,9 +242,7 @@ fn handle_kernel_event<K: Kernel>(
 ) -> Option<ReadDepth> {
     let is_relevant = match event {
         Event::AddressGone { interface, address } => {
-            // The lease thread drops an address from `attached` before removing it, so another program removed this
-            // address.
-            if interface != "lo" && lease.outlook.borrow().attached.contains(address) {
+            if interface != "lo" && lease.outlook.borrow().is_removal_drift(*address) {
                 runner.record_drift(format!("VIP {address} was removed from {interface}"));
                 lease.inputs.send_command(LeaseCommand::Refresh);
             }

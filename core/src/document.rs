@@ -9,6 +9,7 @@
 //! Each submodule covers one kind of object: its keys, ranges and defaults, and how to read, write, validate and diff
 //! it. `grammar/` contains the shared code.
 
+mod address_labels;
 mod discovery;
 pub mod feature_level;
 mod fleet_settings;

@@ -1,6 +1,8 @@
 //! Blocking lookup of a single interface. Unlike with getifaddrs(3), the cost does not grow with the number of other
 //! interfaces and addresses.
 
+pub(crate) mod machine_addresses;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,5 +1,6 @@
 //! Items that other lvsmesh crates need. They may change in any release.
 
+pub use crate::interface::machine_addresses::machine_addresses;
 pub use crate::nft::exclusion::{
     delete_exclusion_table, has_exclusion_rules, replace_exclusion_table,
 };

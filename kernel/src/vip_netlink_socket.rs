@@ -26,14 +26,18 @@ const NLM_F_REPLACE: u16 = 0x100;
 const NLM_F_CREATE: u16 = 0x400;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
+const IFA_LABEL: u16 = 3;
 const IFA_CACHEINFO: u16 = 6;
 const IFA_FLAGS: u16 = 8;
 const IFA_PROTO: u16 = 11;
 const IFA_F_NODAD: u32 = 0x02;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 
+/// <linux/if.h>: the size of a label, including its NUL.
+const IFNAMSIZ: usize = 16;
+
 const HEADER_LEN: usize = 16;
-/// Message sizes for IPv6, the larger case.
+/// Message sizes for IPv6, which are larger than those for IPv4 with a label.
 const MAX_CLAIM_LEN: usize = HEADER_LEN + 8 + 20 + 20 + 20 + 8 + 8;
 const MAX_RELEASE_LEN: usize = HEADER_LEN + 8 + 20 + 20;
 
@@ -47,6 +51,7 @@ pub struct PreparedAddress {
     release_request: Message<MAX_RELEASE_LEN>,
     address: IpAddr,
     ifindex: u32,
+    label: Option<String>,
 }
 
 /// An encoded request.
@@ -75,7 +80,20 @@ impl PreparedAddress {
     /// source (RFC 6724 §5, rule 3), because replies could reach a later holder.
     #[must_use]
     pub fn new(ifindex: u32, address: impl Into<IpAddr>, lifetime: Duration) -> Self {
-        let address = address.into();
+        Self::with_label(ifindex, address.into(), lifetime, None)
+    }
+
+    /// Like [`Self::new`], and gives an IPv4 address a label of up to 15 bytes. Other labels are not sent.
+    ///
+    /// The kernel sets the label only when it creates the address (`inet_rtm_newaddr`, net/ipv4/devinet.c). The release
+    /// request deletes the address whatever its label is.
+    #[must_use]
+    pub fn with_label(
+        ifindex: u32,
+        address: IpAddr,
+        lifetime: Duration,
+        label: Option<&str>,
+    ) -> Self {
         let round_up = u64::from(lifetime.subsec_nanos() > 0);
         let seconds = u32::try_from(lifetime.as_secs().saturating_add(round_up))
             // `u32::MAX` is an infinite lifetime.
@@ -95,12 +113,25 @@ impl PreparedAddress {
         claim.put_attribute(IFA_PROTO, &[PROTOCOL_MARK]);
         if address.is_ipv6() {
             claim.put_attribute(IFA_FLAGS, &(IFA_F_NODAD | IFA_F_NOPREFIXROUTE).to_ne_bytes());
+        } else if let Some(label) = label.filter(|label| label.len() < IFNAMSIZ) {
+            claim.put_attribute(IFA_LABEL, format!("{label}\0").as_bytes());
         }
 
         let mut release = Encoder::<MAX_RELEASE_LEN>::new(RTM_DELADDR, NLM_F_REQUEST | NLM_F_ACK);
         release.put_address(ifindex, address);
 
-        Self { claim_request: claim.finish(), release_request: release.finish(), address, ifindex }
+        Self {
+            claim_request: claim.finish(),
+            release_request: release.finish(),
+            address,
+            ifindex,
+            label: label.map(str::to_owned),
+        }
+    }
+
+    #[must_use]
+    pub fn label(&self) -> Option<&str> {
+        self.label.as_deref()
     }
 
     #[must_use]

@@ -13,11 +13,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use lvsmesh_core::health_probes::{ForwardingPath, wrap};
 use lvsmesh_core::model::Forwarding;
 use nix::errno::Errno;
-use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
 use socket2::{Domain, Socket, Type};
 pub use tcp::Stream;
 use tokio::sync::mpsc;
@@ -26,6 +25,7 @@ use tokio::time::sleep;
 
 use crate::address::Addresses;
 use crate::error::KernelError;
+use crate::interface::machine_addresses::machine_addresses;
 use crate::neighbour::Neighbour;
 use crate::raw::{PacketSender, ProbeReplySocket};
 
@@ -253,24 +253,10 @@ fn source_address_for(destination: IpAddr) -> io::Result<IpAddr> {
 /// Returns a source address for `destination` on the VIP's interface. Skips host addresses, because VIPs are host
 /// addresses.
 fn non_vip_source_address(vip: IpAddr, destination: IpAddr) -> io::Result<IpAddr> {
-    let to_ip = |address: Option<SockaddrStorage>| -> Option<IpAddr> {
-        let address = address?;
-        let v4 = address.as_sockaddr_in().map(|it| it.ip().into());
-        v4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
-    };
-    let mut candidates = Vec::new();
-    for entry in getifaddrs()? {
-        if let (Some(address), Some(mask)) = (to_ip(entry.address), to_ip(entry.netmask)) {
-            candidates.push((entry.interface_name, address, mask));
-        }
-    }
-    let interface =
-        candidates.iter().find(|(_, address, _)| *address == vip).map(|(name, ..)| name);
-    let chosen = choose_source_address(
-        vip,
-        destination,
-        candidates.iter().filter(|(name, ..)| Some(name) == interface),
-    );
+    let all = machine_addresses()?;
+    let interface = all.iter().find(|(_, own)| own.addr() == vip).map(|(index, _)| *index);
+    let on_interface = all.iter().filter(|(index, _)| Some(*index) == interface);
+    let chosen = choose_source_address(vip, destination, on_interface.map(|(_, own)| own));
     chosen.ok_or_else(|| Errno::EADDRNOTAVAIL.into())
 }
 
@@ -278,30 +264,19 @@ fn non_vip_source_address(vip: IpAddr, destination: IpAddr) -> io::Result<IpAddr
 fn choose_source_address<'a>(
     vip: IpAddr,
     destination: IpAddr,
-    candidates: impl Iterator<Item = &'a (String, IpAddr, IpAddr)>,
+    candidates: impl Iterator<Item = &'a IpNet>,
 ) -> Option<IpAddr> {
-    let bits = |address: IpAddr| match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()),
-        IpAddr::V6(address) => address.to_bits(),
-    };
-    let is_host_mask = |mask: IpAddr| match mask {
-        IpAddr::V4(mask) => mask == Ipv4Addr::BROADCAST,
-        IpAddr::V6(mask) => mask.to_bits() == u128::MAX,
-    };
     let is_link_local =
         |address: IpAddr| matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
-    let is_usable = |(_, address, mask): &&(String, IpAddr, IpAddr)| {
-        *address != vip
-            && address.is_ipv6() == destination.is_ipv6()
-            && !is_host_mask(*mask)
-            && is_link_local(*address) == is_link_local(destination)
+    let is_usable = |own: &&IpNet| {
+        own.addr() != vip
+            && own.addr().is_ipv6() == destination.is_ipv6()
+            && own.prefix_len() < own.max_prefix_len()
+            && is_link_local(own.addr()) == is_link_local(destination)
     };
-    let is_on_link = |(_, address, mask): &&(String, IpAddr, IpAddr)| {
-        bits(*address) & bits(*mask) == bits(destination) & bits(*mask)
-    };
-    let usable: Vec<_> = candidates.filter(is_usable).collect();
-    let best = usable.iter().copied().find(is_on_link).or_else(|| usable.first().copied());
-    best.map(|(_, address, _)| *address)
+    let usable: Vec<&IpNet> = candidates.filter(is_usable).collect();
+    let on_link = usable.iter().find(|own| own.contains(&destination));
+    on_link.or_else(|| usable.first()).map(|own| own.addr())
 }
 
 fn to_io_error(error: &KernelError) -> io::Error {
@@ -320,7 +295,6 @@ mod tests {
 
     #[test]
     fn chosen_source_address_is_never_a_vip() {
-        let mask = |bits: u32| Ipv6Addr::from_bits(u128::MAX << (128 - bits)).into();
         let ip = |text: &str| -> IpAddr { text.parse().unwrap() };
         let candidates = [
             ("fe80::1", 64),
@@ -329,7 +303,7 @@ mod tests {
             ("2001:db8::101", 128),
             ("2001:db8::1", 64),
         ]
-        .map(|(address, bits)| ("eth0".to_owned(), ip(address), mask(bits)));
+        .map(|(address, bits)| IpNet::new(ip(address), bits).unwrap());
         for (destination, expected) in
             [("2001:db8::3", "2001:db8::1"), ("2001:db8:9::3", "2001:db8:1::1")]
         {

@@ -160,6 +160,7 @@ fn document_with_weight(options: &Options, weight: u32) -> Document {
         prefixes: std::collections::BTreeMap::new(),
         unnumbered: false,
         probe: true,
+        labels: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),
         name: "web".into(),
@@ -172,6 +173,7 @@ fn document_with_weight(options: &Options, weight: u32) -> Document {
         preference: vec![],
         vrrp: Vrrp {
             virtual_mac: false,
+            sources: Vec::new(),
             vrid: 51,
             version: VrrpVersion::V2,
             advert_interval: Duration::from_secs(1),

@@ -147,6 +147,7 @@ fn random_document(rng: &mut Rng) -> Document {
             prefixes: std::collections::BTreeMap::new(),
             unnumbered: false,
             probe: true,
+            labels: Vec::new(),
             routes: Vec::new(),
             rules: Vec::new(),
             name: "main".to_owned(),
@@ -159,6 +160,7 @@ fn random_document(rng: &mut Rng) -> Document {
             preference,
             vrrp: Vrrp {
                 virtual_mac: false,
+                sources: Vec::new(),
                 vrid: 51,
                 version: VrrpVersion::V2,
                 advert_interval: Duration::from_secs(1),

@@ -105,9 +105,11 @@ impl AddressManager {
         }
         let result = self.socket.claim(address);
         self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {
-            let address = Mutex::new(Some(PreparedAddress::new(key.0, key.1, FENCED_LIFETIME)));
+            // A renewal creates the address again if another program has removed it.
+            let renewed =
+                PreparedAddress::with_label(key.0, key.1, FENCED_LIFETIME, address.label());
             Arc::new(AddressRenewal {
-                address,
+                address: Mutex::new(Some(renewed)),
                 is_queued: false.into(),
                 last_errno: to_raw_errno(result).into(),
                 skips_left: 0.into(),

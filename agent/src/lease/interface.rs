@@ -1,9 +1,11 @@
 //! Looks up the network interface of a VIP group.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::plan::Sysctl;
@@ -11,6 +13,7 @@ use lvsmesh_core::plan::forwarding::DUMMY;
 use lvsmesh_core::vip_engine::internal::Link;
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::{self, look_up};
+use lvsmesh_kernel::internal::machine_addresses;
 use lvsmesh_kernel::sysctl;
 use nix::errno::Errno;
 
@@ -19,11 +22,11 @@ use nix::errno::Errno;
 pub(super) struct Interface {
     pub(super) index: u32,
     pub(super) mac: Mac,
-    /// Source address of adverts: the interface's first IPv4 address that is not a VIP. For IPv6 adverts it is the
-    /// first link-local address, or with unicast peers the first that is not link-local.
+    /// Source address of adverts: the first of `vrrp.sources` that this machine has, or else `own_address`.
     pub(super) advert_source: IpAddr,
-    /// Netmask of `advert_source`. `None` if the interface is unnumbered and that address is another interface's.
-    pub(super) netmask: Option<IpAddr>,
+    /// The interface's first IPv4 address that is not a VIP. For IPv6 adverts it is the first link-local address, or
+    /// with unicast peers the first that is not link-local. `None` if there is none.
+    pub(super) own_address: Option<IpNet>,
     /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
     pub(super) is_router: bool,
     /// The configured arbiters, or else the interface's gateways. Their replies show that this node reaches the
@@ -39,22 +42,14 @@ impl Interface {
         Link {
             ifindex: self.index,
             advert_source: self.advert_source,
-            is_numbered: self.netmask.is_some(),
+            is_numbered: self.own_address.is_some(),
             has_arbiters: !self.arbiters.is_empty(),
         }
     }
 
-    /// Whether `address` is in the subnet of the adverts' source address.
+    /// Whether `address` is in the subnet of the interface's own address.
     pub(super) fn is_in_subnet(&self, address: IpAddr) -> bool {
-        match (self.advert_source, self.netmask, address) {
-            (IpAddr::V4(source), Some(IpAddr::V4(mask)), IpAddr::V4(address)) => {
-                source & mask == address & mask
-            }
-            (IpAddr::V6(source), Some(IpAddr::V6(mask)), IpAddr::V6(address)) => {
-                source & mask == address & mask
-            }
-            _ => false,
-        }
+        self.own_address.is_some_and(|own| own.contains(&address))
     }
 }
 
@@ -78,12 +73,12 @@ impl From<String> for ResolveError {
 pub(super) fn resolve_interfaces(vips: &[Vip]) -> Vec<Result<Interface, ResolveError>> {
     let all_vips = vips.iter().flat_map(|vip| vip.addresses.iter().copied()).collect();
     let mut lookups: BTreeMap<&str, Lookup> = BTreeMap::new();
-    let mut interfaces = Vec::new();
+    let (mut interfaces, machine) = (Vec::new(), MachineAddresses::default());
     for vip in vips {
         let name = vip.interface.as_str();
         let lookup =
             lookups.entry(name).or_insert_with(|| Lookup { found: look_up(name), gateways: None });
-        interfaces.push(resolve_interface(vip, &all_vips, lookup));
+        interfaces.push(resolve_interface(vip, &all_vips, lookup, &machine));
     }
     interfaces
 }
@@ -95,11 +90,47 @@ struct Lookup {
     gateways: Option<Vec<IpAddr>>,
 }
 
+/// The addresses of all interfaces, read when the first group needs them.
+#[derive(Default)]
+struct MachineAddresses(OnceCell<Result<Vec<IpAddr>, String>>);
+
+impl MachineAddresses {
+    fn get(&self, group: &str) -> Result<&[IpAddr], ResolveError> {
+        let listed = self.0.get_or_init(|| match machine_addresses() {
+            Ok(all) => Ok(all.iter().map(|(_, own)| own.addr()).collect()),
+            Err(error) => Err(error.to_string()),
+        });
+        listed.as_deref().map_err(|error| {
+            ResolveError::LookupFailed(format!(
+                "vips/{group}: cannot list this machine's addresses: {error}"
+            ))
+        })
+    }
+}
+
+/// Returns the first of `vrrp.sources` that is on the interface, or else the first that is on another one.
+fn configured_source(
+    vip: &Vip,
+    on_interface: &[IpNet],
+    machine: &MachineAddresses,
+) -> Result<Option<IpAddr>, ResolveError> {
+    let sources = || vip.vrrp.sources.iter().copied();
+    let found = sources().find(|source| on_interface.iter().any(|own| own.addr() == *source));
+    if found.is_some() || vip.vrrp.sources.is_empty() {
+        return Ok(found);
+    }
+    let is_link_local =
+        |source: &IpAddr| matches!(source, IpAddr::V6(it) if it.is_unicast_link_local());
+    let all = machine.get(&vip.name)?;
+    Ok(sources().find(|source| !is_link_local(source) && all.contains(source)))
+}
+
 /// The fleet's VIPs (`all_vips`) do not count as the interface's own addresses.
 fn resolve_interface(
     vip: &Vip,
     all_vips: &BTreeSet<IpAddr>,
     lookup: &mut Lookup,
+    machine: &MachineAddresses,
 ) -> Result<Interface, ResolveError> {
     let (group, name) = (&vip.name, vip.interface.as_str());
     let found = lookup.found.as_ref().map_err(|error| {
@@ -118,23 +149,26 @@ fn resolve_interface(
         IpAddr::V4(_) => !over_ipv6,
         IpAddr::V6(address) => over_ipv6 && address.is_unicast_link_local() == link_local,
     };
-    let source = found
+    let own_address = found
         .addresses
         .iter()
+        .copied()
         .find(|own| is_valid_source(own.addr()) && !all_vips.contains(&own.addr()));
-    let source = source.map(|own| (own.addr(), Some(own.netmask())));
-    let source = source.or_else(|| {
-        (vip.unnumbered && !over_ipv6)
-            .then(|| source_for_unnumbered_interface(all_vips))?
-            .map(|own| (own, None))
-    });
+    let mut source =
+        configured_source(vip, &found.addresses, machine)?.or(own_address.map(|own| own.addr()));
+    if source.is_none() && vip.unnumbered && !over_ipv6 {
+        let is_usable = |own: &IpAddr| {
+            own.is_ipv4() && !own.is_loopback() && *own != DUMMY && !all_vips.contains(own)
+        };
+        source = machine.get(group)?.iter().copied().find(is_usable);
+    }
     let mac = mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
     let kind = match (over_ipv6, link_local) {
         (false, _) => "IPv4",
         (true, true) => "link-local IPv6",
         (true, false) => "IPv6",
     };
-    let (advert_source, netmask) = source.ok_or_else(|| {
+    let advert_source = source.ok_or_else(|| {
         format!("vips/{group}: interface {name} has no {kind} address of its own")
     })?;
     let is_router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards_ipv6(name);
@@ -153,14 +187,7 @@ fn resolve_interface(
         Some((*arbiter, source.addr()))
     };
     let probe_sources = arbiters.iter().filter_map(probe_source).collect();
-    Ok(Interface { index, mac, advert_source, netmask, is_router, arbiters, probe_sources })
-}
-
-/// Returns this machine's first usable IPv4 address, as the advert source for an unnumbered interface.
-fn source_for_unnumbered_interface(vips: &BTreeSet<IpAddr>) -> Option<IpAddr> {
-    let all = nix::ifaddrs::getifaddrs().ok()?;
-    all.filter_map(|it| Some(IpAddr::V4(it.address?.as_sockaddr_in()?.ip())))
-        .find(|own| !own.is_loopback() && *own != DUMMY && !vips.contains(own))
+    Ok(Interface { index, mac, advert_source, own_address, is_router, arbiters, probe_sources })
 }
 
 /// Whether the interface forwards IPv6 (`forwarding` in ip-sysctl.rst). The sysctl is missing if there is no IPv6.
@@ -169,19 +196,19 @@ fn forwards_ipv6(interface: &str) -> bool {
     sysctl::read(&name).is_ok_and(|value| value.is_some_and(|value| value != 0))
 }
 
-/// Returns the destinations of unicast adverts: the `listed` peers, and each director's addresses in this subnet. A
-/// director with none there contributes all its addresses of the adverts' family.
+/// Returns the destinations of unicast adverts: the `listed` addresses, and each director's addresses in this subnet.
+/// A director with none there contributes all its addresses of the adverts' family.
 pub(super) fn unicast_destinations(
     interface: &Interface,
     directors: &[BTreeSet<IpAddr>],
-    listed: &[IpAddr],
+    listed: impl IntoIterator<Item = IpAddr>,
 ) -> BTreeSet<IpAddr> {
     let source = interface.advert_source;
     let is_usable = |address: &&IpAddr| match address {
         IpAddr::V4(_) => source.is_ipv4(),
         IpAddr::V6(address) => source.is_ipv6() && !address.is_unicast_link_local(),
     };
-    let mut destinations: BTreeSet<IpAddr> = listed.iter().copied().collect();
+    let mut destinations: BTreeSet<IpAddr> = listed.into_iter().collect();
     for director in directors {
         let in_subnet = |address: &&IpAddr| interface.is_in_subnet(**address);
         let usable = || director.iter().filter(is_usable);
@@ -209,7 +236,7 @@ mod tests {
             index: 2,
             mac: [2, 0, 0, 0, 0, 1],
             advert_source: "192.168.3.101".parse().unwrap(),
-            netmask: Some("255.255.255.0".parse().unwrap()),
+            own_address: Some("192.168.3.101/24".parse().unwrap()),
             is_router: false,
             arbiters: vec![],
             probe_sources: BTreeMap::new(),
@@ -219,13 +246,13 @@ mod tests {
             addresses(&["10.0.0.2", "192.168.3.102", "fd00:3::102"]),
             addresses(&["10.0.0.4", "10.1.0.4"]),
         ];
-        let listed = ["192.168.3.9".parse().unwrap()];
+        let listed = addresses(&["192.168.3.9", "192.168.3.101"]);
         let over_ipv4 = addresses(&["192.168.3.9", "192.168.3.102", "10.0.0.4", "10.1.0.4"]);
-        assert_eq!(unicast_destinations(&interface, &directors, &listed), over_ipv4);
+        assert_eq!(unicast_destinations(&interface, &directors, listed), over_ipv4);
 
         interface.advert_source = "fd00:3::101".parse().unwrap();
-        interface.netmask = Some("ffff:ffff:ffff:ffff::".parse().unwrap());
-        assert_eq!(unicast_destinations(&interface, &directors, &[]), addresses(&["fd00:3::102"]));
-        assert_eq!(unicast_destinations(&interface, &directors[..1], &[]), BTreeSet::new());
+        interface.own_address = Some("fd00:3::101/64".parse().unwrap());
+        assert_eq!(unicast_destinations(&interface, &directors, []), addresses(&["fd00:3::102"]));
+        assert_eq!(unicast_destinations(&interface, &directors[..1], []), BTreeSet::new());
     }
 }

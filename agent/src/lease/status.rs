@@ -101,9 +101,16 @@ pub struct LeaseStatus {
     pub awaiting_first_advert: BTreeSet<String>,
     /// Whether the wait after a restart, during which this node does not vote, has not ended.
     pub is_waiting_to_vote: bool,
+    /// VIPs in `attached` that the thread has just removed and added again, to change their labels.
+    pub relabelled: BTreeSet<IpAddr>,
 }
 
 impl LeaseStatus {
+    /// Whether the removal of `address` from its interface was the work of another program.
+    pub(crate) fn is_removal_drift(&self, address: IpAddr) -> bool {
+        self.attached.contains(&address) && !self.relabelled.contains(&address)
+    }
+
     pub(crate) fn claimed_groups(&self) -> impl Iterator<Item = &String> {
         self.claims
             .iter()

@@ -2,6 +2,7 @@
 
 mod keys;
 mod responder;
+mod sources_and_labels;
 mod without_quorum;
 
 use std::net::{IpAddr, SocketAddr};

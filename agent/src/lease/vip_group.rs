@@ -30,6 +30,8 @@ pub(super) struct VipGroup {
     may_multicast: bool,
     /// The addresses that this agent has added, and not yet removed, by interface index.
     added_addresses: BTreeMap<(u32, IpAddr), PreparedAddress>,
+    /// The addresses that their latest refresh removed and added again, to change their labels.
+    relabelled: BTreeSet<IpAddr>,
     /// Kept while the group is claimed or fenced, or its addresses could not be removed.
     filter_registration: Option<FilterRegistration>,
     /// The last error of each operation that is currently failing.
@@ -54,6 +56,7 @@ impl VipGroup {
             interface,
             may_multicast: false,
             added_addresses: BTreeMap::new(),
+            relabelled: BTreeSet::new(),
             filter_registration: None,
             errors: BTreeMap::new(),
             advert_mismatches: Mismatches::default(),

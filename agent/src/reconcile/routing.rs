@@ -88,6 +88,7 @@ impl Routing {
             // The kernel removes a route with its source address, and refuses it without that address.
             let attached = self.outlook.borrow().attached.clone();
             must_verify |= !attached.is_subset(&previously_attached);
+            must_verify |= !self.outlook.borrow().relabelled.is_empty();
             previously_attached = attached;
             let claimed: BTreeSet<String> =
                 self.outlook.borrow().claimed_groups().cloned().collect();

@@ -232,6 +232,7 @@ fn vip() -> impl Strategy<Value = Vip> {
                     prefixes: std::collections::BTreeMap::new(),
                     unnumbered: false,
                     probe: true,
+                    labels: Vec::new(),
                     routes: Vec::new(),
                     rules: Vec::new(),
                     routed: Routed::default(),
@@ -276,6 +277,7 @@ fn vrrp() -> impl Strategy<Value = Vrrp> {
     (1u8..=255, 1u8..=254, prop_oneof![v2, v3], peers, coexist).prop_map(
         |(vrid, priority, (version, advert_interval, auth, checksum), peers, coexist)| Vrrp {
             virtual_mac: false,
+            sources: Vec::new(),
             vrid,
             version,
             advert_interval,

@@ -46,6 +46,9 @@ pub fn needs(document: &Document) -> Vec<Need> {
         if group.addresses.is_empty() {
             needs.add(5, format!("vips[{index}].addresses"), "[]");
         }
+        for (key, value) in vip::level_6_keys(group) {
+            needs.add(6, format!("vips[{index}].{key}"), value);
+        }
     }
     for (index, pool) in pools.iter().enumerate() {
         pool::collect_pool_key_levels(index, pool, &mut needs);

@@ -39,10 +39,11 @@ const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3
 pub(super) const ADDRESS_COUNT: RangeInclusive<usize> = 1..=200;
 
 /// VIP group keys that are invalid in a routed group because it has no holder, each with the reason.
-pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 10] = [
+pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 11] = [
     ("probe", "it does not use ARP or NDP"),
     ("excluded", "it sends no VRRP adverts, so list every address in `addresses`"),
     ("interface", "its addresses are on the devices lvs-quiet, lvs-spare and lvs-ready"),
+    ("labels", "its addresses move between the devices lvs-quiet, lvs-spare and lvs-ready"),
     ("preference", "all directors carry traffic; `routed.directors` selects them"),
     ("garp", "the router learns its addresses by BGP, not by ARP"),
     ("vrrp", "it has no holder and sends no VRRP adverts"),

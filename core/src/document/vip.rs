@@ -12,7 +12,7 @@ use super::grammar::{
     format_list, is_link_local, list, string, validate_interface_name, validate_unique_names,
     write_addresses, write_list, write_object,
 };
-use super::{routed_vips, routes_and_rules, vrrp};
+use super::{address_labels, routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Attach, Document, Garp, Member, NoQuorum, Routed, Vip, Vrrp};
@@ -34,6 +34,8 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("routed", Kind::Map(&routed_vips::ROUTED), "Settings for `attach: routed`. The only other keys allowed in such a group are `name` and `addresses`"),
     Key::new("probe", Kind::Boolean, "Claims the addresses only if no other host answers ARP or NDP for them. Turn it \
         off if the network answers every request. That needs `no_quorum: strict` or `sticky`").default("`true`"),
+    Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
+        "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`"),
 ] };
 
 settings! {
@@ -121,6 +123,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         rules: map.list("rules", routes_and_rules::read_rule),
         routed: Routed::default(),
         probe: map.optional("probe", boolean).unwrap_or(true),
+        labels: map.list("labels", address_labels::read),
     }
 }
 
@@ -174,6 +177,7 @@ pub(super) fn write(vip: &Vip) -> Value {
             (!vip.rules.is_empty()).then(|| write_list(&vip.rules, routes_and_rules::write_rule)),
             (!has_holder).then(|| routed_vips::write(&vip.routed)),
             (!vip.probe).then_some(Value::Bool(false)),
+            (!vip.labels.is_empty()).then(|| write_list(&vip.labels, address_labels::write)),
         ],
     )
 }
@@ -201,7 +205,9 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         validate_garp(&format!("{path}.garp"), &vip.garp, findings);
         vrrp::validate(&format!("{path}.vrrp"), &vip.vrrp, findings);
         vrrp::validate_unicast_peers(&path, vip, vips, findings);
+        vrrp::validate_sources(&path, vip, vips, findings);
         validate_arbiters(&path, vip, vips, findings);
+        address_labels::validate(&path, vip, findings);
         routes_and_rules::validate(&path, vip, findings);
         let policy = document.fleet.no_quorum;
         if !vip.probe && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto) {
@@ -364,6 +370,7 @@ pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
     let prefixes =
         |vip: &Vip| vip.prefixes.keys().map(|it| vip.format_address(*it)).collect::<Vec<_>>();
     difference.compare_list("prefix", &prefixes(old), &prefixes(new), ToString::to_string);
+    difference.compare_list("label", &old.labels, &new.labels, address_labels::describe);
     difference.compare_list("route", &old.routes, &new.routes, ToString::to_string);
     difference.compare_list("rule", &old.rules, &new.rules, ToString::to_string);
     difference.compare_field("unnumbered", old.unnumbered, new.unnumbered);

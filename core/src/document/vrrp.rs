@@ -1,5 +1,6 @@
 //! A VIP group's `vrrp` key: the settings of its VRRP adverts.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::model::{
 };
 
 settings! {
-    VRRP, SETTINGS: Vrrp { version, auth, peers }
+    VRRP, SETTINGS: Vrrp { version, auth, peers, sources }
     Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required() => vrid;
     Key::new("version", Kind::Number(&VRRP_VERSION),
         "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`");
@@ -36,6 +37,9 @@ settings! {
     Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet");
     Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`")
         .default("`false`") => virtual_mac.omit_default();
+    Key::new("sources", Kind::List(&Kind::Text("address")),
+        "Up to 32 source addresses for adverts, one for each director. A director uses the first one that it has")
+        .default("the interface's first address");
 }
 
 enum_fields!(Checksum: CHECKSUM, Coexist: COEXIST);
@@ -89,6 +93,9 @@ pub const PASS: RangeInclusive<usize> = 1..=8;
 /// Valid numbers of routers outside the fleet that receive unicast adverts.
 pub const UNICAST_PEERS: RangeInclusive<usize> = 0..=32;
 
+/// Valid numbers of source addresses for adverts.
+const SOURCES: RangeInclusive<usize> = 0..=32;
+
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vrrp {
     let mut map = Map::open(at, &VRRP, faults);
     let bound_fields = SETTINGS.read(&mut map);
@@ -96,6 +103,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vrrp {
         version: map.optional("version", read_version).unwrap_or_default(),
         auth: map.optional("auth", read_auth),
         peers: read_peers(&mut map),
+        sources: map.list("sources", address),
         ..bound_fields
     }
 }
@@ -148,6 +156,7 @@ pub(super) fn write(vrrp: &Vrrp) -> Value {
             vrrp.auth.as_ref().map(auth),
             Some(vrrp.peers.name().into()),
             (!vrrp.peers.listed().is_empty()).then(|| write_addresses(vrrp.peers.listed())),
+            (!vrrp.sources.is_empty()).then(|| write_addresses(&vrrp.sources)),
         ],
     )
 }
@@ -256,31 +265,49 @@ pub(super) fn validate_no_quorum_priority(document: &Document, findings: &mut Fi
 /// Validates `unicast_peers`. It lists only routers outside the fleet, because the document does not contain the
 /// membership.
 pub(super) fn validate_unicast_peers(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Findings) {
-    let listed = vip.vrrp.peers.listed();
-    let (addresses_path, path) =
-        (format!("{path}.addresses"), format!("{path}.vrrp.unicast_peers"));
-    findings.validate_count(&path, "peers", listed.len(), &UNICAST_PEERS);
-    for (index, &peer) in listed.iter().enumerate() {
-        let path = format!("{path}[{index}]");
-        findings.validate_unicast(&path, peer);
-        if listed[..index].contains(&peer) {
-            findings.add(path.clone(), format!("{peer} is listed twice"));
+    let (listed, key) = (vip.vrrp.peers.listed(), "unicast_peers");
+    findings.validate_count(&format!("{path}.vrrp.{key}"), "peers", listed.len(), &UNICAST_PEERS);
+    validate_router_addresses(path, (key, listed), vip, vips, findings);
+}
+
+pub(super) fn validate_sources(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Findings) {
+    let (listed, key) = (vip.vrrp.sources.as_slice(), "sources");
+    findings.validate_count(&format!("{path}.vrrp.{key}"), "addresses", listed.len(), &SOURCES);
+    validate_router_addresses(path, (key, listed), vip, vips, findings);
+    for (index, &source) in listed.iter().enumerate() {
+        if source.is_ipv4() && source.is_loopback() {
+            findings.report_loopback(&format!("{path}.vrrp.{key}[{index}]"), source);
         }
-        if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&peer)) {
+    }
+}
+
+/// Checks that the addresses under `key` are distinct unicast addresses of the adverts' family, and no VIPs.
+fn validate_router_addresses(
+    path: &str,
+    (key, listed): (&str, &[IpAddr]),
+    vip: &Vip,
+    vips: &[Vip],
+    findings: &mut Findings,
+) {
+    let (addresses_path, path) = (format!("{path}.addresses"), format!("{path}.vrrp.{key}"));
+    for (index, &router) in listed.iter().enumerate() {
+        let path = format!("{path}[{index}]");
+        findings.validate_unicast(&path, router);
+        if listed[..index].contains(&router) {
+            findings.add(path.clone(), format!("{router} is listed twice"));
+        }
+        if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&router)) {
             findings
-                .add(path.clone(), format!("{peer} is an address of VIP group `{}`", vip.name))
+                .add(path.clone(), format!("{router} is an address of VIP group `{}`", vip.name))
                 .hint("use the router's own address");
         }
-        let (advert_family, peer_family) = match (vip.is_ipv6_only(), peer.is_ipv6()) {
+        let (advert_family, family) = match (vip.is_ipv6_only(), router.is_ipv6()) {
             (true, false) => ("IPv6", "IPv4"),
             (false, true) => ("IPv4", "IPv6"),
             (true, true) | (false, false) => continue,
         };
         findings
-            .add(
-                path,
-                format!("{peer} is {peer_family}, but the group's adverts use {advert_family}"),
-            )
+            .add(path, format!("{router} is {family}, but the group's adverts use {advert_family}"))
             .hint("use an address of the same family as the adverts")
             .depends_on([addresses_path.clone()]);
     }
@@ -300,6 +327,7 @@ pub(super) fn diff(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
     }
     SETTINGS.diff_keys("vrrp.", "checksum coexist", (old, new), difference);
     difference.compare_field("vrrp.peers", old.peers.name(), new.peers.name());
+    difference.compare_list("vrrp.source", &old.sources, &new.sources, ToString::to_string);
     let (old, new) = (old.peers.listed(), new.peers.listed());
     difference.compare_list("vrrp.unicast_peer", old, new, ToString::to_string);
 }

@@ -16,6 +16,15 @@ impl Interfaces {
         self.0.get(name).map_or(name, String::as_str)
     }
 
+    /// Returns the local form of an address label: `eth0:1` becomes `ens5:1`. The label stays as it is if the result
+    /// would be too long for the kernel.
+    #[must_use]
+    pub fn local_label(&self, label: &str) -> String {
+        let local =
+            label.split_once(':').map(|(name, suffix)| format!("{}:{suffix}", self.local(name)));
+        local.filter(|local| local.len() <= Vip::MAX_LABEL_LEN).unwrap_or_else(|| label.to_owned())
+    }
+
     /// Returns copies of the VIP groups with local interface names.
     #[must_use]
     pub fn vips(&self, vips: &[Vip]) -> Vec<Vip> {
@@ -25,6 +34,9 @@ impl Interfaces {
             let rules = vip.rules.iter_mut().flat_map(|rule| &mut rule.interface);
             for name in routes.chain(rules).chain([&mut vip.interface]) {
                 *name = self.local(name).to_owned();
+            }
+            for (_, label) in &mut vip.labels {
+                *label = self.local_label(label);
             }
             vip
         };

@@ -44,9 +44,14 @@ pub struct Vip {
     pub routed: Routed,
     /// Whether the holder waits to claim the VIPs until no other host answers ARP or NDP for them.
     pub probe: bool,
+    /// Kernel labels of IPv4 addresses, such as `eth0:1`: 1 to 15 bytes. Only with [`Attach::Address`].
+    pub labels: Vec<(IpAddr, String)>,
 }
 
 impl Vip {
+    /// Maximum length of an address label in bytes, which the kernel sets.
+    pub const MAX_LABEL_LEN: usize = 15;
+
     /// Creates a group with default settings.
     #[must_use]
     pub fn new(name: &str, interface: &str, vrid: u8, addresses: Vec<IpAddr>) -> Self {
@@ -63,6 +68,7 @@ impl Vip {
             prefixes: BTreeMap::new(),
             unnumbered: false,
             probe: true,
+            labels: Vec::new(),
             routes: Vec::new(),
             rules: Vec::new(),
             routed: Routed::default(),
@@ -87,6 +93,15 @@ impl Vip {
         self.prefixes
             .get(&address)
             .map_or_else(|| address.to_string(), |length| format!("{address}/{length}"))
+    }
+
+    /// Returns the label of one of the group's addresses, if it has one.
+    #[must_use]
+    pub fn label(&self, address: IpAddr) -> Option<&str> {
+        self.labels
+            .iter()
+            .find(|(labelled, _)| *labelled == address)
+            .map(|(_, label)| label.as_str())
     }
 
     /// Returns the holder's routes in an order in which they can be added. A VIP's network gets no route if
@@ -214,6 +229,9 @@ pub struct Vrrp {
     pub peers: Peers,
     /// Whether the addresses use the virtual router MAC address, which moves with them.
     pub virtual_mac: bool,
+    /// The directors' source addresses for adverts: at most 32, of the adverts' family, and no VIPs. Each director uses
+    /// the first one that it has, or else an address of the interface.
+    pub sources: Vec<IpAddr>,
 }
 
 impl Vrrp {
@@ -230,6 +248,7 @@ impl Vrrp {
             coexist: Coexist::default(),
             peers: Peers::default(),
             virtual_mac: false,
+            sources: Vec::new(),
         }
     }
 }

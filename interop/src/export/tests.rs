@@ -286,6 +286,7 @@ fn exports_for_two_directors_differ_only_in_router_id_and_priority() {
 fn sample_vip_group() -> Vip {
     let vrrp = lvsmesh_core::model::Vrrp {
         virtual_mac: false,
+        sources: Vec::new(),
         vrid: 51,
         version: lvsmesh_core::model::VrrpVersion::V2,
         advert_interval: std::time::Duration::from_secs(1),
@@ -299,6 +300,7 @@ fn sample_vip_group() -> Vip {
         prefixes: std::collections::BTreeMap::new(),
         unnumbered: false,
         probe: true,
+        labels: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),
         name: "web".into(),

@@ -180,6 +180,7 @@ fn build_vips_and_services(
                     .collect(),
                 unnumbered: group.unnumbered,
                 probe: true,
+                labels: Vec::new(),
                 routed: Routed::default(),
                 routes: if index == 0 { group.routes.clone() } else { Vec::new() },
                 rules: if index == 0 { group.rules.clone() } else { Vec::new() },

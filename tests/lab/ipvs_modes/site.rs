@@ -263,6 +263,7 @@ impl Site {
             prefixes: BTreeMap::new(),
             unnumbered: false,
             probe: true,
+            labels: Vec::new(),
             routes: Vec::new(),
             rules: Vec::new(),
             name: name.into(),
@@ -275,6 +276,7 @@ impl Site {
             preference: vec![],
             vrrp: Vrrp {
                 virtual_mac: false,
+                sources: Vec::new(),
                 vrid,
                 version: VrrpVersion::V3,
                 advert_interval: Duration::from_secs(1),

@@ -34,6 +34,7 @@ const OBJECT_TYPES_BY_PATH: &[(&str, &str)] = &[
     ("vips[].routes[]", "VipRoute"),
     ("vips[].rules[]", "VipRule"),
     ("vips[].routed", "Routed"),
+    ("vips[].labels[]", "AddressLabel"),
     ("pools[]", "Pool"),
     ("pools[].real_servers[]", "RealServer"),
     ("pools[].discovery", "Discovery"),
@@ -84,6 +85,9 @@ fn complete_document() -> Json {
             "routes": [{ "to": "10.0.0.0/8", "via": "192.0.2.1" }], "rules": [{ "priority": 9, "table": 9 }],
         }, {
             "name": "routed", "addresses": ["198.51.100.10"], "attach": "routed", "routed": {},
+        }, {
+            "name": "labelled", "addresses": ["192.0.2.101"], "interface": "eth1", "attach": "address",
+            "vrrp": { "vrid": 52 }, "labels": [{ "address": "192.0.2.101", "label": "eth1:1" }],
         }],
         "pools": [
             { "name": "listed", "real_servers": [

@@ -112,12 +112,21 @@ impl VipGroup {
         let (Some(ifindex), is_filtered) = (self.ifindex(), self.is_filtered(context)) else {
             return;
         };
+        let has_outdated_label = self
+            .added_addresses
+            .get(&(ifindex, address))
+            .is_some_and(|added| added.label() != self.vip.label(address));
+        if has_outdated_label {
+            // The kernel cannot change the label of an existing address.
+            self.remove_addresses(|index, added| (index, added) == (ifindex, address), context);
+        }
+        self.relabelled.remove(&address);
         // The guard must know the address before the kernel has it.
         self.added_addresses.entry((ifindex, address)).or_insert_with(|| {
             context
                 .guard
                 .inspect(|guard| guard.register_vips([crash_guard::Vip { ifindex, address }]));
-            PreparedAddress::new(ifindex, address, ADDRESS_LIFETIME)
+            PreparedAddress::with_label(ifindex, address, ADDRESS_LIFETIME, self.vip.label(address))
         });
         if !self.may_emit(context) {
             return;
@@ -127,6 +136,13 @@ impl VipGroup {
             Ok(()) => {
                 context.counters.address_refreshes.add();
                 self.errors.remove(&Operation::AddAddress(address));
+                if has_outdated_label {
+                    self.relabelled.insert(address);
+                    context.status_tx.send_modify(|status| {
+                        status.attached.insert(address);
+                        status.relabelled.insert(address);
+                    });
+                }
             }
             Err(error) => self.record_error(
                 Operation::AddAddress(address),
@@ -146,6 +162,7 @@ impl VipGroup {
             if !is_selected(ifindex, address) {
                 return true;
             }
+            self.relabelled.remove(&address);
             // Publish the removal first, so that the reconciler does not report it as drift.
             context.status_tx.send_if_modified(|status| status.attached.remove(&address));
             if let Err(error) = context.address_manager.release(prepared) {

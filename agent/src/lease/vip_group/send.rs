@@ -15,20 +15,24 @@ use crate::lease::interface::unicast_destinations;
 
 impl VipGroup {
     /// Returns the destinations of the group's adverts. `None` is the multicast group.
-    fn advert_destinations(&self, context: &GroupContext<'_>) -> Vec<Option<IpAddr>> {
+    pub(super) fn advert_destinations(&self, context: &GroupContext<'_>) -> Vec<Option<IpAddr>> {
         let Ok(interface) = &self.interface else { return Vec::new() };
         match &self.vip.vrrp.peers {
             Peers::Multicast if !self.is_diverted() => vec![None],
             // Members receive IPv6 adverts only at their link-local addresses, which are not known.
             Peers::Multicast if self.vip.is_ipv6_only() => Vec::new(),
-            Peers::Multicast => unicast_destinations(interface, context.directors, &[])
+            Peers::Multicast => unicast_destinations(interface, context.directors, [])
                 .into_iter()
                 .map(Some)
                 .collect(),
-            Peers::Unicast(listed) => unicast_destinations(interface, context.directors, listed)
-                .into_iter()
-                .map(Some)
-                .collect(),
+            Peers::Unicast(peers) => {
+                // Over IPv6, a director receives unicast adverts only at its source address.
+                let listed = peers.iter().chain(&self.vip.vrrp.sources).copied();
+                unicast_destinations(interface, context.directors, listed)
+                    .into_iter()
+                    .map(Some)
+                    .collect()
+            }
         }
     }
 

@@ -12,7 +12,6 @@ use lvsmesh_core::vrrp::foreign_master_coexistence::State;
 use lvsmesh_core::vrrp::no_quorum_fallback;
 
 use super::{GroupContext, Operation, VipGroup};
-use crate::lease::interface::unicast_destinations;
 use crate::lease::status::{FilterFault, Foreign, LeaseStatus, Unleased};
 
 impl VipGroup {
@@ -83,6 +82,7 @@ impl VipGroup {
             status
                 .attached
                 .extend(group.served_addresses().filter(|address| self.has_added(*address)));
+            status.relabelled.extend(&self.relabelled);
         }
         let conflict = group.conflicting_address().map(|(address, mac)| {
             let mac = mac.map(|mac| format!(" ({})", DisplayMac(mac))).unwrap_or_default();
@@ -130,9 +130,14 @@ impl VipGroup {
         else {
             return Vec::new();
         };
-        if let Peers::Unicast(listed) = &self.vip.vrrp.peers
-            && unicast_destinations(interface, context.directors, listed).is_empty()
-        {
+        let sources = &self.vip.vrrp.sources;
+        if !sources.is_empty() && !sources.contains(&interface.advert_source) {
+            lines.push(format!(
+                "this machine has none of the addresses in `vrrp.sources`, so its adverts come from {}",
+                interface.advert_source
+            ));
+        }
+        if self.vip.vrrp.peers != Peers::Multicast && self.advert_destinations(context).is_empty() {
             lines.push(
                 "unicast VRRP adverts have no recipient: no other director has an address in the same address family, \
                  and `unicast_peers` is empty"

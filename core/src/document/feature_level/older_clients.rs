@@ -11,8 +11,8 @@ use super::vip::level_4_keys;
 use crate::document::grammar::simple_fields::Settings;
 use crate::document::pool::{SETTINGS, check_path};
 use crate::document::service;
-use crate::model::Vip;
 use crate::model::ipvs::is_newer_sysctl;
+use crate::model::{Attach, Vip};
 use crate::model::{
     Check, ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource,
     KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
@@ -53,6 +53,11 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     if level < 5 {
         visible.vips.retain(|vip| !vip.addresses.is_empty());
         visible.vips.iter_mut().for_each(|vip| vip.probe = true);
+    }
+    if level < 6 {
+        for vip in &mut visible.vips {
+            (vip.vrrp.sources, vip.labels) = Default::default();
+        }
     }
     hide_newer_settings(&SETTINGS, &mut visible.pools, level);
     hide_newer_settings(&service::SETTINGS, &mut visible.services, level);
@@ -95,6 +100,9 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     }
     if level < 5 {
         restore_hidden_vip_groups(sent, current, level, &mut restored);
+    }
+    if level < 6 {
+        restore_sources_and_labels(sent, current, &mut restored);
     }
     restored.extend(restore_newer_settings(
         &SETTINGS,
@@ -149,6 +157,24 @@ fn restore_level_4_vip_keys(sent: &mut Document, current: &Document, restored: &
         sent_vip.prefixes.retain(|address, _| sent_vip.addresses.contains(address));
         restored
             .extend(level_4_keys(sent_vip).iter().map(|(key, _)| format!("vips[{index}].{key}")));
+    }
+}
+
+/// Restores `vrrp.sources` and `labels`, unless the client has changed the adverts' family or removed the address.
+fn restore_sources_and_labels(sent: &mut Document, current: &Document, restored: &mut Vec<String>) {
+    for (index, vip) in current.vips.iter().enumerate() {
+        let sent_vip = sent.vips.iter_mut().find(|sent_vip| sent_vip.name == vip.name);
+        let Some(sent_vip) = sent_vip.filter(|sent_vip| !sent_vip.is_routed()) else { continue };
+        if sent_vip.vrrp.sources.is_empty() && sent_vip.is_ipv6_only() == vip.is_ipv6_only() {
+            sent_vip.vrrp.sources.clone_from(&vip.vrrp.sources);
+            restored
+                .extend(vip.vrrp.sources.first().map(|_| format!("vips[{index}].vrrp.sources")));
+        }
+        if sent_vip.labels.is_empty() && sent_vip.attach == Attach::Address {
+            sent_vip.labels.clone_from(&vip.labels);
+            sent_vip.labels.retain(|(address, _)| sent_vip.addresses.contains(address));
+            restored.extend(sent_vip.labels.first().map(|_| format!("vips[{index}].labels")));
+        }
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) fn level_4_keys(vip: &Vip) -> Vec<(&'static str, String)> {
         routed: _,
         // Level 5.
         probe: _,
+        // Level 6.
+        labels: _,
         name: _,
         addresses: _,
         excluded: _,
@@ -44,6 +46,8 @@ pub(super) fn level_4_keys(vip: &Vip) -> Vec<(&'static str, String)> {
     } = vip;
     let Vrrp {
         virtual_mac,
+        // Level 6.
+        sources: _,
         vrid: _,
         version: _,
         advert_interval: _,
@@ -66,6 +70,12 @@ pub(super) fn level_4_keys(vip: &Vip) -> Vec<(&'static str, String)> {
         ("rules", rules.first().map(ToString::to_string)),
     ];
     keys.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
+/// Returns the level 6 keys that a VIP group uses, each with a value.
+pub(super) fn level_6_keys(vip: &Vip) -> impl Iterator<Item = (&'static str, String)> {
+    let source = vip.vrrp.sources.first().map(|source| ("vrrp.sources", source.to_string()));
+    source.into_iter().chain(vip.labels.first().map(|(_, label)| ("labels", label.clone())))
 }
 
 as_old_as_its_parent! {

@@ -26,7 +26,9 @@ impl Group {
         if self.link.is_none_or(|link| link.advert_source == source) {
             return;
         }
-        let is_listed_member = context.settings.member_addresses.contains(&source);
+        // An address in `vrrp.sources` may belong to a machine that still runs keepalived.
+        let is_listed_member = context.settings.member_addresses.contains(&source)
+            || (packet.marked && self.vip.vrrp.sources.contains(&source));
         let advert = packet.decoded.as_ref().ok().map(|received| &received.advert);
         let is_from_agent = packet.marked && (is_listed_member || self.is_learned_source(source));
         if let Some(advert) =

@@ -84,3 +84,22 @@ fn other_checksum_variant_and_hmac_are_reported() {
         assert_eq!(reported.as_deref(), expected);
     }
 }
+
+#[test]
+fn advert_from_a_configured_source_is_a_members_only_if_an_agent_sent_it() {
+    let (source, mut vip) = (ip(202), web());
+    vip.vrrp.sources = vec![ip(201), source];
+    for (marked, priority) in [(true, 200), (true, 199), (false, 200), (false, 199)] {
+        let mut holder = Director::holder(Policy::Vrrp, vip.clone());
+        let decoded =
+            Ok(Received { advert: advert(priority), checksum: Checksum::Pseudo, hmac: false });
+        let packet =
+            ReceivedAdvert { source, destination: GROUP.into(), ttl: TTL, marked, decoded };
+        holder.send(Input::Packet(ID, Packet::Advert(packet)));
+        let is_foreign = holder
+            .take_effects()
+            .iter()
+            .any(|effect| matches!(effect, GroupEffect::Report(Event::ForeignAdvert { .. })));
+        assert_eq!(is_foreign, !marked, "marked: {marked}, priority {priority}");
+    }
+}

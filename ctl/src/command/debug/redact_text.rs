@@ -198,11 +198,12 @@ mod tests {
             KubernetesSource: service namespace port token_file ca_file verify cert_file key_file
             NacosSource: service group namespace clusters password_file verify ca_file cert_file key_file interval
             Pool: name real_servers discovery check min_healthy sorry quorum hysteresis on_failure new_servers slow_start
-            Vip: name addresses excluded interface attach preference garp vrrp arbiters unnumbered probe routes rules routed
+            Vip: name addresses excluded interface attach preference garp vrrp arbiters unnumbered probe routes rules routed labels
+            AddressLabel: address label
             VipRoute: to via interface source metric table blackhole
             VipRule: priority from to fwmark interface table
             Garp: repeat refresh interval
-            Vrrp: vrid version advert_interval priority auth checksum coexist peers unicast_peers virtual_mac
+            Vrrp: vrid version advert_interval priority auth checksum coexist peers unicast_peers virtual_mac sources
             Auth:
             Notifications: mail webhooks
             Mail: server tls verify password_file helo timeout

@@ -64,6 +64,16 @@ fn unset_fields_decode_to_documented_defaults() {
 }
 
 #[test]
+fn advert_sources_and_address_labels_round_trip() {
+    let mut document = Document::try_from(minimal_document()).unwrap();
+    let vip = &mut document.vips[0];
+    vip.attach = model::Attach::Address;
+    vip.labels.push((vip.addresses[0], "eth0:1".into()));
+    vip.vrrp.sources = vec![[192, 0, 2, 12].into(), [192, 0, 2, 11].into()];
+    assert_eq!(Document::try_from(v1::Document::from(&document)), Ok(document));
+}
+
+#[test]
 fn validation_errors_have_document_paths() {
     let mut wire = minimal_document();
     wire.vips[0].vrrp.as_mut().unwrap().vrid = 300;

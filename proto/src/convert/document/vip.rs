@@ -30,6 +30,14 @@ pub(super) fn to_value(wire: &v1::Vip) -> Value {
         ("rules", (!wire.rules.is_empty()).then(|| list_value(&wire.rules, rule_value))),
         ("routed", wire.routed.as_ref().map(routed_value)),
         ("probe", wire.probe.map(Value::Bool)),
+        ("labels", (!wire.labels.is_empty()).then(|| list_value(&wire.labels, label_value))),
+    ])
+}
+
+fn label_value(wire: &v1::AddressLabel) -> Value {
+    map_value([
+        ("address", string_if_non_empty(&wire.address)),
+        ("label", string_if_non_empty(&wire.label)),
     ])
 }
 
@@ -137,6 +145,7 @@ fn vrrp_value(wire: &v1::Vrrp) -> Value {
             (!wire.unicast_peers.is_empty()).then(|| string_list(&wire.unicast_peers)),
         ),
         ("virtual_mac", wire.virtual_mac.then_some(Value::Bool(true))),
+        ("sources", (!wire.sources.is_empty()).then(|| string_list(&wire.sources))),
     ])
 }
 
@@ -169,6 +178,14 @@ impl From<&Vip> for v1::Vip {
             probe: (!vip.probe).then_some(false),
             routes: vip.routes.iter().map(Into::into).collect(),
             rules: vip.rules.iter().map(Into::into).collect(),
+            labels: vip
+                .labels
+                .iter()
+                .map(|(address, label)| v1::AddressLabel {
+                    address: address.to_string(),
+                    label: label.clone(),
+                })
+                .collect(),
         }
     }
 }
@@ -197,6 +214,7 @@ impl From<&Vrrp> for v1::Vrrp {
             coexist: coexist.into(),
             peers: peers.into(),
             virtual_mac: vrrp.virtual_mac,
+            sources: vrrp.sources.iter().map(ToString::to_string).collect(),
             unicast_peers: vrrp.peers.listed().iter().map(ToString::to_string).collect(),
         }
     }
