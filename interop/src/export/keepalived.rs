@@ -58,7 +58,10 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
                 })
             });
         }
-        out.write_vrrp_instance(document, &vip, node, other_directors.as_deref());
+        let own_addresses = node.and_then(|node| context.directors.get(node));
+        let source = out
+            .select_advert_source(&mut vip, own_addresses.map(Vec::as_slice).unwrap_or_default());
+        out.write_vrrp_instance(document, &vip, node, source, other_directors.as_deref());
     }
     for service in &document.services {
         let (Some(vip), Some(pool)) = (document.vip(&service.vip), document.pool(&service.pool))
@@ -211,11 +214,36 @@ impl Writer {
         }
     }
 
+    /// Returns the entry of `vrrp.sources` that is among `own_addresses`, and makes the other entries unicast peers.
+    fn select_advert_source(&mut self, vip: &mut Vip, own_addresses: &[IpAddr]) -> Option<IpAddr> {
+        let sources = &vip.vrrp.sources;
+        let source = sources.iter().copied().find(|source| own_addresses.contains(source));
+        if source.is_none() && !sources.is_empty() {
+            let listed: Vec<String> = sources.iter().map(ToString::to_string).collect();
+            let peers = if vip.vrrp.peers == Peers::Multicast {
+                ""
+            } else {
+                ", and list only the others in unicast_peer"
+            };
+            self.add_note(format!(
+                "VIP group {}: set {} to this director's address among {}{peers}",
+                vip.name,
+                source_keyword(&vip.vrrp.peers),
+                listed.join(", ")
+            ));
+        }
+        if let (Peers::Unicast(peers), Some(_)) = (&mut vip.vrrp.peers, source) {
+            peers.extend(sources.iter().copied().filter(|other| !own_addresses.contains(other)));
+        }
+        source
+    }
+
     fn write_vrrp_instance(
         &mut self,
         document: &Document,
         vip: &Vip,
         node: Option<&str>,
+        source: Option<IpAddr>,
         other_directors: Option<&[&[IpAddr]]>,
     ) {
         let rank = vip.preference.iter().position(|name| Some(name.as_str()) == node);
@@ -251,6 +279,9 @@ impl Writer {
                     out.write_line("auth_type PASS");
                     out.write_line(format_args!("auth_pass {}", quote_if_needed(pass)));
                 });
+            }
+            if let Some(source) = source {
+                out.write_line(format_args!("{} {source}", source_keyword(&vrrp.peers)));
             }
             out.write_peers_and_garp(vip, other_directors);
             if vrrp.virtual_mac {
@@ -290,7 +321,13 @@ impl Writer {
                     for address in addresses {
                         let host_prefix_len = if address.is_ipv4() { 32 } else { 128 };
                         let prefix = vip.prefixes.get(&address).unwrap_or(&host_prefix_len);
-                        out.write_line(format_args!("{address}/{prefix}"));
+                        let label = vip
+                            .label(address)
+                            .map(|label| format!(" label {}", quote_if_needed(label)));
+                        out.write_line(format_args!(
+                            "{address}/{prefix}{}",
+                            label.unwrap_or_default()
+                        ));
                     }
                 });
             }
@@ -458,6 +495,14 @@ impl Writer {
                 out.write_check(check, socket_addr, default_interval);
             }
         });
+    }
+}
+
+/// Returns the usual keyword for the adverts' source address. keepalived treats both alike.
+const fn source_keyword(peers: &Peers) -> &'static str {
+    match peers {
+        Peers::Multicast => "mcast_src_ip",
+        Peers::Unicast(_) => "unicast_src_ip",
     }
 }
 

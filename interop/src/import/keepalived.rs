@@ -10,6 +10,7 @@ mod merge_director_configs;
 mod preprocess;
 mod script_contents;
 mod source_positions;
+mod sources_and_labels;
 mod syntax_tree;
 mod translate_virtual_servers;
 
@@ -82,7 +83,9 @@ pub fn import(
         &mut outcomes,
         &mut report,
     );
-    let document = assemble(draft, settings, &mut outcomes, &mut report);
+    let mut document = assemble(draft, settings, &mut outcomes, &mut report);
+    sources_and_labels::add_advert_sources(&directors, &mut document, &mut outcomes, &mut report);
+    sources_and_labels::add_labels(&directors, &mut document, &mut outcomes, &mut report);
     report.prepend_remarks(behaviour_differences::keepalived_remarks(&directors, &document));
     for nodes in &trees {
         report_statements(

@@ -1,6 +1,8 @@
 //! Setups without IPVS behave the same under lvsmesh and keepalived. Setups with IPVS are in
 //! `lab/ipvs_differential.rs`.
 
+mod sources_and_labels;
+
 use lvsmesh_tests::differential::Event::{Dies, On, Returns, Switch};
 use lvsmesh_tests::differential::{Scenario, Testbed};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};

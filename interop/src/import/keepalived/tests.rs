@@ -4,6 +4,7 @@ mod mail;
 mod review;
 mod roles;
 mod scripts;
+mod sources_and_labels;
 
 use std::path::Path;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
-    Auth, Checksum, Coexist, Garp, Peers, VipRoute, VipRule, Vrrp, VrrpVersion,
+    Auth, Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
 use super::{garp, routing, value};
@@ -33,6 +33,8 @@ pub(crate) struct VrrpInstance {
     pub preempt_delay: Option<Duration>,
     pub routes: Vec<VipRoute>,
     pub rules: Vec<VipRule>,
+    /// The address in `mcast_src_ip` or `unicast_src_ip`, and its statement ID.
+    pub advert_source: Option<(IpAddr, usize)>,
     pub statement_id: usize,
 }
 
@@ -53,6 +55,7 @@ pub(crate) struct VirtualAddress {
     pub interface: Option<String>,
     /// Whether adverts omit the address.
     pub is_excluded: bool,
+    pub label: Option<String>,
     pub statement_id: usize,
 }
 
@@ -78,6 +81,7 @@ pub(super) fn parse_instance(
     let mut addresses = Vec::new();
     let mut garp = defaults.garp;
     let mut peers = Peers::Multicast;
+    let (mut advert_source, virtual_mac) = (None, block.child("use_vmac").is_some());
     for node in &block.children {
         match node.keyword() {
             "virtual_router_id" => vrid = value::parse_number(node, 1u8, 255, outcomes),
@@ -90,13 +94,25 @@ pub(super) fn parse_instance(
             "version" => version = value::parse_vrrp_version(node, outcomes),
             "v3_checksum_as_v2" => checksum = Checksum::Plain,
             keyword if keyword.starts_with("garp_") => garp.apply_statement(node, outcomes),
-            "unicast_src_ip" => _ = value::parse_address(node, outcomes),
+            "mcast_src_ip" | "unicast_src_ip" => {
+                if let Some(address) = value::parse_address(node, outcomes)
+                    && let Some((_, earlier)) = advert_source.replace((address, node.id))
+                {
+                    outcomes.mark_changed(earlier, "a later line sets the source address");
+                }
+            }
             "unicast_peer" => peers = parse_unicast_peers(node, outcomes),
             "authentication" => auth = parse_authentication(node, outcomes),
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
                 let excluded = node.keyword() == "virtual_ipaddress_excluded";
                 addresses.extend(node.children.iter().filter_map(|line| {
-                    parse_virtual_address(line, interface.as_deref(), excluded, outcomes)
+                    parse_virtual_address(
+                        line,
+                        interface.as_deref(),
+                        excluded,
+                        virtual_mac,
+                        outcomes,
+                    )
                 }));
             }
             _ => {}
@@ -168,7 +184,8 @@ pub(super) fn parse_instance(
         checksum,
         coexist: Coexist::default(),
         peers,
-        virtual_mac: block.child("use_vmac").is_some(),
+        virtual_mac,
+        sources: Vec::new(),
     };
     if let Some(node) = block
         .child("use_vmac")
@@ -189,6 +206,7 @@ pub(super) fn parse_instance(
         preempt_delay,
         routes,
         rules,
+        advert_source,
         statement_id: block.id,
     })
 }
@@ -266,6 +284,7 @@ fn parse_virtual_address(
     line: &Node,
     interface: Option<&str>,
     is_excluded: bool,
+    has_virtual_mac: bool,
     outcomes: &mut Outcomes,
 ) -> Option<VirtualAddress> {
     let (text, prefix) = match line.keyword().split_once('/') {
@@ -289,7 +308,7 @@ fn parse_virtual_address(
         return None;
     };
     let prefix = Some(prefix).filter(|prefix| (1..host_prefix_len).contains(prefix));
-    let mut other_interface = None;
+    let (mut other_interface, mut label) = (None, None);
     let mut words = line.words.iter().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -303,7 +322,8 @@ fn parse_virtual_address(
                 words.next();
             }
             "nodad" if address.is_ipv6() => {}
-            "brd" | "broadcast" | "scope" | "label" | "peer" | "preferred_lft" | "track_group" => {
+            "label" => label = words.next().cloned(),
+            "brd" | "broadcast" | "scope" | "peer" | "preferred_lft" | "track_group" => {
                 let value = words.next().map_or("", String::as_str);
                 notes.push(format!("{word} {value} is ignored"));
             }
@@ -314,6 +334,12 @@ fn parse_virtual_address(
     if let Some(name) = &other_interface {
         notes.push(format!("imported into a VIP group on interface {name}"));
     }
+    let uses_virtual_mac = has_virtual_mac && other_interface.is_none();
+    if let Some(reason) =
+        label.as_deref().and_then(|label| label_fault(label, address, uses_virtual_mac))
+    {
+        notes.extend(label.take().map(|label| format!("label {label} is ignored: {reason}")));
+    }
     if !notes.is_empty() {
         outcomes.mark_changed(line.id, notes.join("; "));
     }
@@ -322,6 +348,22 @@ fn parse_virtual_address(
         prefix,
         interface: other_interface,
         is_excluded,
+        label,
         statement_id: line.id,
     })
+}
+
+/// Returns why an address cannot have this label.
+fn label_fault(label: &str, address: IpAddr, uses_virtual_mac: bool) -> Option<&'static str> {
+    if address.is_ipv6() {
+        Some("Linux labels only IPv4 addresses")
+    } else if label.len() > Vip::MAX_LABEL_LEN {
+        Some("it is longer than 15 bytes, so keepalived skips the whole address")
+    } else if label.is_empty() || label.chars().any(|c| c.is_whitespace() || c.is_control()) {
+        Some("expected 1 to 15 bytes without spaces or control characters")
+    } else if uses_virtual_mac {
+        Some("with a virtual MAC, the address is on `lo` of every director")
+    } else {
+        None
+    }
 }

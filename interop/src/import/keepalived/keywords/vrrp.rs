@@ -13,7 +13,8 @@ const GARP_INTERVAL_NOTE: &str = "set `vips[].garp.interval` for each VIP group 
 const ADVERTS_NOTE: &str = "lvsmesh sends VRRP adverts, but elects its holder with Raft";
 const VMAC_NOTE: &str = "the virtual MAC applies to the instance's own interface and addresses";
 const HMAC_NOTE: &str = "no HMAC in VRRP; lease messages are authenticated";
-const SOURCE_ADDRESS_NOTE: &str = "adverts come from the interface's first address";
+const SOURCE_ADDRESS_NOTE: &str =
+    "`vips[].vrrp.sources`, which lists the addresses of all directors";
 
 pub(super) const INSTANCE: &[Keyword] = &[
     imported("interface", "`vips[].interface`"),
@@ -44,9 +45,12 @@ pub(super) const INSTANCE: &[Keyword] = &[
     ),
     changed("v3_checksum_as_v2", "`vips[].vrrp.checksum: plain`").newer_versions_only(),
     unsupported("mcast_dst_ip", "adverts go to 224.0.0.18 (RFC 9568 §5.1.1.2)"),
-    unsupported("mcast_src_ip", SOURCE_ADDRESS_NOTE),
-    changed("unicast_src_ip", "adverts come from the interface's first address"),
-    not_needed("track_src_ip", SOURCE_ADDRESS_NOTE),
+    imported("mcast_src_ip", SOURCE_ADDRESS_NOTE),
+    imported("unicast_src_ip", SOURCE_ADDRESS_NOTE),
+    changed(
+        "track_src_ip",
+        "a director that loses its source address warns, and uses the interface's first",
+    ),
     imported("unicast_peer", "`vips[].vrrp.peers: unicast` and `vips[].vrrp.unicast_peers`")
         .with_list(),
     not_needed("unicast_ttl", "adverts are sent with TTL 255"),
