@@ -15,7 +15,9 @@ use crate::model::RealServer;
 
 #[rustfmt::skip]
 pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[], keys: &[
-    Key::new("address", Kind::Text("address"), "IP address of the real server. If a fleet node has this address, it gets traffic once its agent has configured the VIP").required(),
+    Key::new("address", Kind::Text("address"),
+        "IP address of the real server. If a fleet node has this address, it gets traffic once its agent has \
+        configured the VIP. `127.0.0.1` and `::1` are the director itself; not with `nat`").required(),
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port of the real server. Must equal the service's port, except with `nat`. Use 0 for a service on all ports").required(),
     Key::new("weight", Kind::Number(&WEIGHT), "Scheduling weight. A real server with weight 0 gets no new connections").default("`1`"),
     Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited").default("`0`"),
@@ -66,7 +68,9 @@ pub(super) fn validate(
     for (index, server) in listed.iter().enumerate() {
         let path = format!("{path}.real_servers[{index}]");
         let (address_path, port_path) = (format!("{path}.address"), format!("{path}.port"));
-        findings.validate_unicast(&address_path, server.address);
+        if !server.address.is_loopback() {
+            findings.validate_unicast(&address_path, server.address);
+        }
         if is_link_local(server.address) {
             findings
                 .report_link_local(&address_path, server.address)

@@ -2,6 +2,7 @@
 
 mod addresses;
 pub(super) mod listen;
+pub(super) mod loopback;
 pub(super) mod persistence;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -236,6 +237,7 @@ fn validate_references(
         validate_real_server_ports(service, &document.pools[index], index, &dependencies, findings);
         validate_gue_checksum(service, &document.pools[index], index, path, findings);
         validate_check_through_vip(service, &document.pools[index], index, path, findings);
+        loopback::validate(service, &document.pools[index], index, path, findings);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Warnings about valid documents that may not behave as their authors expect.
 
+use super::service::loopback;
 use crate::model::{
     Attach, Connections, Discovery, Document, Failback, NoQuorum, Pool, PoolSource, Registry,
     Scheduler, Service, text,
@@ -17,6 +18,7 @@ pub fn advice(document: &Document) -> Vec<String> {
     lines.extend(truncate_warnings(unknown_check_target_warnings(document)));
     lines.extend(truncate_warnings(consul_name_conflict_warnings(document)));
     lines.extend(truncate_warnings(unreachable_quorum_warnings(document)));
+    lines.extend(truncate_warnings(loopback::warnings(document)));
     lines.extend(truncate_warnings(address_family_warnings(document)));
     lines
 }

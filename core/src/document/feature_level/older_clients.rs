@@ -6,6 +6,7 @@
 
 use std::mem::take;
 
+use super::pool::is_ipv6_loopback;
 use super::sysctl_profile::{fit_sysctl_profile, restore_sysctl_profile};
 use super::vip::level_4_keys;
 use crate::document::grammar::simple_fields::Settings;
@@ -59,6 +60,7 @@ pub fn for_client(document: &Document, level: u32) -> Document {
             (vip.vrrp.sources, vip.labels) = Default::default();
         }
     }
+    hide_ipv6_loopback_servers(&mut visible, level);
     hide_newer_settings(&SETTINGS, &mut visible.pools, level);
     hide_newer_settings(&service::SETTINGS, &mut visible.services, level);
     visible
@@ -104,6 +106,7 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     if level < 6 {
         restore_sources_and_labels(sent, current, &mut restored);
     }
+    restore_ipv6_loopback_servers(sent, current, level, &mut restored);
     restored.extend(restore_newer_settings(
         &SETTINGS,
         "pools",
@@ -141,6 +144,40 @@ fn restore_hidden_checks(sent: &mut Document, current: &Document, restored: &mut
         {
             sent_pool.checks.insert(check_index.min(sent_pool.checks.len()), check.clone());
             restored.push(format!("pools[{index}].{}", check_path(&pool.checks, check_index)));
+        }
+    }
+}
+
+fn hide_ipv6_loopback_servers(document: &mut Document, level: u32) {
+    for pool in document.pools.iter_mut().filter(|_| level < 6) {
+        if let PoolSource::Listed(listed) = &mut pool.source {
+            listed.retain(|real_server| !is_ipv6_loopback(real_server));
+        }
+    }
+}
+
+fn restore_ipv6_loopback_servers(
+    sent: &mut Document,
+    current: &Document,
+    level: u32,
+    restored: &mut Vec<String>,
+) {
+    for (index, pool) in current.pools.iter().enumerate().filter(|_| level < 6) {
+        let PoolSource::Listed(listed) = &pool.source else { continue };
+        if !listed.iter().any(is_ipv6_loopback) {
+            continue;
+        }
+        let sent_pool = sent.pools.iter_mut().find(|sent_pool| sent_pool.name == pool.name);
+        let Some(PoolSource::Listed(sent_servers)) = sent_pool.map(|it| &mut it.source) else {
+            continue;
+        };
+        // A generic gRPC client may send them itself.
+        if sent_servers.iter().any(is_ipv6_loopback) {
+            continue;
+        }
+        for (position, server) in listed.iter().enumerate().filter(|(_, it)| is_ipv6_loopback(it)) {
+            sent_servers.insert(position.min(sent_servers.len()), *server);
+            restored.push(format!("pools[{index}].real_servers[{position}]"));
         }
     }
 }

@@ -16,7 +16,11 @@ pub(super) fn collect_pool_key_levels(index: usize, pool: &Pool, needs: &mut Nee
     let Pool { source, guard, checks, sorry, .. } = pool;
     let path = |key: &str| format!("pools[{index}].{key}");
     match source {
-        PoolSource::Listed(_) => {}
+        PoolSource::Listed(listed) => {
+            if let Some(position) = listed.iter().position(is_ipv6_loopback) {
+                needs.add(6, path(&format!("real_servers[{position}].address")), "::1");
+            }
+        }
         PoolSource::Discovery(source) => {
             collect_discovery_key_levels(&path("discovery"), source, *guard, needs);
         }
@@ -37,6 +41,11 @@ pub(super) fn collect_pool_key_levels(index: usize, pool: &Pool, needs: &mut Nee
     for (check_index, check) in checks.iter().enumerate() {
         collect_check_key_levels(&path(&check_path(checks, check_index)), check, needs);
     }
+}
+
+/// Whether the real server's address is `::1`, which releases below level 6 reject.
+pub(super) const fn is_ipv6_loopback(real_server: &RealServer) -> bool {
+    real_server.address.is_ipv6() && real_server.address.is_loopback()
 }
 
 fn collect_discovery_key_levels(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs) {

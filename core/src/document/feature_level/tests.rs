@@ -145,6 +145,23 @@ fn sysctls_of_newer_kernels_survive_round_trip_through_older_client() {
 }
 
 #[test]
+fn ipv6_loopback_real_server_needs_level_6_and_survives_round_trip_through_older_client() {
+    let document_with = |addresses: &[&str]| {
+        let server = |it: &&str| crate::model::RealServer::new(it.parse().unwrap(), 80, 1);
+        let pool = Pool::new("page", addresses.iter().map(server).collect());
+        Document { pools: vec![pool], ..Document::default() }
+    };
+    let current = document_with(&["::1", "127.0.0.1"]);
+    assert_eq!((level(&current), for_client(&current, 6)), (6, current.clone()));
+    let mut sent = for_client(&current, 5);
+    assert_eq!((level(&sent), &sent), (OLDEST, &document_with(&["127.0.0.1"])));
+    assert!(keep_hidden(&mut sent, &current, 6).is_empty(), "a current client can remove it");
+    assert_eq!(keep_hidden(&mut sent, &current, 5), ["pools[0].real_servers[0]"]);
+    assert!(keep_hidden(&mut sent, &current, 5).is_empty(), "it is not added twice");
+    assert_eq!(sent, current);
+}
+
+#[test]
 fn vip_probe_key_and_addressless_groups_survive_round_trip_through_older_client() {
     let plain = crate::model::Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
     let mut document = Document { vips: vec![plain.clone(), plain.clone()], ..Document::default() };

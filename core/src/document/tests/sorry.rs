@@ -82,3 +82,30 @@ fn sorry_pool_chain_length_is_limited() {
         ["pools[0].sorry: the chain of sorry pools is longer than 8"]
     );
 }
+
+#[test]
+fn sorry_server_on_the_director_works_with_every_method_but_nat() {
+    let nat_tree = |address: &str, forwarding: &str| {
+        let mut tree = tree_with_three_pools(tree!({ sorry: "b" }), tree!({}));
+        set_path(&mut tree, "services.0.forwarding", Some("nat".into()));
+        set_path(&mut tree, "pools.1.real_servers.0.address", Some(address.into()));
+        set_path(&mut tree, "pools.1.real_servers.0.forwarding", Some(forwarding.into()));
+        tree
+    };
+    let warnings = |tree: &Value| {
+        let lines = advice(&decode(tree).unwrap());
+        lines.into_iter().filter(|line| line.contains("loopback")).collect::<Vec<_>>()
+    };
+    for address in ["127.0.0.1", "::1"] {
+        for forwarding in ["dr", "tunnel"] {
+            assert!(warnings(&nat_tree(address, forwarding)).is_empty(), "{address} {forwarding}");
+        }
+    }
+    let lines = warnings(&nat_tree("127.0.0.1", "nat")).join("\n");
+    assert!(lines.starts_with("services[0]: service `web` uses NAT for 127.0.0.1"), "{lines}");
+    let lines = fault_lines(&nat_tree("::1", "nat"));
+    assert!(
+        lines.starts_with("pools[1].real_servers[0]: service `web` uses NAT for ::1"),
+        "{lines}"
+    );
+}

@@ -1,5 +1,6 @@
 mod floating_ip;
 mod groups;
+mod local_sorry_server;
 mod mail;
 mod review;
 mod roles;

@@ -133,7 +133,7 @@ fn build_entry(
     }
 }
 
-/// Translates the sorry server. Reports it and returns `None` if it is a loopback address or of the wrong family.
+/// Translates the sorry server. Reports it and returns `None` if IPVS cannot forward to it.
 fn translate_sorry_server(
     server: &VirtualServerConfig,
     port: Option<u16>,
@@ -149,12 +149,26 @@ fn translate_sorry_server(
         );
         return None;
     }
-    if config.address.is_loopback() {
-        let reason = "a loopback address refers to a different machine on each director: create a pool with the directors' own addresses, and set it as `pools[].sorry`";
-        outcomes.mark_unsupported(config.statement_id, reason);
-        return None;
+    let mut sorry = translate_real_server(config, port, service, outcomes);
+    if sorry.address.is_loopback() && service.forwarding_to(&sorry) == Forwarding::Nat {
+        let problem =
+            "IPVS drops packets that NAT would send to a loopback address, also under keepalived";
+        if sorry.port != port.unwrap_or_default() {
+            let reason = format!(
+                "{problem}: serve the page on the virtual server's port, and set `sorry_server_lvs_method DR`"
+            );
+            outcomes.mark_unsupported(config.statement_id, reason);
+            return None;
+        }
+        outcomes.mark_changed(
+            config.statement_id,
+            format!(
+                "{problem}: using direct routing, so the director's server must listen on the VIP"
+            ),
+        );
+        sorry.forwarding = (service.forwarding != Forwarding::Dr).then_some(Forwarding::Dr);
     }
-    Some(translate_real_server(config, port, service, outcomes))
+    Some(sorry)
 }
 
 /// Translates the quorum and hysteresis, clamped as in keepalived, into the pool's sorry settings.

@@ -394,7 +394,6 @@ fn a_sorry_server_becomes_a_pool_of_its_own() {
     }
     #[rustfmt::skip]
     let cases = [
-        (" sorry_server 127.0.0.1 80",         "not supported  sorry_server 127.0.0.1 80  # a loopback address refers to a different machine on each director"),
         (" sorry_server fd00::9 80",           "not supported  sorry_server fd00::9 80  # its IP version differs"),
         (" sorry_server 198.51.100.9 80",         "not supported  sorry_server 198.51.100.9 80  # real server skipped"),
         (" sorry_server_lvs_method NAT",       "wrong          sorry_server_lvs_method NAT  # no sorry_server"),
