@@ -1,6 +1,7 @@
 //! The script and tracking sections of a director's `agent.toml`. The agent has its own, strict parser.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,9 @@ pub struct AgentFile {
 pub struct Section {
     /// This director's base priority, to which tracking weights are added.
     pub priority: Option<u8>,
+    /// Addresses from which a health check's `source` selects.
+    #[serde(skip_serializing_if = "is_default")]
+    pub source_addresses: Vec<IpAddr>,
     pub fifo: Option<String>,
     /// Maximum time that a notify script may delay the scripts of the next state.
     pub wait: Option<String>,

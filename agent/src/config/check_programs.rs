@@ -1,8 +1,10 @@
-//! `[checks]`: the programs that health checks may run.
+//! `[checks]`: the programs and source addresses that health checks may use.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::errors::{KeyError, ValueError};
+use super::parse_addresses;
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_string};
 use super::value_parsers::{parse_command, parse_name};
@@ -19,11 +21,18 @@ pub struct Checks {
     pub commands: BTreeMap<String, Vec<String>>,
     /// Scripts that the script runner starts, by name.
     pub scripts: BTreeMap<String, Script>,
+    /// Addresses from which a check's `source` selects, before the node's `addresses`.
+    pub source_addresses: Vec<IpAddr>,
 }
 
 impl Default for Checks {
     fn default() -> Self {
-        Self { user: DEFAULT_USER.to_owned(), commands: BTreeMap::new(), scripts: BTreeMap::new() }
+        Self {
+            user: DEFAULT_USER.to_owned(),
+            commands: BTreeMap::new(),
+            scripts: BTreeMap::new(),
+            source_addresses: Vec::new(),
+        }
     }
 }
 
@@ -35,15 +44,17 @@ pub(super) fn read_section(mut section: Section<'_>) -> Checks {
     for name in scripts.keys().filter(|name| programs.commands.contains_key(*name)) {
         section.add_fault(&format!("script.{name}"), KeyError::DuplicateCheckName);
     }
+    let source_addresses =
+        section.read_optional("source_addresses", parse_addresses).unwrap_or_default();
     section.reject_unknown_keys();
-    Checks { scripts, ..programs }
+    Checks { scripts, source_addresses, ..programs }
 }
 
 /// Reads the keys `user` and `commands`.
 pub(super) fn read_programs(section: &mut Section<'_>) -> Checks {
     let user = section.read_or_default("user", DEFAULT_USER, parse_string).unwrap_or_default();
     let commands = section.read_optional("commands", parse_commands).unwrap_or_default();
-    Checks { user, commands, scripts: BTreeMap::new() }
+    Checks { user, commands, ..Checks::default() }
 }
 
 fn parse_commands(value: toml::Value) -> Result<BTreeMap<String, Vec<String>>, ValueError> {

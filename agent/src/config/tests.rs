@@ -74,6 +74,7 @@ fn documented_defaults_match_the_actual_defaults() {
     let program = ["/usr/lib/nagios/plugins/check_mysql_alive", "--verbose"];
     let program = program.map(ToOwned::to_owned).to_vec();
     expected.checks.commands = BTreeMap::from([("mysql".to_owned(), program)]);
+    expected.checks.source_addresses = vec![[192, 0, 2, 11].into()];
     let program = ["/usr/bin/pidof", "haproxy"].map(ToOwned::to_owned).to_vec();
     expected.track.programs.commands = BTreeMap::from([("haproxy".to_owned(), program)]);
     expected.telemetry.otlp_endpoint = Some("http://127.0.0.1:4317".to_owned());

@@ -129,6 +129,7 @@ impl Checks {
     /// Builds the probes that are due, at most `limit`.
     pub(super) fn take_due_probes(&mut self, limit: usize) -> Vec<(Query, Probe)> {
         let queries = self.scheduler.start(self.now(), limit).into_iter();
+        let sources = self.resources.programs.source_candidates(&self.local_addresses);
         let probe = |query: Query| {
             let kind = match query.agent {
                 Some(agent) => ProbeKind::Delegate(Arc::new(RemoteProbe::new(
@@ -140,7 +141,7 @@ impl Checks {
                     ProbeKind::from_check(&query.settings, &self.resources.programs)
                 }),
             };
-            let probe = Probe::from_query(&query, kind, &self.vip_sockets, &self.local_addresses);
+            let probe = Probe::from_query(&query, kind, &self.vip_sockets, &sources);
             (query, probe)
         };
         queries.map(probe).collect()

@@ -1,7 +1,7 @@
 //! Command health checks: a program's exit status decides whether a real server is healthy.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,13 +17,14 @@ use crate::external_clients::secret_files::Secrets;
 use crate::scripts::program::{build_command, run_to_completion};
 use crate::scripts::{Ended, Request, Runner};
 
-/// The programs, scripts and secret files that this machine's `agent.toml` allows checks to use.
+/// The programs, scripts, secret files and source addresses that this machine's `agent.toml` allows checks to use.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedPrograms {
     argv_by_name: BTreeMap<String, Arc<[String]>>,
     /// The UID and GID that programs run as. `None` if the agent is not root, so that they run as the agent's user.
     run_as: Option<Result<(u32, u32), String>>,
     secrets: Option<Secrets>,
+    source_addresses: Vec<IpAddr>,
     /// The script runner for each name in `checks.script`.
     script_runners: BTreeMap<String, Runner>,
     /// The allowlist from the last configuration reload. If set, health checks use it instead of this one.
@@ -59,6 +60,7 @@ impl AllowedPrograms {
         Self {
             argv_by_name: programs.collect(),
             run_as: geteuid().is_root().then(lookup_ids),
+            source_addresses: checks.source_addresses.clone(),
             ..Self::default()
         }
     }
@@ -66,6 +68,12 @@ impl AllowedPrograms {
     /// Switches health checks to the programs in `config`.
     pub(crate) fn reload(&self, config: &Config) {
         self.reloaded_allowlist.send_replace(Some(Arc::new(Self::with_scripts(config))));
+    }
+
+    /// Returns the addresses from which `check.source` selects: `checks.source_addresses`, then `node_addresses`.
+    pub(super) fn source_candidates(&self, node_addresses: &[IpAddr]) -> Vec<IpAddr> {
+        let reloaded = self.reloaded_allowlist.borrow().clone();
+        [reloaded.as_deref().unwrap_or(self).source_addresses.as_slice(), node_addresses].concat()
     }
 
     /// Returns why the program `name` cannot start, as far as that can be determined without starting it.

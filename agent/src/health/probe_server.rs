@@ -73,7 +73,8 @@ pub async fn second_opinion(
         None => ProbeKind::from_check(&query.settings, allowed),
     };
     let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
-    Ok(to_response(run_probe(Probe::from_query(&query, kind, &Arc::default(), own)).await))
+    let probe = Probe::from_query(&query, kind, &Arc::default(), &allowed.source_candidates(own));
+    Ok(to_response(run_probe(probe).await))
 }
 
 fn to_response(result: ProbeResult) -> ProbeResponse {

@@ -27,7 +27,11 @@ impl ProbeSource {
         let network = check.source.filter(|source| source.addr().is_ipv4() == target.is_ipv4());
         let source_ip = network.map(|network| {
             let matching = local_addresses.iter().copied().find(|address| network.contains(address));
-            matching.ok_or_else(|| format!("`check.source` needs an address in {network}, but `addresses` in agent.toml has none"))
+            matching.ok_or_else(|| {
+                format!(
+                    "`check.source` needs an address in {network}: add one to `checks.source_addresses` in agent.toml"
+                )
+            })
         });
         Ok(Self { address: source_ip.transpose()?, mark: check.fwmark })
     }
@@ -52,7 +56,28 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::config::Config;
+    use crate::health::command::AllowedPrograms;
     use crate::health::connect::{Target, connect};
+
+    #[test]
+    fn configured_source_addresses_precede_node_addresses_and_are_reloaded() {
+        let config = |checks: &str| {
+            let node = "name = 'a'\nroles = ['director']\naddresses = ['192.0.2.1']";
+            Config::read(&format!("{node}\n[checks]\n{checks}")).unwrap()
+        };
+        let initial = config("source_addresses = ['198.51.100.11', '192.0.2.11']");
+        let allowed = AllowedPrograms::with_scripts(&initial);
+        let check =
+            Check { source: Some("192.0.2.0/24".parse().unwrap()), ..Check::new(CheckKind::Tcp) };
+        let selected = || {
+            let candidates = allowed.source_candidates(&initial.addresses);
+            ProbeSource::select(&check, [192, 0, 2, 3].into(), &candidates).unwrap().address
+        };
+        assert_eq!(selected(), Some(IpAddr::from([192, 0, 2, 11])));
+        allowed.reload(&config(""));
+        assert_eq!(selected(), Some(IpAddr::from([192, 0, 2, 1])));
+    }
 
     #[tokio::test]
     async fn probe_uses_local_address_in_source_network() {

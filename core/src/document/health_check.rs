@@ -32,8 +32,8 @@ settings! {
         not with `forwarding: nat`").default("`address`") => through.since(3);
     Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`") => by.since(3);
     Key::new("source", Kind::Text("network or address"),
-        "Network that selects the probes' source address from `addresses` in the director's `agent.toml`; not for \
-        `command`, `file` and `ping`").default("as routed");
+        "Network that selects the probes' source address from `checks.source_addresses` or `addresses` in the \
+        director's `agent.toml`; not for `command`, `file` and `ping`").default("as routed");
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`")
         => fwmark.since(3);
     Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`")

@@ -40,6 +40,9 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     let other_directors: Option<Vec<&[IpAddr]>> = (!context.directors.is_empty())
         .then(|| other_directors.map(|(_, addresses)| addresses.as_slice()).collect());
     let mut out = Writer::for_agent(context.agent.clone());
+    out.source_candidates.clone_from(&context.agent.checks.source_addresses);
+    out.source_candidates
+        .extend(node.and_then(|name| context.directors.get(name)).into_iter().flatten());
     out.write_global_defs(document, node);
     out.write_track_definitions(document);
     for vip in document.routed() {

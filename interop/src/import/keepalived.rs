@@ -2,6 +2,7 @@
 
 mod agent_configs;
 mod behaviour_differences;
+mod check_sources;
 mod director_roles;
 mod interpret;
 mod keywords;
@@ -76,6 +77,7 @@ pub fn import(
     }
     let positions = SourcePositions::from_trees(&trees);
     agent_configs::track_local_real_servers(&mut directors, &mut outcomes);
+    check_sources::assign_source_networks(&mut directors, &mut outcomes);
     let checks = agent_configs::name_check_scripts(&mut directors);
     let draft = merge_director_configs::merge_into_draft(
         &mut directors,

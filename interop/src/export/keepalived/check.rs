@@ -1,6 +1,6 @@
 //! Exports health checks as keepalived checker blocks.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use lvsmesh_core::model::{By, Check, CheckKind, HeaderValue, HttpCheck, Method, Pattern, Through};
@@ -15,6 +15,9 @@ impl Writer {
         real_server: SocketAddr,
         default_interval: Duration,
     ) {
+        // As in the agent, a source network of the other IP version does not apply.
+        let source = check.source.filter(|it| it.addr().is_ipv6() == real_server.is_ipv6());
+        let check = &Check { source, ..check.clone() };
         let page = check.page.clone().unwrap_or_default();
         match check.kind {
             CheckKind::Tcp | CheckKind::Tls | CheckKind::Grpc | CheckKind::Grpcs => {
@@ -64,6 +67,7 @@ impl Writer {
     pub(super) fn add_check_notes(&mut self, pool: &str, check: &Check) {
         let undefined_command =
             check.command.as_ref().filter(|name| self.find_check_script(name).is_none());
+        let lacks_source_address = check.source.is_some() && self.source_address(check).is_none();
         let mut note_if = |applies: bool, message: &str| {
             if applies {
                 self.add_note(format!("pool {pool}: {message}"));
@@ -81,7 +85,10 @@ impl Writer {
             check.dynamic && undefined_command.is_some(),
             "add `misc_dynamic` to that MISC_CHECK",
         );
-        note_if(check.source.is_some(), "add `bindto` with the director's own address");
+        note_if(
+            lacks_source_address,
+            "add `bindto` with the director's own address, or export with --agent-config",
+        );
         note_if(
             check.kind == CheckKind::Https && check.verify,
             "keepalived does not verify certificates",
@@ -129,9 +136,18 @@ impl Writer {
         self.write_common_check_options(check, default_interval);
     }
 
+    /// Returns the director's address that the check's `source` selects.
+    fn source_address(&self, check: &Check) -> Option<IpAddr> {
+        let network = check.source?;
+        self.source_candidates.iter().copied().find(|address| network.contains(address))
+    }
+
     fn write_common_check_options(&mut self, check: &Check, default_interval: Duration) {
         if let Some(port) = check.port {
             self.write_line(format_args!("connect_port {port}"));
+        }
+        if let Some(address) = self.source_address(check) {
+            self.write_line(format_args!("bindto {address}"));
         }
         if let Some(fwmark) = check.fwmark {
             self.write_line(format_args!("fwmark {fwmark}"));

@@ -1,6 +1,7 @@
 //! Writes indented lines and blocks in keepalived.conf syntax.
 
 use std::fmt::Write as _;
+use std::net::IpAddr;
 
 use crate::agent_config::AgentFile;
 
@@ -11,6 +12,8 @@ pub(super) struct Writer {
     block_depth: usize,
     pub(super) notes: Vec<String>,
     pub(super) agent_file: AgentFile,
+    /// The director's addresses from which a check's `source` selects, in order of preference.
+    pub(super) source_candidates: Vec<IpAddr>,
     /// Paths that file checks read. Their `track_file` blocks are numbered in this order.
     pub(super) file_check_paths: Vec<String>,
 }

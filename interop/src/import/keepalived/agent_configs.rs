@@ -96,6 +96,9 @@ pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcome
             let mut used_names: object_names::UsedNames =
                 director.tracked_items.names().map(|name| (name.clone(), 1)).collect();
             for check in server.real_servers.iter().flat_map(|real_server| &real_server.checks) {
+                if let Some((_, id)) = check.source_address {
+                    outcomes.mark_unsupported(id, "a tracked port has no source address setting");
+                }
                 let (settings, name) = (
                     &check.settings,
                     object_names::unique_name(&format!("server-{port}"), "", &mut used_names),
@@ -166,7 +169,10 @@ pub(super) fn build_agent_files(
             name: director.name.clone(),
             roles,
             interfaces: interface_mapping(director, document),
-            checks: checks.clone(),
+            checks: Section {
+                source_addresses: director.source_addresses.clone(),
+                ..checks.clone()
+            },
             track: Section {
                 priority: director.tracked_items.priority.filter(|_| needs_priority),
                 ..director.tracked_items.clone()

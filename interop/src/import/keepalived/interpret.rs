@@ -42,6 +42,8 @@ pub(super) struct DirectorConfig {
     pub is_name_guessed: bool,
     /// The items that the director's VRRP instances track.
     pub tracked_items: Section,
+    /// The source addresses of the director's health checks.
+    pub source_addresses: Vec<std::net::IpAddr>,
     pub notify_scripts: Vec<NotifyScript>,
     /// Path of the first notify FIFO.
     pub notify_fifo: Option<String>,

@@ -1,3 +1,4 @@
+mod check_sources;
 mod floating_ip;
 mod groups;
 mod local_sorry_server;

@@ -1,5 +1,6 @@
 //! Parses the health checks of real servers.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::document::limits;
@@ -32,6 +33,8 @@ pub(crate) struct Check {
     /// The script of a `MISC_CHECK`, with this real server's literal arguments. Its name is stored in `settings` once
     /// all files are read.
     pub script: Option<Entry>,
+    /// The address of `bindto`, and its statement ID. `settings.source` is set once all files are read.
+    pub source_address: Option<(IpAddr, usize)>,
     /// The `track_file` name and the weight of a `FILE_CHECK`.
     pub(super) track_file: Option<(String, Option<i32>)>,
     pub statement_id: usize,
@@ -147,8 +150,10 @@ pub(super) fn parse_checks(
         let script = (block.keyword() == "MISC_CHECK")
             .then(|| script::parse_block_script(block, "misc_path", outcomes))
             .flatten();
+        let source_address = parse_source_address(block, outcomes);
         let build_check = |(settings, statement_id): (model::Check, usize)| Check {
             script: script.clone(),
+            source_address,
             track_file: None,
             settings: model::Check { port, fwmark, ..timing.apply_to_check(settings) },
             statement_id,
@@ -162,6 +167,35 @@ pub(super) fn parse_checks(
         checks.extend(parsed.into_iter().map(build_check));
     }
     checks
+}
+
+/// Parses the `bindto` of a checker block. Returns its address and statement ID.
+fn parse_source_address(block: &Node, outcomes: &mut Outcomes) -> Option<(IpAddr, usize)> {
+    let mut source = None;
+    let statements = block.children.iter().filter(|node| {
+        matches!(node.keyword(), "bindto" | "bind_to") && block.keyword() != "MISC_CHECK"
+    });
+    for node in statements {
+        let text = node.value(1).unwrap_or_default();
+        match text.parse::<IpAddr>() {
+            Ok(_) if block.keyword() == "PING_CHECK" => {
+                outcomes
+                    .mark_unsupported(node.id, "pings come from the address that routing selects");
+            }
+            Ok(address) if address.is_unspecified() => {
+                outcomes.set(node.id, Outcome::Idle, "routing selects the address by default");
+            }
+            Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => {
+                outcomes.mark_unsupported(node.id, "a link-local address needs `bind_if`");
+            }
+            Ok(address) if !address.is_multicast() => source = Some((address, node.id)),
+            Ok(_) | Err(_) => outcomes.mark_invalid(
+                node.id,
+                format!("invalid address `{text}`: expected a unicast IP address"),
+            ),
+        }
+    }
+    source
 }
 
 /// Parses the protocol-specific settings of a checker block. Returns each resulting check with its statement ID.
@@ -204,6 +238,7 @@ fn parse_file_check(block: &Node, outcomes: &mut Outcomes) -> Check {
     Check {
         settings,
         script: None,
+        source_address: None,
         track_file: Some((name.to_owned(), weight)),
         statement_id: block.id,
     }

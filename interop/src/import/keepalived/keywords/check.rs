@@ -6,16 +6,16 @@ const UNSUPPORTED_CHECK_NOTE: &str = "belongs to a health check that lvsmesh doe
 const TLS_COMPLIANT_NOTE: &str = "a connection that closes early counts as a failure";
 const SCRIPT_NOTE: &str =
     "the script goes in `checks.script` in `agent.toml`; the document refers to it by name";
-const ROUTING_NOTE: &str = "probes follow the system's routing";
-const SOURCE_ADDRESS_NOTE: &str = "a fixed source address cannot apply to every director: set the directors' network in `pools[].check.source`";
+const SOURCE_ADDRESS_NOTE: &str =
+    "`pools[].check.source`, and `checks.source_addresses` in `agent.toml`; not a VIP or for pings";
 
 pub(super) const CONNECTION: &[Keyword] = &[
     imported("connect_port", "`pools[].check.port`"),
     unsupported("connect_ip", "a real server is probed at its own address"),
-    unsupported("bindto", SOURCE_ADDRESS_NOTE),
-    unsupported("bind_to", SOURCE_ADDRESS_NOTE).older_versions_only(),
-    unsupported("bind_if", ROUTING_NOTE),
-    unsupported("bind_port", ROUTING_NOTE),
+    imported("bindto", SOURCE_ADDRESS_NOTE),
+    imported("bind_to", SOURCE_ADDRESS_NOTE).older_versions_only(),
+    unsupported("bind_if", "routing selects the interface: use `fwmark` with a routing rule"),
+    unsupported("bind_port", "the kernel selects a free source port for each probe"),
     imported("fwmark", "`pools[].check.fwmark`"),
 ];
 
