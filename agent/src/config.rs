@@ -102,6 +102,8 @@ pub struct Config {
     pub notify_real_servers: bool,
     /// A named pipe that receives the same notifications, one per line.
     pub notify_fifo: Option<PathBuf>,
+    /// The services that are notified as down, with their real servers, when the agent stops. In keepalived's notation.
+    pub notify_down_at_stop: Vec<String>,
     /// Notify scripts for individual VIP groups, services and real servers, by name.
     pub notify_scripts: BTreeMap<String, NotifyScript>,
     /// Maximum time that the notify scripts of a new state wait for those of the previous state to exit.
@@ -317,6 +319,8 @@ impl Config {
         let notify_real_servers =
             section.read_optional("real_servers", parse_bool).unwrap_or_default();
         let notify_fifo = section.read_optional("fifo", parse_absolute_path);
+        let notify_down_at_stop =
+            section.read_optional("down_at_stop", notify::parse_services).unwrap_or_default();
         let notify_instances =
             section.read_optional("instances", notify::parse_instances).unwrap_or_default();
         let notify_wait =
@@ -365,6 +369,7 @@ impl Config {
                 notify_pools,
                 notify_real_servers,
                 notify_fifo,
+                notify_down_at_stop,
                 notify_scripts,
                 notify_wait: notify_wait?,
                 notify_instances,

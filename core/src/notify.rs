@@ -2,4 +2,5 @@
 
 pub mod batching;
 pub mod hooks;
+pub mod internal;
 pub mod mail_text;

@@ -35,6 +35,9 @@ pub struct Section {
     #[serde(skip_serializing_if = "is_default")]
     pub source_addresses: Vec<IpAddr>,
     pub fifo: Option<String>,
+    /// Services that are notified as down when the agent stops.
+    #[serde(skip_serializing_if = "is_default")]
+    pub down_at_stop: Vec<String>,
     /// Maximum time that a notify script may delay the scripts of the next state.
     pub wait: Option<String>,
     /// Keys set directly in the section: the default `user` and timing of its entries, and `notify.command`.

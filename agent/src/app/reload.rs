@@ -140,6 +140,7 @@ fn merge_reloadable_settings(running: &Config, fresh: Config) -> Config {
         notify_pools: fresh.notify_pools,
         notify_real_servers: fresh.notify_real_servers,
         notify_fifo: fresh.notify_fifo,
+        notify_down_at_stop: fresh.notify_down_at_stop,
         notify_scripts: fresh.notify_scripts,
         notify_wait: fresh.notify_wait,
         notify_instances: fresh.notify_instances,

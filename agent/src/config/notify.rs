@@ -1,4 +1,4 @@
-//! `notify.script` and `notify.instances`.
+//! `notify.script`, `notify.down_at_stop` and `notify.instances`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,6 +107,11 @@ fn parse_keepalived_endpoint(value: toml::Value) -> Result<String, ValueError> {
     mark.map(|mark| format!("FWM {mark}"))
         .or_else(address)
         .ok_or_else(|| AddressError::InvalidKeepalivedEndpoint { text }.into())
+}
+
+/// Parses a list of services in keepalived's notation.
+pub(super) fn parse_services(value: toml::Value) -> Result<Vec<String>, ValueError> {
+    parse_string_list(value)?.into_iter().map(|it| parse_keepalived_endpoint(it.into())).collect()
 }
 
 /// Parses the map from VIP groups to the instance names that scripts receive.

@@ -71,6 +71,7 @@ fn documented_defaults_match_the_actual_defaults() {
     });
     expected.routing = Some(RoutingDaemon::Bird("/run/bird/bird.ctl".into()));
     expected.notify_fifo = Some("/run/lvsmesh/notify".into());
+    expected.notify_down_at_stop = vec!["[192.0.2.1]:tcp:80".to_owned()];
     let program = ["/usr/lib/nagios/plugins/check_mysql_alive", "--verbose"];
     let program = program.map(ToOwned::to_owned).to_vec();
     expected.checks.commands = BTreeMap::from([("mysql".to_owned(), program)]);

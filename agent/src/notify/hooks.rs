@@ -17,7 +17,9 @@ use lvsmesh_core::kernel_planner;
 use lvsmesh_core::notify::hooks::{
     NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState,
 };
+use lvsmesh_core::notify::internal::{notices_at_stop, start_as_down};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -32,7 +34,7 @@ use fifo::Fifo;
 use inputs::Inputs;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-/// Total time allowed for all `STOP` calls when the agent stops.
+/// Total time allowed for all `STOP` and `DOWN` calls when the agent stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles to the agent state that notify hooks read and update.
@@ -66,7 +68,7 @@ pub enum Sink {
     /// Writes lines to the named pipe at this path. Disabled if the path is empty.
     Fifo(PathBuf),
     /// Runs the matching scripts through the script runner. The flag is set when the agent is stopping. Scripts then
-    /// receive only `STOP`, as with keepalived.
+    /// receive only `STOP` and the calls of `notify.down_at_stop`, as with keepalived.
     Scripts(BTreeMap<String, NotifyScript>, watch::Receiver<bool>),
 }
 
@@ -108,20 +110,24 @@ impl Subscriber {
     }
 }
 
-/// Notifies `subscriber` of state changes until `shutdown` is cancelled, then sends `STOP`.
+/// Notifies `subscriber` of state changes until `shutdown` is cancelled. Then sends `STOP`, and `DOWN` for the services
+/// in `notify.down_at_stop`.
 pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
     if let Subscriber { way: Sink::Scripts(_, stopping), pools: false, .. } = subscriber {
         return groups::run(hooks, stopping, shutdown).await;
     }
     let (mut groups, mut inputs) = (NotifiedGroups::default(), Inputs::new(&hooks));
     let mut notifier = Notifier { subscriber, hooks, fifo: None };
-    shutdown.run_until_cancelled(notifier.dispatch_changes(&mut inputs, &mut groups)).await;
+    let mut real_servers = NotifiedRealServers::default();
+    let changes = notifier.dispatch_changes(&mut inputs, &mut groups, &mut real_servers);
+    shutdown.run_until_cancelled(changes).await;
     inputs.wait_for_routes_removed().await;
     let (vips, deadline) =
         (notifier.hooks.holdable_vip_groups(), Instant::now() + SHUTDOWN_TIMEOUT);
     while let Some(notice) = groups.next(&vips, |_| NotifyState::Stop) {
         notifier.notify(&notice.arguments(), deadline).await;
     }
+    notifier.notify_down_at_stop(real_servers, deadline).await;
 }
 
 struct Notifier {
@@ -132,13 +138,19 @@ struct Notifier {
 }
 
 impl Notifier {
-    async fn dispatch_changes(&mut self, inputs: &mut Inputs, groups: &mut NotifiedGroups) {
-        let (mut quorums, mut real_servers) =
-            (NotifiedQuorums::default(), NotifiedRealServers::default());
+    async fn dispatch_changes(
+        &mut self,
+        inputs: &mut Inputs,
+        groups: &mut NotifiedGroups,
+        real_servers: &mut NotifiedRealServers,
+    ) {
+        let mut quorums = NotifiedQuorums::default();
         // Pending real server notifications. Discarded when the state changes.
         let mut backlog = None;
         self.apply_current_config();
         inputs.wait_for_initial_eligibility().await;
+        let down_at_stop = self.hooks.config.borrow().notify_down_at_stop.clone();
+        self.hooks.read_director_state(|state| start_as_down(state, &down_at_stop, real_servers));
         loop {
             while !self.apply_current_config() {
                 if inputs.config.changed().await.is_err() {
@@ -192,8 +204,40 @@ impl Notifier {
         is_enabled
     }
 
-    /// Makes one notify call with keepalived's arguments. `notify.command` is killed at `deadline`.
+    /// Reports the services in `notify.down_at_stop` and their real servers as down. The scripts run concurrently, so
+    /// that a slow one cannot keep another from starting before `deadline`.
+    async fn notify_down_at_stop(&mut self, notified: NotifiedRealServers, deadline: Instant) {
+        let services = self.hooks.config.borrow().notify_down_at_stop.clone();
+        let notices =
+            self.hooks.read_director_state(|state| notices_at_stop(state, &services, notified));
+        let mut calls: Vec<Vec<String>> = Vec::new();
+        if self.subscriber.pools {
+            calls.extend(notices.services.into_iter().map(Vec::from));
+        }
+        if self.subscriber.real_servers {
+            calls.extend(notices.real_servers.into_iter().map(Vec::from));
+        }
+        let mut scripts = Vec::new();
+        for arguments in calls {
+            if Instant::now() >= deadline {
+                break;
+            }
+            scripts.extend(self.start_call(&arguments, deadline).await);
+        }
+        drop(timeout_at(deadline, join_all(scripts)).await);
+    }
+
+    /// Makes one notify call, and waits up to `notify.wait` for its scripts.
     async fn notify(&mut self, arguments: &[String], deadline: Instant) {
+        let scripts = self.start_call(arguments, deadline).await;
+        let wait = self.hooks.config.borrow().notify_wait;
+        // A script that outlasts the wait keeps running, and its result is still recorded.
+        drop(timeout(wait, join_all(scripts)).await);
+    }
+
+    /// Makes one notify call with keepalived's arguments, and returns the scripts that it started. `notify.command` is
+    /// awaited, and killed at `deadline`.
+    async fn start_call(&mut self, arguments: &[String], deadline: Instant) -> Vec<JoinHandle<()>> {
         let config = Arc::clone(&self.hooks.config.borrow());
         let mut arguments = arguments.to_vec();
         if let [kind, group, _, priority] = arguments.as_mut_slice()
@@ -231,11 +275,11 @@ impl Notifier {
                         }
                     })
                 });
-                // A script that outlasts the wait keeps running, and its result is still recorded.
-                drop(timeout(config.notify_wait, join_all(runs.map(tokio::spawn))).await);
+                return runs.map(tokio::spawn).collect();
             }
             (Sink::Command(_) | Sink::Fifo(_), _) => {}
         }
+        Vec::new()
     }
 }
 

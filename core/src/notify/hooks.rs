@@ -3,6 +3,7 @@
 //! Each change is reported once and in order. If the state changes repeatedly while a script runs, only the latest
 //! state is reported.
 
+pub(super) mod down_at_stop;
 mod group;
 mod quorum;
 mod real_server;

@@ -420,6 +420,9 @@ impl Writer {
             if pool.new_servers == NewServers::Down {
                 out.write_line("alpha");
             }
+            if out.agent_file.notify.down_at_stop.contains(&service_key) {
+                out.write_line("omega");
+            }
             out.write_quorum_and_sorry_server(document, pool, ipv6);
             out.write_server_scripts("quorum", &service_key, None);
             for real_server in real_servers {

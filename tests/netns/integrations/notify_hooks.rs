@@ -121,6 +121,30 @@ fn hook_and_fifo_receive_pool_and_real_server_changes_when_enabled() {
 }
 
 #[test]
+fn stopping_agent_reports_only_the_services_in_down_at_stop_as_down() {
+    let mut fleet = Fleet::start();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    let service = "[192.168.3.100]:tcp:80";
+    let extra_config = format!("pools = true\nreal_servers = true\ndown_at_stop = [{service:?}]\n");
+    let calls_file = install_notify_hook(&mut fleet, LVS_2.0, &extra_config);
+    let pools_and_services =
+        "pools: [{ name: web, real_servers: [{ address: 192.168.3.10, port: 81 }] }]\n\
+         services: [{ name: web, vip: web, port: 80, forwarding: nat, pool: web }, \
+         { name: other, vip: web, port: 81, forwarding: nat, pool: web }]\n"
+            .to_owned();
+    fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
+    let up = [80, 81].map(|port| format!("VS [192.168.3.100]:tcp:{port} UP"));
+    wait_for_lines(&calls_file, "VS", &up);
+    fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGTERM);
+    let calls = std::fs::read_to_string(&calls_file).unwrap();
+    let down: Vec<&str> = calls.lines().filter(|line| line.ends_with("DOWN")).collect();
+    let expected =
+        [format!("VS {service} DOWN"), format!("RS [192.168.3.10]:tcp:81 {service} DOWN")];
+    assert_eq!(down, expected, "{calls}");
+}
+
+#[test]
 fn notify_hook_sees_vip_and_routes_only_as_master_across_restarts_and_a_partition() {
     let mut cluster =
         Cluster::allowing_double_answers(Software::Lvsmesh("auto"), timing::profile());

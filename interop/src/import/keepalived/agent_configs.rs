@@ -224,6 +224,8 @@ fn build_notify_section(director: &DirectorConfig, document: &Document) -> Secti
             );
         }
     }
+    section.down_at_stop =
+        director.virtual_servers.iter().flat_map(|it| &it.down_at_stop).cloned().collect();
     // keepalived does not wait for scripts. Waiting one second keeps fast scripts in order.
     section.wait = (!section.script.is_empty()).then(|| "1s".to_owned());
     if section != Section::default() {

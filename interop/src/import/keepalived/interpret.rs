@@ -166,9 +166,10 @@ fn collect_scripts_and_tracking(
             real_server.checks.retain_mut(|check| check.resolve_references(&blocks, outcomes));
         }
         if let Some(block) = by_id.get(&server.statement_id) {
-            director
-                .notify_scripts
-                .extend(notify::parse_server_scripts(&blocks, server, block, outcomes));
+            let scripts = notify::parse_server_scripts(&blocks, server, block, outcomes);
+            let has_fifo = director.notify_fifo.is_some();
+            server.down_at_stop = notify::parse_omega(server, block, &scripts, has_fifo, outcomes);
+            director.notify_scripts.extend(scripts);
         }
     }
 }

@@ -3,6 +3,7 @@ mod floating_ip;
 mod groups;
 mod local_sorry_server;
 mod mail;
+mod omega;
 mod review;
 mod roles;
 mod scripts;

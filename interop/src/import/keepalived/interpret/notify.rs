@@ -9,6 +9,7 @@ use super::virtual_server::VirtualServerConfig;
 use super::vrrp::VrrpInstance;
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
+use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,13 +80,11 @@ pub(super) fn parse_server_scripts(
     block: &Node,
     outcomes: &mut Outcomes,
 ) -> Vec<NotifyScript> {
-    let protocol = server.protocol.unwrap_or(Protocol::Udp).name();
-    let (service, protocol, port) = match server.listen_targets.first() {
-        Some((Listen::Address(address, port), _)) => {
-            (format!("[{address}]:{protocol}:{port}"), protocol, *port)
-        }
-        Some((Listen::Mark(mark, _), _)) => (format!("FWM {mark}"), "none", 0),
-        None => return Vec::new(),
+    let Some(&(listen, _)) = server.listen_targets.first() else { return Vec::new() };
+    let service = service_name(server, listen);
+    let (protocol, port) = match listen {
+        Listen::Address(_, port) => (protocol_name(server), port),
+        Listen::Mark(..) => ("none", 0),
     };
     let real_servers = server.real_servers.iter().filter_map(|config| {
         let forwarding = config.forwarding.or(server.forwarding);
@@ -119,4 +118,34 @@ pub(super) fn parse_server_scripts(
         }
     }
     scripts
+}
+
+/// Returns the names of the services that `omega` reports as down at shutdown, if a FIFO or one of the virtual server's
+/// `scripts` receives that.
+pub(super) fn parse_omega(
+    server: &VirtualServerConfig,
+    block: &Node,
+    scripts: &[NotifyScript],
+    has_fifo: bool,
+    outcomes: &mut Outcomes,
+) -> Vec<String> {
+    let Some(omega) = block.child("omega") else { return Vec::new() };
+    let mut states = scripts.iter().flat_map(|it| it.agent_config_entry.on.iter().flatten());
+    if !has_fifo && !states.any(|state| state == "down") {
+        outcomes.set(omega.id, Outcome::Idle, "there is no down script or FIFO to notify");
+        return Vec::new();
+    }
+    server.listen_targets.iter().map(|&(listen, _)| service_name(server, listen)).collect()
+}
+
+/// Returns the name of a service in notify calls.
+fn service_name(server: &VirtualServerConfig, listen: Listen) -> String {
+    match listen {
+        Listen::Address(address, port) => format!("[{address}]:{}:{port}", protocol_name(server)),
+        Listen::Mark(mark, _) => format!("FWM {mark}"),
+    }
+}
+
+fn protocol_name(server: &VirtualServerConfig) -> &'static str {
+    server.protocol.unwrap_or(Protocol::Udp).name()
 }

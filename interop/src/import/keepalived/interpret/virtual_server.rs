@@ -41,6 +41,8 @@ pub(crate) struct VirtualServerConfig {
     pub inhibit_on_failure: InheritedFlag,
     /// `alpha`: real servers start as down.
     pub alpha: InheritedFlag,
+    /// With `omega`: the names of the services that are notified as down when the daemon stops.
+    pub down_at_stop: Vec<String>,
     pub statement_id: usize,
 }
 
@@ -78,6 +80,7 @@ pub(super) fn parse_virtual_server(
         hysteresis: None,
         inhibit_on_failure: parse_inherited_flag(block, "inhibit_on_failure"),
         alpha: parse_inherited_flag(block, "alpha"),
+        down_at_stop: Vec::new(),
         statement_id: block.id,
     };
     let mut timing = Timing::default();

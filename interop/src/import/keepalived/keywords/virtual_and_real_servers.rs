@@ -28,7 +28,7 @@ pub(super) const VIRTUAL_SERVER: &[Keyword] = &[
     not_needed("hashed", "the kernel sets this flag itself"),
     imported("ip_family", "the address family of a fwmark service"),
     changed("ha_suspend", "health checks run on the leader, which holds the VIPs"),
-    not_needed("omega", "a stopping agent does not remove real servers"),
+    imported("omega", "`notify.down_at_stop` in `agent.toml`"),
     imported("quorum", "`pools[].quorum`"),
     imported("hysteresis", "`pools[].hysteresis`"),
     imported("quorum_up", SCRIPTS_NOTE),
