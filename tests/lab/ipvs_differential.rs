@@ -1,5 +1,7 @@
-//! IPVS setups behave the same under lvsmesh and keepalived. All setups share two machines, because emulated machines
-//! take minutes to boot.
+//! IPVS setups behave the same under lvsmesh and keepalived. The setups in this file share two machines, because
+//! emulated machines take minutes to boot.
+
+mod bindto_omega_sorry;
 
 use std::net::UdpSocket;
 

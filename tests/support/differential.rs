@@ -61,6 +61,8 @@ pub enum Event {
     Dies(&'static str),
     /// Reconnects a machine and, on a director, starts the daemon.
     Returns(&'static str),
+    /// Calls a function of the test. The text describes it in failure messages.
+    Call(&'static str, fn(&Testbed)),
 }
 
 /// The state that is compared between keepalived and lvsmesh.
@@ -228,7 +230,7 @@ impl Testbed {
             match event {
                 Event::Dies(name) => dead = Some(name),
                 Event::Returns(_) => dead = None,
-                Event::On(..) | Event::Switch(_) => {}
+                Event::On(..) | Event::Switch(_) | Event::Call(..) => {}
             }
             let (mut last, mut stable_since) = (None, Instant::now());
             let stable_state = poll_until(Duration::from_secs(40), || {
@@ -270,6 +272,7 @@ impl Testbed {
                 drop(self.machines[name].run_ok(&script.replace("DAEMON", daemon)));
             }
             Event::Switch(script) => self.lab.run_on_switch(script),
+            Event::Call(_, action) => action(self),
             Event::Dies(name) => {
                 // Freeze the daemon first, so that it cannot hand over.
                 let machine = self.machines.get(name);
