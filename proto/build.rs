@@ -16,7 +16,7 @@ const SERIALIZED_MESSAGES: &str = "\
     Stall StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
 
 /// Serde attributes, each with the fields that it applies to.
-const FIELD_ATTRIBUTES: [(&str, &str); 5] = [
+const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         "skip",
         "\
@@ -37,6 +37,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 5] = [
         r#"skip_serializing_if = "Vec::is_empty""#,
         "GetUpgradeResponse.warnings RemoveNodeResponse.still_announced VipStatus.reasons",
     ),
+    (r#"skip_serializing_if = "std::ops::Not::not""#, "ExplainResponse.source_nat"),
     (
         r#"serialize_with = "crate::or_default""#,
         "NodeStatus.stop_outage DirectorTraffic.traffic RealServerTraffic.traffic ServiceTraffic.traffic",

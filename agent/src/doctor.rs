@@ -6,6 +6,7 @@
 mod agent_self_check;
 mod capabilities;
 pub mod disk;
+mod firewall;
 mod forwarding;
 pub mod listen_addresses;
 mod routes;

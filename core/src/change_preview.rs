@@ -123,7 +123,8 @@ pub fn dropped_connections(
         | Action::Globals(_)
         | Action::Host(_)
         | Action::Path(_)
-        | Action::Marks(_) => 0,
+        | Action::Marks(_)
+        | Action::Conntrack(_) => 0,
     }
 }
 

@@ -7,6 +7,8 @@
 pub mod clocks;
 pub mod disk;
 mod finding;
+mod firewall;
+mod firewall_rules;
 pub mod modules;
 pub mod network;
 mod node_roles;
@@ -30,6 +32,11 @@ use process_privileges::Process;
 use sysctls::Setting;
 
 pub use crate::released_paths::aliases::doctor::*;
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::firewall::check_firewall;
+}
 
 /// The observed state of a machine. A field is `None` or empty if it could not be read or does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 //! One function decides real server eligibility for all of them, so status output never contradicts the IPVS table.
 
 mod connection_expiry;
+mod conntrack_rules;
 mod director_settings;
 mod directors_in_pools;
 mod document_index;

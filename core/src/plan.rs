@@ -8,11 +8,13 @@
 
 pub mod action;
 mod addresses_and_sysctls;
+mod conntrack;
 mod desired_kernel_state;
 pub(crate) mod diff;
 pub mod firewall_marks;
 pub mod forwarding;
 pub mod hash_schedulers;
+pub mod internal;
 pub mod ipvs_settings;
 mod ipvs_table;
 mod observed_kernel_state;

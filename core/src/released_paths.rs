@@ -81,7 +81,8 @@ pub(crate) mod plan {
     }
 
     pub mod marks {
-        pub use crate::plan::diff::firewall_marks::{MarksDiff, diff};
+        pub use crate::plan::diff::firewall_marks::diff;
+        pub use crate::plan::diff::nft_table::NftTableDiff as MarksDiff;
         pub use crate::plan::firewall_marks::*;
     }
 

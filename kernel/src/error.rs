@@ -7,6 +7,7 @@ use lvsmesh_core::doctor::modules;
 use lvsmesh_core::doctor::process_privileges::PRIVILEGES;
 use lvsmesh_core::plan::firewall_marks::TABLE;
 use lvsmesh_core::plan::forwarding::TunnelKind;
+use lvsmesh_core::plan::internal::{CONNTRACK_TABLE, ConntrackAction};
 use lvsmesh_core::plan::{
     Action, GlobalsAction, HostAction, MarksAction, PathAction, ServiceKey, TableAction,
 };
@@ -214,6 +215,12 @@ pub(crate) fn describe_action(action: &Action) -> (&'static str, String) {
         Action::Path(action) => describe_path_action(action),
         Action::Marks(MarksAction::Set(_)) => ("set nftables table", format!("inet {TABLE}")),
         Action::Marks(MarksAction::Clear) => ("remove nftables table", format!("inet {TABLE}")),
+        Action::Conntrack(ConntrackAction::Set(_)) => {
+            ("set nftables table", format!("inet {CONNTRACK_TABLE}"))
+        }
+        Action::Conntrack(ConntrackAction::Clear) => {
+            ("remove nftables table", format!("inet {CONNTRACK_TABLE}"))
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lvsmesh_core::model::Scheduler;
+use lvsmesh_core::plan::internal::{ConntrackAction, ObservedConntrack};
 use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{
     Action, Address, Destination, Globals, GlobalsAction, HostAction, MarksAction, Method,
@@ -37,6 +38,8 @@ pub struct FakeState {
     pub paths: forwarding::ObservedPaths,
     /// Firewall mark rules, initially absent.
     pub marks: firewall_marks::ObservedMarks,
+    /// Rules for `notrack` and source NAT, initially absent.
+    pub conntrack: ObservedConntrack,
     /// Operations that succeeded, in order.
     pub performed: Vec<Action>,
     /// Injected failure: how many operations to let through first (0 fails the next one), and the error. Resets to
@@ -90,6 +93,7 @@ impl FakeKernel {
                 ..forwarding::ObservedPaths::default()
             },
             marks: firewall_marks::ObservedMarks::Absent,
+            conntrack: ObservedConntrack::Absent,
             performed: Vec::new(),
             fail_after: None,
             missing_schedulers: BTreeSet::new(),
@@ -168,6 +172,11 @@ impl Kernel for FakeKernel {
                 state.marks.clone()
             } else {
                 firewall_marks::ObservedMarks::Unasked
+            },
+            conntrack: if scope.conntrack {
+                state.conntrack.clone()
+            } else {
+                ObservedConntrack::Unasked
             },
             paths: forwarding::ObservedPaths {
                 ports: state.paths.ports.clone().filter(|_| scope.gue),
@@ -296,6 +305,17 @@ impl FakeState {
                 },
             },
             Action::Path(action) => self.apply_path_action(action),
+            Action::Conntrack(ConntrackAction::Set(rules)) => {
+                self.conntrack = ObservedConntrack::Present { digest: Some(rules.digest()) };
+                Ok(())
+            }
+            Action::Conntrack(ConntrackAction::Clear) => {
+                if !matches!(self.conntrack, ObservedConntrack::Present { .. }) {
+                    return Err(Errno::ENOENT.into());
+                }
+                self.conntrack = ObservedConntrack::Absent;
+                Ok(())
+            }
             Action::Marks(MarksAction::Set(rules)) => {
                 self.marks = firewall_marks::ObservedMarks::Present { rules: Some(rules.clone()) };
                 Ok(())

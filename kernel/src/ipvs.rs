@@ -368,7 +368,9 @@ impl Ipvs {
                     (Command::DelDaemon, codec::config::encode_role(*role))
                 }
             },
-            Action::Host(_) | Action::Path(_) | Action::Marks(_) => return None,
+            Action::Host(_) | Action::Path(_) | Action::Marks(_) | Action::Conntrack(_) => {
+                return None;
+            }
         };
         Some(self.build_request(command, attributes))
     }

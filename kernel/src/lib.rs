@@ -87,6 +87,8 @@ pub struct Scope {
     pub gue: bool,
     /// Whether to read the nftables table that sets firewall marks.
     pub marks: bool,
+    /// Whether to read the nftables table for `notrack` and source NAT.
+    pub conntrack: bool,
 }
 
 impl Scope {
@@ -111,6 +113,7 @@ impl Scope {
             paths: !paths.is_empty() || !owned.paths.is_empty(),
             gue: !paths.ports.is_empty() || !owned.paths.ports.is_empty(),
             marks: !plan.director.marks.is_empty() || owned.marks,
+            conntrack: !plan.director.conntrack.is_empty() || owned.conntrack,
         }
     }
 

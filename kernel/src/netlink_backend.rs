@@ -93,6 +93,9 @@ impl Kernel for Linux {
         if scope.marks {
             observed.marks = nft::read_mark_table().await?;
         }
+        if scope.conntrack {
+            observed.conntrack = nft::conntrack::read_table().await?;
+        }
         for name in &scope.sysctls_to_read(&observed.addresses) {
             if let Some(value) = sysctl::read(name)? {
                 observed.sysctls.insert(name.clone(), value);
@@ -118,6 +121,7 @@ impl Kernel for Linux {
             }
             Action::Marks(MarksAction::Set(rules)) => nft::replace_mark_table(rules).await,
             Action::Marks(MarksAction::Clear) => nft::delete_mark_table().await,
+            Action::Conntrack(action) => nft::conntrack::perform(action).await,
         }
     }
 

@@ -4,7 +4,9 @@
 //! `nft` is used instead of netlink because the kernel stores rules as bytecode, which `nft` compiles and decompiles,
 //! and because marks change rarely. It runs in the network namespace of the thread that starts it.
 
+pub(crate) mod conntrack;
 pub(crate) mod exclusion;
+pub(crate) mod ruleset;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -28,26 +30,41 @@ const PRIORITY: i64 = -150;
 
 /// Reads lvsmesh's nftables table of firewall mark rules.
 pub(crate) async fn read_mark_table() -> Result<ObservedMarks, KernelError> {
+    Ok(match list_table(TABLE).await? {
+        Listing::Unable(reason) => ObservedMarks::Unable(reason),
+        Listing::Absent => ObservedMarks::Absent,
+        Listing::Present(json) => ObservedMarks::Present { rules: parse_rules(&json) },
+    })
+}
+
+enum Listing {
+    /// The table cannot be read. Contains a one-line reason.
+    Unable(String),
+    Absent,
+    Present(Value),
+}
+
+/// Lists a table of the `inet` family as JSON.
+async fn list_table(table: &str) -> Result<Listing, KernelError> {
     const OPERATION: &str = "read nftables table";
 
     let maybe_output =
-        run_nft(OPERATION, TABLE, &["--json", "list", "table", "inet", TABLE], "").await?;
+        run_nft(OPERATION, table, &["--json", "list", "table", "inet", table], "").await?;
     let Some(output) = maybe_output else {
-        return Ok(ObservedMarks::Unable(not_installed_message()));
+        return Ok(Listing::Unable(not_installed_message()));
     };
     if !output.status.success() {
         let message = first_error_line(&output);
         // The message that `nft` prints for ENOENT.
         return Ok(match message.contains("No such file or directory") {
-            true => ObservedMarks::Absent,
-            false => ObservedMarks::Unable(format!("nft: {message}")),
+            true => Listing::Absent,
+            false => Listing::Unable(format!("nft: {message}")),
         });
     }
-    let json: Value = serde_json::from_slice(&output.stdout).map_err(|error| {
-        let (object, detail) = (format!("inet {TABLE}"), error.to_string());
+    serde_json::from_slice(&output.stdout).map(Listing::Present).map_err(|error| {
+        let (object, detail) = (format!("inet {table}"), error.to_string());
         KernelError::Malformed { operation: OPERATION, object, detail }
-    })?;
-    Ok(ObservedMarks::Present { rules: parse_rules(&json) })
+    })
 }
 
 /// Replaces lvsmesh's nftables table with the rules for `marks`.

@@ -8,6 +8,7 @@
 mod addresses;
 mod arp_ndp_sockets;
 mod config;
+mod conntrack;
 mod egress_filter;
 mod events;
 mod golden;

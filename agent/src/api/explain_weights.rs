@@ -224,6 +224,7 @@ fn build_response(
             })
             .collect(),
         unread: unread.collect(),
+        source_nat: definition.is_some_and(|it| it.source_nat),
         ..Default::default()
     }
 }

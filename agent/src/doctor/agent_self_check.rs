@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{read, routes, state_consistency};
+use super::{firewall, read, routes, state_consistency};
 use crate::config::Config;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::FailureImpact;
@@ -63,9 +63,10 @@ impl Doctor {
         let filter_fault =
             lease_status.gate_faults.iter().find(|it| matches!(it, FilterFault::Failed(_)));
         machine.process.ungated = filter_fault.map(ToString::to_string);
-        let (clocks, diverged) = tokio::join!(
+        let (clocks, diverged, firewall_findings) = tokio::join!(
             self.clock_offsets(&state),
-            state_consistency::compare_with_voters(&self.fleet)
+            state_consistency::compare_with_voters(&self.fleet),
+            firewall::firewall_findings(state.document(), &purpose)
         );
         machine.clocks = clocks;
         let report = self.report.borrow().clone();
@@ -128,6 +129,7 @@ impl Doctor {
         findings.extend(self.redundancy_findings(&state).await);
         findings.extend(member.map(missing_address_findings).unwrap_or_default());
         findings.extend(diverged);
+        findings.extend(firewall_findings);
         doctor::sort(&mut findings);
         findings
     }

@@ -174,6 +174,9 @@ struct Record {
     routes: BTreeSet<Route>,
     #[serde(default)]
     marks: bool,
+    /// Written only if set, because earlier releases reject unknown fields.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    conntrack: bool,
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -316,6 +319,7 @@ impl From<&Owned> for Record {
                 .map(|&forwarding::Route { table, gateway }| Route { table, gateway })
                 .collect(),
             marks: owned.marks,
+            conntrack: owned.conntrack,
         }
     }
 }
@@ -346,6 +350,7 @@ impl From<Record> for Owned {
                 .collect(),
             daemons: record.daemons.into_iter().map(SyncDaemon::from).collect(),
             marks: record.marks,
+            conntrack: record.conntrack,
             paths: forwarding::OwnedPaths {
                 tunnels: record.tunnels,
                 ports: record
@@ -473,6 +478,7 @@ mod tests {
                 ttl: 1,
             }]),
             marks: true,
+            conntrack: true,
             paths: forwarding::OwnedPaths {
                 tunnels: BTreeSet::from(["lvs-ipip".to_owned()]),
                 ports: BTreeSet::from([forwarding::GuePort { ipv6: true, port: 6080 }]),

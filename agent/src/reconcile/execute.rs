@@ -1,6 +1,7 @@
 //! Executes a plan's operations in batches. Operations within a batch are independent.
 
 use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::plan::internal::ConntrackAction;
 use lvsmesh_core::plan::{
     Action, Failed, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction, batches,
 };
@@ -153,6 +154,8 @@ fn action_label(action: &Action) -> &'static str {
         },
         Action::Marks(MarksAction::Set(_)) => "set_marks",
         Action::Marks(MarksAction::Clear) => "clear_marks",
+        Action::Conntrack(ConntrackAction::Set(_)) => "set_conntrack_rules",
+        Action::Conntrack(ConntrackAction::Clear) => "clear_conntrack_rules",
     }
 }
 

@@ -477,6 +477,7 @@ impl<K: Kernel> RoundRunner<K> {
             .filter(|key| plan.table.contains_key(key))
             .filter(is_empty)
             .copied()
+            .chain(plan.director.conntrack.broken_services(&observed.conntrack))
             .collect();
         report.vips_attached = attached_vips(&observed, &plan.vips);
         report.update_foreign_and_hashed(

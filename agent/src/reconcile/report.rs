@@ -47,7 +47,7 @@ pub struct NodeReport {
     pub unclaimable: BTreeMap<String, String>,
     /// VIP groups for which the kernel rejects some but not all addresses, each with the reason.
     pub incomplete: BTreeMap<String, String>,
-    /// Services that the kernel rejects, or for which it rejects every real server.
+    /// Services that the kernel rejects, or for which it rejects every real server or the source NAT rules.
     pub refused: BTreeSet<ServiceKey>,
     /// IPVS services that lvsmesh does not own.
     pub foreign: Vec<ServiceKey>,

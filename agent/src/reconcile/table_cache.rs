@@ -73,10 +73,10 @@ impl TableCache {
 
     /// Caches an observation. Its table is `None` if the table is unknown or the kernel has none.
     pub(super) fn store(&mut self, observed: Observed) {
-        let Observed { table, addresses, sysctls, globals, paths, marks } = observed;
+        let Observed { table, addresses, sysctls, globals, paths, marks, conntrack } = observed;
         self.table = table;
         self.non_table_state =
-            Some(Observed { table: None, addresses, sysctls, globals, paths, marks });
+            Some(Observed { table: None, addresses, sysctls, globals, paths, marks, conntrack });
     }
 
     /// Reads the kernel state. The cached table moves into the result until the caller returns it with [`Self::store`],

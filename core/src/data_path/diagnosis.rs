@@ -216,6 +216,14 @@ fn diagnose_no_reply(listener: &Listener, server: &Server, evidence: Evidence) -
         Forwarding::Nat if evidence.direct == Some(Reply::Timeout) => {
             (Hop::RealServer, "is down, or its firewall drops the packets".to_owned(), format!("`{}`", iptables_accept_command(host)))
         }
+        Forwarding::Nat if listener.service.source_nat => {
+            return Diagnosis::new(
+                Hop::Reply,
+                format!("replies from {host} do not pass the director: its firewall drops them, or its source NAT \
+                         rules are missing"),
+                "on the director, see `lvsctl doctor` and `nft list ruleset`",
+            );
+        }
         Forwarding::Nat if matches!(reply, Some(Reply::Untranslated | Reply::Accepted)) => (
             Hop::Reply,
             "replies past the director: the clients are in its subnet, or its gateway is wrong".to_owned(),

@@ -104,6 +104,8 @@ checks! {
     Bgp "bgp",
     /// A tracked item fails.
     Tracking "tracking",
+    /// A director's firewall drops packets of connections that it has accepted.
+    Firewall "firewall",
 }
 
 /// One problem that the doctor found.

@@ -601,6 +601,7 @@ fn service(vips: usize, pools: usize) -> impl Strategy<Value = (usize, usize, Se
                 passive_check: true,
                 forwarding: Forwarding::Dr,
                 gateway: None,
+                source_nat: false,
                 persistence: Persistence {
                     engine: persistence.engine.filter(|_| may_be_udp),
                     ..persistence

@@ -74,7 +74,11 @@ pub fn newest_unsupported_key(document: &Document, level: u32) -> Option<Need> {
 
 fn collect_fleet_key_levels(fleet: &Fleet, needs: &mut Needs) {
     let Fleet { name: _, no_quorum: _, failback: _, ipvs, notifications, publish } = fleet;
-    for (index, name) in ipvs.sysctls.values.keys().enumerate() {
+    let Ipvs { timeouts: _, sync: _, sysctls, connections: _, notrack } = ipvs;
+    if *notrack {
+        needs.add(6, "fleet.ipvs.notrack", true);
+    }
+    for (index, name) in sysctls.values.keys().enumerate() {
         if is_newer_sysctl(name) {
             needs.add(6, format!("fleet.ipvs.sysctls.values[{index}]"), name);
         }
@@ -115,7 +119,6 @@ fn collect_fleet_key_levels(fleet: &Fleet, needs: &mut Needs) {
 as_old_as_its_parent! {
     NoQuorum => NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback | NoQuorum::Auto,
     Failback => Failback::Never | Failback::Delayed(_) | Failback::Immediate,
-    Ipvs => Ipvs { timeouts: _, sync: _, sysctls: _, connections: _ },
     Timeouts => Timeouts { tcp: _, tcp_fin: _, udp: _ },
     Sync => Sync { interface: _, id: _, group: _, port: _, ttl: _, maxlen: _ },
     Sysctls => Sysctls { profile: _, values: _ },

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::grammar::limits::PORT;
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, integer,
+    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, boolean, integer,
     is_multiple_of, out_of_range_message, spelling_hint, string, validate_interface_name,
     write_list, write_object,
 };
@@ -22,6 +22,8 @@ pub(crate) const IPVS: Object = Object { name: "Ipvs", planned: &[], keys: &[
     Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys"),
     Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`"),
     Key::new("connections", Kind::Word(&CONNECTIONS), "Whether established connections survive a failover").default("`drop`"),
+    Key::new("notrack", Kind::Boolean, "Lets FINs and resets pass a director's firewall that drops invalid packets, \
+        as ufw and firewalld do. Implied by `source_nat`").default("`false`"),
 ] };
 
 settings! {
@@ -92,6 +94,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
         sync: map.optional("sync", read_sync),
         sysctls: map.optional("sysctls", read_sysctls).unwrap_or_default(),
         connections: map.optional_keyword("connections", &CONNECTIONS).unwrap_or_default(),
+        notrack: map.optional("notrack", boolean).unwrap_or_default(),
     }
 }
 
@@ -147,7 +150,7 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
 }
 
 pub(super) fn write(ipvs: &Ipvs) -> Value {
-    let Ipvs { timeouts, sync: sync_daemon, sysctls: set, connections } = ipvs;
+    let Ipvs { timeouts, sync: sync_daemon, sysctls: set, connections, notrack } = ipvs;
     write_object(
         &IPVS,
         [
@@ -155,6 +158,7 @@ pub(super) fn write(ipvs: &Ipvs) -> Value {
             sync_daemon.as_ref().map(write_sync),
             (*set != Sysctls::default()).then(|| write_sysctls(set)),
             Some(connections.name().into()),
+            notrack.then_some(Value::Bool(true)),
         ],
     )
 }
@@ -260,4 +264,5 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
         difference.compare_field(&format!("ipvs.sysctls.{name}"), value(old), value(new));
     }
     difference.compare_field("ipvs.connections", old.connections.name(), new.connections.name());
+    difference.compare_field("ipvs.notrack", old.notrack, new.notrack);
 }

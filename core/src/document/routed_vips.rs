@@ -119,13 +119,24 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         let nat_server_paths = static_real_servers(&pools, service)
             .filter(|(_, it)| it.forwarding == Some(Forwarding::Nat))
             .map(|(object_path, _)| object_path);
+        let reason = if service.source_nat {
+            "a connection would break when the router sends it to another director"
+        } else {
+            "replies would not return through the director that translated the request"
+        };
         for object_path in (service.forwarding == Forwarding::Nat)
             .then(|| path.clone())
             .into_iter()
             .chain(nat_server_paths)
         {
             findings
-                .add(format!("{object_path}.forwarding"), format!("`nat` cannot be used with the routed VIP group `{}`: replies would not return through the director that translated the request", service.vip))
+                .add(
+                    format!("{object_path}.forwarding"),
+                    format!(
+                        "`nat` cannot be used with the routed VIP group `{}`: {reason}",
+                        service.vip
+                    ),
+                )
                 .hint("use `dr` or `tunnel`");
         }
         if service.scheduler != Scheduler::Mh && ipvs.sync.is_none() && !service.one_packet {

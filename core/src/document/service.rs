@@ -4,6 +4,7 @@ mod addresses;
 pub(super) mod listen;
 pub(super) mod loopback;
 pub(super) mod persistence;
+mod source_nat;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +49,8 @@ settings! {
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`");
     Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through")
         => gateway;
+    Key::new("source_nat", Kind::Boolean, "With `nat`: real servers see the director's address instead of the \
+        client's, and need no route through it").default("`false`") => source_nat.since(6);
     Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE),
         "How long a client stays on its real server, in whole seconds").default("`0s`");
     Key::new("persistence_netmask", Kind::Text("IPv4 netmask"),
@@ -168,6 +171,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         persistence::validate(&path, service, findings);
         validate_references(&path, service, document, &pools, findings);
         validate_gateway(&path, service, document, findings);
+        source_nat::validate(&path, service, document, findings);
         claims.add(index, document, findings);
     }
 }
@@ -441,7 +445,7 @@ pub(super) fn diff(old: &Service, new: &Service, difference: &mut Difference) {
         forwarding::describe(old.forwarding),
         forwarding::describe(new.forwarding),
     );
-    SETTINGS.diff_keys("", "gateway", (old, new), difference);
+    SETTINGS.diff_keys("", "gateway source_nat", (old, new), difference);
     persistence::diff(&old.persistence, &new.persistence, difference);
     SETTINGS.diff_keys("", "pool probe passive_check", (old, new), difference);
 }

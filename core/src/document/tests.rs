@@ -53,6 +53,7 @@ mod pool;
 mod publishing;
 mod routed;
 mod sorry;
+mod source_nat;
 mod sources_and_labels;
 
 /// Returns the smallest document that has a service.

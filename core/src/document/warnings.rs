@@ -2,14 +2,15 @@
 
 use super::service::loopback;
 use crate::model::{
-    Attach, Connections, Discovery, Document, Failback, NoQuorum, Pool, PoolSource, Registry,
-    Scheduler, Service, text,
+    Attach, Connections, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource,
+    Registry, Scheduler, Service, text,
 };
 
 /// Returns the document's warnings, one per line. Warnings do not make a document invalid.
 #[must_use]
 pub fn advice(document: &Document) -> Vec<String> {
     let mut lines = [no_quorum_warnings(document), connection_loss_warnings(document)].concat();
+    lines.extend(source_nat_warnings(document));
     lines.extend(failback_warning(document));
     lines.extend(addressless_group_warning(document));
     lines.extend(conflicting_preference_warning(document));
@@ -152,6 +153,31 @@ fn conflicting_preference_warning(document: &Document) -> Option<String> {
     ))
 }
 
+/// Warns about the cost of source NAT, and about its effect on services whose replies bypass the director.
+fn source_nat_warnings(document: &Document) -> Vec<String> {
+    let names = |predicate: fn(&Service) -> bool| -> Vec<&str> {
+        document.services.iter().filter(|it| predicate(it)).map(|it| it.name.as_str()).collect()
+    };
+    let translated = names(|it| it.source_nat);
+    if translated.is_empty() {
+        return vec![];
+    }
+    let mut lines = vec![format!(
+        "services[].source_nat: the real servers of {} do not see the clients' addresses, and open connections do \
+         not survive a failover",
+        summarize_names(&translated)
+    )];
+    let one_way = names(|it| it.forwarding != Forwarding::Nat && !it.is_udp());
+    if !one_way.is_empty() {
+        lines.push(format!(
+            "services[].source_nat: directors now track all IPVS connections, so a firewall that accepts only \
+             `ct state new` blocks {}; it must accept `ct state untracked` too",
+            summarize_names(&one_way)
+        ));
+    }
+    lines
+}
+
 /// Warns if failback has no effect, or does not wait for connection sync.
 fn failback_warning(document: &Document) -> Option<String> {
     let fleet = &document.fleet;
@@ -288,8 +314,9 @@ fn unreachable_quorum_warnings(document: &Document) -> impl Iterator<Item = Stri
 fn connection_loss_warnings(document: &Document) -> Vec<String> {
     let ipvs = &document.fleet.ipvs;
     let services = document.services.iter().enumerate();
-    let services = services
-        .filter(|(_, service)| !service.one_packet && document.routed_group(service).is_none());
+    let services = services.filter(|(_, service)| {
+        !service.one_packet && !service.source_nat && document.routed_group(service).is_none()
+    });
     match (ipvs.connections, &ipvs.sync) {
         (_, Some(_)) if ipvs.sysctls.effective().get("sync_qlen_max") == Some(&0) => vec![
             "fleet.ipvs.sysctls.values: with `sync_qlen_max` 0 the kernel sends nothing, so `fleet.ipvs.sync` has no effect".to_owned(),

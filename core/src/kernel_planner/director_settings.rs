@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::connection_expiry::{EXPIRE_NODEST_CONN, expires_connections_by_default};
+use super::conntrack_rules::conntrack_rules;
 use super::ipvs_table::service_key;
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
@@ -170,6 +171,7 @@ fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSetti
         },
         sysctls: ipvs_sysctls.chain(arp_settings).collect(),
         marks: mark_rules(document),
+        conntrack: conntrack_rules(document),
         addresses,
         routed: BTreeMap::new(),
     }

@@ -302,10 +302,12 @@ fn node_incompatibility(
     let name = &node.name;
     if service.forwarding_to(real_server) == Forwarding::Nat
         && service.gateway.is_none()
+        && !service.source_nat
         && node.is_director()
     {
         return Some(format!(
-            "{name} is also a director, so its NAT replies would bypass the VIP holder: set `gateway` in service `{}`",
+            "{name} is also a director, so its NAT replies would bypass the VIP holder: set `gateway` or \
+             `source_nat` in service `{}`",
             service.name
         ));
     }

@@ -18,10 +18,10 @@ const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(1500);
 /// Maximum time for which an excluded director serves while it waits for a successor.
 const MAX_TAKEOVER_WAIT: Duration = Duration::from_secs(10);
 
-const ALL_PORTS: PortRange = PortRange { first: 1, last: u16::MAX };
-const FTP_PORT: u16 = 21;
+pub(super) const ALL_PORTS: PortRange = PortRange { first: 1, last: u16::MAX };
+pub(super) const FTP_PORT: u16 = 21;
 /// The ports that IPVS also forwards for a TCP service on [`FTP_PORT`] (`ip_vs_service_find`).
-const FTP_DATA_PORTS: [PortRange; 2] =
+pub(super) const FTP_DATA_PORTS: [PortRange; 2] =
     [PortRange { first: 20, last: 20 }, PortRange { first: 1024, last: u16::MAX }];
 
 /// The VIPs to which packets from other machines are dropped, each with the ports that stay open. Port ranges neither

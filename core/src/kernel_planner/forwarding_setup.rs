@@ -5,6 +5,7 @@
 //! | `dr` | VIP on `lo`, and for IPv4 the ARP sysctls | nothing |
 //! | `tunnel` | as for `dr`, plus a tunnel device (and a UDP port for GUE) | nothing |
 //! | `nat` | with `gateway`: policy rules for replies via the inside VIP; IPv6 redirects ignored | IP forwarding on, IPv4 redirects off |
+//! | `nat` with `source_nat` | nothing | as for `nat`, plus `conntrack` and the rules of `conntrack_rules.rs` |
 //!
 //! The director must not send redirects. If a client is on the real servers' network, the reply leaves by the interface
 //! it arrived on, and a redirect would make the real server send later replies directly to the client, without NAT. The
@@ -20,8 +21,10 @@
 //! - `nat` with `gateway`: the holder delivers its share locally after NAT, and IPVS translates the outgoing replies.
 //!   The inside VIP is then local, so no return route is set up. A standby replies via the inside VIP like any other
 //!   real server.
-//! - `nat` without `gateway`: replies must go to the holder while the machine is a standby, and to the clients while it
-//!   is the holder. Static routes cannot do both, so the real server gets no traffic and the status gives the reason.
+//! - `nat` with `source_nat`: the holder delivers its share locally, with the client's address. A standby replies to
+//!   the holder's own address.
+//! - `nat` with neither: replies must go to the holder while the machine is a standby, and to the clients while it is
+//!   the holder. Static routes cannot do both, so the real server gets no traffic and the status gives the reason.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,6 +35,7 @@ use crate::model::{
     RealServer, Service, TunnelChecksum, Vip,
 };
 use crate::plan::forwarding::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
+use crate::plan::internal::CONNTRACK_SYSCTL;
 use crate::plan::{RealServerConfig, Sysctl, Want};
 use crate::state::State;
 
@@ -178,6 +182,9 @@ pub(super) fn nat_sysctls(
             continue;
         }
         let mut require = |name: String, value| sysctls.insert(Sysctl(name), Want::Exactly(value));
+        if service.source_nat {
+            require(CONNTRACK_SYSCTL.into(), 1);
+        }
         if service.served(vip).any(|address| address.is_ipv4()) {
             require("net/ipv4/ip_forward".into(), 1);
             require("net/ipv4/conf/all/send_redirects".into(), 0);

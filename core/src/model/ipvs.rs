@@ -14,6 +14,8 @@ pub struct Ipvs {
     pub sysctls: Sysctls,
     /// Whether open connections survive a failover.
     pub connections: Connections,
+    /// Whether packets to the services' addresses that connection tracking considers invalid count as untracked.
+    pub notrack: bool,
 }
 
 /// Idle connection timeouts in whole seconds, 1 s to 31 days. `None` keeps the kernel's value (900, 120 and 300 s).

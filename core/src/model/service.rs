@@ -28,6 +28,9 @@ pub struct Service {
     /// moves with the other groups, so replies always pass through the holder. If `None`, the real servers' own routes
     /// must lead to the holder.
     pub gateway: Option<String>,
+    /// For [`Forwarding::Nat`]: whether the director replaces the client's address with its own, so that replies reach
+    /// it without a return route.
+    pub source_nat: bool,
     pub persistence: Persistence,
     /// Name of the pool.
     pub pool: String,
@@ -63,6 +66,7 @@ impl Service {
             passive_check: true,
             forwarding: Forwarding::default(),
             gateway: None,
+            source_nat: false,
             persistence: Persistence::default(),
             pool: pool.to_owned(),
         }

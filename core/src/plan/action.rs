@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::addresses_and_sysctls::Sysctl;
+use super::conntrack::ConntrackAction;
 use super::firewall_marks::{Marks, TABLE};
 use super::forwarding::{GuePort, Route, Rule, Tunnel};
 use super::ipvs_settings::{SyncDaemon, SyncRole, Timeout};
@@ -27,6 +28,8 @@ pub enum Action {
     /// Changes tunnel endpoints or NAT return routes.
     Path(PathAction),
     Marks(MarksAction),
+    /// Changes the nftables rules for `notrack` and source NAT.
+    Conntrack(ConntrackAction),
 }
 
 /// A change to the IPVS table.
@@ -119,7 +122,11 @@ impl Action {
     pub const fn service(&self) -> Option<&ServiceKey> {
         match self {
             Self::Table(action) => Some(action.service()),
-            Self::Globals(_) | Self::Host(_) | Self::Path(_) | Self::Marks(_) => None,
+            Self::Globals(_)
+            | Self::Host(_)
+            | Self::Path(_)
+            | Self::Marks(_)
+            | Self::Conntrack(_) => None,
         }
     }
 
@@ -140,7 +147,8 @@ impl Action {
             | Self::Globals(GlobalsAction::SetTimeout { .. })
             | Self::Host(HostAction::SetSysctl { .. })
             | Self::Path(PathAction::RaiseTunnel(_))
-            | Self::Marks(MarksAction::Set(_)) => "set",
+            | Self::Marks(MarksAction::Set(_))
+            | Self::Conntrack(ConntrackAction::Set(_)) => "set",
             Self::Table(TableAction::RemoveService(_) | TableAction::RemoveDestination(..))
             | Self::Globals(GlobalsAction::StopDaemon(_))
             | Self::Host(HostAction::RemoveAddress { .. })
@@ -150,7 +158,8 @@ impl Action {
                 | PathAction::RemoveRule(_)
                 | PathAction::RemoveRoute(_),
             )
-            | Self::Marks(MarksAction::Clear) => "remove",
+            | Self::Marks(MarksAction::Clear)
+            | Self::Conntrack(ConntrackAction::Clear) => "remove",
         }
     }
 
@@ -211,6 +220,12 @@ impl From<MarksAction> for Action {
     }
 }
 
+impl From<ConntrackAction> for Action {
+    fn from(action: ConntrackAction) -> Self {
+        Self::Conntrack(action)
+    }
+}
+
 impl std::fmt::Display for Action {
     /// Formats the action for a log or preview: `add real server 192.0.2.3:80 to tcp 192.0.2.1:80 (weight 3, route)`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -220,6 +235,7 @@ impl std::fmt::Display for Action {
             Self::Host(action) => action.fmt(f),
             Self::Path(action) => action.fmt(f),
             Self::Marks(action) => action.fmt(f),
+            Self::Conntrack(action) => action.fmt(f),
         }
     }
 }

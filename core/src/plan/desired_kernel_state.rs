@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::addresses_and_sysctls::{Sysctl, Want};
+use super::conntrack::ConntrackRules;
 use super::firewall_marks::Marks;
 use super::forwarding::{GuePort, Paths, Route, Rule, Tunnel};
 use super::ipvs_settings::WantedGlobals;
@@ -48,6 +49,8 @@ pub struct DirectorSettings {
     /// [`addresses`](Self::addresses).
     pub sysctls: BTreeMap<Sysctl, Want>,
     pub marks: Marks,
+    /// The nftables rules for `notrack` and source NAT.
+    pub conntrack: ConntrackRules,
     /// VIPs in responder mode, for which the agent answers ARP instead of the kernel. They must be on `lo` on holders
     /// and standbys. The exception is a VIP that this node uses as its NAT gateway, which is included only while the
     /// node is the holder.

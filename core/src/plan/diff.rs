@@ -1,10 +1,12 @@
 //! Compares the observed kernel state with the desired state and lists the operations that reconcile them.
 
 pub(crate) mod addresses_and_sysctls;
+mod conntrack;
 pub(crate) mod firewall_marks;
 pub(crate) mod forwarding;
 pub(crate) mod ipvs_settings;
 pub(crate) mod ipvs_table;
+pub(crate) mod nft_table;
 pub(crate) mod operation_order;
 pub(crate) mod return_routes;
 #[cfg(test)]
@@ -14,6 +16,7 @@ pub(crate) mod tunnels;
 pub use addresses_and_sysctls::{address_fault, arp_fault, director_fault, real_server_fault};
 pub use operation_order::{Failed, Plan, batches, blocks};
 
+use super::conntrack::ConntrackRules;
 use super::desired_kernel_state::NodePlan;
 use super::firewall_marks::Marks;
 use super::forwarding::{OwnedPaths, Paths};
@@ -37,13 +40,15 @@ pub fn diff(observed: &Observed, plan: &NodePlan, owned: &Owned) -> Plan {
 pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned: &Owned) -> Plan {
     let source = format!("revision {}", plan.revision);
     let (table, services) = (observed.table.as_ref(), &owned.services);
-    operation_order::assemble(
+    let work = operation_order::assemble(
         ipvs_table::diff(extent, table, &plan.table, services, &source),
         addresses_and_sysctls::diff(observed, &plan.real_server, &plan.director, owned, &source),
         ipvs_settings::diff(observed.globals.as_ref(), &plan.director.globals, owned, &source),
         paths(observed, &plan.real_server.paths, &owned.paths, &source),
         firewall_marks::diff(&observed.marks, &plan.director.marks, owned.marks, &source),
-    )
+    );
+    let rules = &plan.director.conntrack;
+    conntrack::add_to_plan(work, &observed.conntrack, rules, owned.conntrack, &source)
 }
 
 /// Lists the operations that undo all of lvsmesh's changes on a node that leaves the fleet. Restores each sysctl unless
@@ -55,13 +60,15 @@ pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned:
 pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
     let source = "a removed node";
     let (table, services) = (observed.table.as_ref(), &owned.services);
-    operation_order::assemble(
+    let work = operation_order::assemble(
         ipvs_table::diff(&Extent::All, table, &Table::new(), services, source),
         addresses_and_sysctls::teardown(observed, owned, source),
         ipvs_settings::diff(observed.globals.as_ref(), &WantedGlobals::default(), owned, source),
         paths(observed, &Paths::default(), &owned.paths, source),
         firewall_marks::diff(&observed.marks, &Marks::new(), owned.marks, source),
-    )
+    );
+    let rules = ConntrackRules::default();
+    conntrack::add_to_plan(work, &observed.conntrack, &rules, owned.conntrack, source)
 }
 
 /// Lists the operations that create the desired tunnels and return routes and remove owned ones that are no longer

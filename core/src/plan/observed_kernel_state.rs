@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::addresses_and_sysctls::{Address, SettingChange, Sysctl};
+use super::conntrack::ObservedConntrack;
 use super::ipvs_settings::{Globals, SyncDaemon, Timeout};
 use super::ipvs_table::{ServiceKey, Table};
 use super::{firewall_marks, forwarding};
@@ -24,6 +25,8 @@ pub struct Observed {
     pub paths: forwarding::ObservedPaths,
     /// The nftables rules that set firewall marks.
     pub marks: firewall_marks::ObservedMarks,
+    /// The nftables rules for `notrack` and source NAT.
+    pub conntrack: ObservedConntrack,
 }
 
 /// The ownership record: the kernel objects that lvsmesh manages. Each is recorded on disk *before* it is created.
@@ -43,4 +46,6 @@ pub struct Owned {
     pub paths: forwarding::OwnedPaths,
     /// Whether lvsmesh owns the nftables table of firewall marks.
     pub marks: bool,
+    /// Whether lvsmesh owns the nftables table for `notrack` and source NAT.
+    pub conntrack: bool,
 }

@@ -16,6 +16,7 @@ pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> 
         verdict,
         reasons,
         routed,
+        source_nat,
     } = response;
     let mut text = format!("service {service}  {}  {scheduler}\n", listens.join(", "));
     let routes = routed
@@ -39,6 +40,9 @@ pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> 
             messages.join("; ")
         );
         text.extend(reasons.iter().flat_map(|it| &it.fix).map(|fix| format!("fix: {fix}\n")));
+    }
+    if *source_nat {
+        text += "source NAT: real servers see the holder's address, and a failover ends open connections\n";
     }
     for KernelWeight { director, reason, .. } in unread {
         text += &format!("cannot read the IPVS table of {director}: {reason}\n");

@@ -61,6 +61,7 @@ pub fn for_client(document: &Document, level: u32) -> Document {
         }
     }
     hide_ipv6_loopback_servers(&mut visible, level);
+    visible.fleet.ipvs.notrack &= level >= 6;
     hide_newer_settings(&SETTINGS, &mut visible.pools, level);
     hide_newer_settings(&service::SETTINGS, &mut visible.services, level);
     visible
@@ -107,6 +108,10 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
         restore_sources_and_labels(sent, current, &mut restored);
     }
     restore_ipv6_loopback_servers(sent, current, level, &mut restored);
+    if level < 6 && current.fleet.ipvs.notrack && !sent.fleet.ipvs.notrack {
+        sent.fleet.ipvs.notrack = true;
+        restored.push("fleet.ipvs.notrack".to_owned());
+    }
     restored.extend(restore_newer_settings(
         &SETTINGS,
         "pools",

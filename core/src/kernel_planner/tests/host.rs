@@ -110,6 +110,19 @@ fn nat_replies_are_routed_via_inside_vip() {
 }
 
 #[test]
+fn source_nat_needs_conntrack_on_directors_and_nothing_on_real_servers() {
+    let mut document = nat_document();
+    (document.services[0].gateway, document.services[0].source_nat) = (None, true);
+    let fleet = TestFleet::with_ready_nodes(document);
+    assert_eq!(fleet.table()[0], (100, vec![(3, 3), (102, 3)]), "the dual-role node serves too");
+    let standby = plan_node(&fleet.state, LVS_2, false);
+    let conntrack = standby.director.sysctls.get(&Sysctl("net/ipv4/vs/conntrack".into()));
+    assert_eq!(conntrack, Some(&Want::Exactly(1)));
+    assert_eq!(standby.director.conntrack.source_nat.len(), 1);
+    assert_eq!(standby.real_server, RealServerConfig::default());
+}
+
+#[test]
 fn dual_role_node_is_nat_real_server_only_when_service_has_gateway() {
     let fleet = TestFleet::with_ready_nodes(nat_document());
     assert_eq!(fleet.table()[0], (100, vec![(3, 3), (102, 3)]));

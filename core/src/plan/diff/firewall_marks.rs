@@ -1,62 +1,33 @@
 //! Diffs the nftables table of firewall mark rules.
 
-use crate::plan::action::{MarksAction, Op};
+use super::nft_table::{Found, NftTable, NftTableDiff};
+use crate::plan::action::{Action, MarksAction};
 use crate::plan::firewall_marks::{Marks, ObservedMarks, TABLE};
-
-/// Operations and ownership changes for the nftables table.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct MarksDiff {
-    /// The operation, if any, that replaces or deletes the nftables table.
-    pub ops: Vec<Op>,
-    /// Whether to record the table as owned before the operation.
-    pub record: bool,
-    /// Whether the table is owned after the operation.
-    pub settled: bool,
-    /// Desired changes that cannot be made, each with the reason.
-    pub withheld: Vec<String>,
-}
 
 /// Returns the operation, if any, that makes the nftables table match `desired`.
 #[must_use]
 #[doc(hidden)]
-pub fn diff(observed: &ObservedMarks, desired: &Marks, is_owned: bool, source: &str) -> MarksDiff {
-    let unchanged = MarksDiff { record: is_owned, settled: is_owned, ..MarksDiff::default() };
-    let replace_table = |reason: String| MarksDiff {
-        ops: vec![Op { action: MarksAction::Set(desired.clone()).into(), reason }],
-        record: true,
-        settled: true,
-        withheld: vec![],
+pub fn diff(
+    observed: &ObservedMarks,
+    desired: &Marks,
+    is_owned: bool,
+    source: &str,
+) -> NftTableDiff {
+    let found = match observed {
+        ObservedMarks::Unasked => Found::Unasked,
+        ObservedMarks::Unable(cause) => Found::Unable(cause),
+        ObservedMarks::Absent => Found::Absent,
+        ObservedMarks::Present { rules } => {
+            Found::Present { matches: rules.as_ref() == Some(desired) }
+        }
     };
-    match observed {
-        ObservedMarks::Unasked => unchanged,
-        ObservedMarks::Unable(_) if desired.is_empty() => unchanged,
-        ObservedMarks::Unable(cause) => {
-            MarksDiff { withheld: vec![format!("packets are not marked: {cause}")], ..unchanged }
-        }
-        ObservedMarks::Absent if desired.is_empty() => MarksDiff::default(),
-        ObservedMarks::Absent => replace_table(format!("missing, but required by {source}")),
-        ObservedMarks::Present { .. } if desired.is_empty() => {
-            if !is_owned {
-                return unchanged;
-            }
-            let reason = format!("created by lvsmesh, and no service of {source} needs it");
-            let ops = vec![Op { action: MarksAction::Clear.into(), reason }];
-            MarksDiff { ops, record: true, ..MarksDiff::default() }
-        }
-        ObservedMarks::Present { rules } if rules.as_ref() == Some(desired) => {
-            MarksDiff { record: true, settled: true, ..MarksDiff::default() }
-        }
-        ObservedMarks::Present { .. } if is_owned => {
-            replace_table(format!("its rules differ from those of {source}"))
-        }
-        ObservedMarks::Present { .. } => MarksDiff {
-            withheld: vec![format!(
-                "packets are not marked: the nftables table inet {TABLE} exists but was not created by lvsmesh (if it is unused: `nft delete table inet {TABLE}`)"
-            )],
-            ..unchanged
-        },
-    }
+    let table = NftTable {
+        name: TABLE,
+        consequence: "packets are not marked",
+        set: (!desired.is_empty()).then_some(|| Action::from(MarksAction::Set(desired.clone()))),
+        clear: MarksAction::Clear.into(),
+    };
+    table.diff(found, is_owned, source)
 }
 
 #[cfg(test)]
@@ -66,7 +37,6 @@ pub(super) mod tests {
 
     use super::*;
     use crate::model::{PortRange, Protocol};
-    use crate::plan::action::Action;
     use crate::plan::firewall_marks::MarkRule;
 
     pub(in crate::plan) fn arb_marks() -> impl Strategy<Value = Marks> {
@@ -90,7 +60,7 @@ pub(super) mod tests {
         }
     }
 
-    fn actions(diff: &MarksDiff) -> Vec<&Action> {
+    fn actions(diff: &NftTableDiff) -> Vec<&Action> {
         diff.ops.iter().map(|op| &op.action).collect()
     }
 
@@ -132,7 +102,7 @@ pub(super) mod tests {
             assert!(result.withheld[0].contains("nft delete table inet lvsmesh"), "{result:?}");
             let unneeded =
                 diff(&ObservedMarks::Present { rules }, &Marks::new(), false, "revision 3");
-            assert_eq!(unneeded, MarksDiff::default());
+            assert_eq!(unneeded, NftTableDiff::default());
         }
     }
 
@@ -141,7 +111,7 @@ pub(super) mod tests {
         let unable = ObservedMarks::Unable("there is no nft".into());
         let result = diff(&unable, &[mark_rule(7)].into(), false, "revision 3");
         assert_eq!(result.withheld, ["packets are not marked: there is no nft"]);
-        assert_eq!(diff(&unable, &Marks::new(), false, "revision 3"), MarksDiff::default());
+        assert_eq!(diff(&unable, &Marks::new(), false, "revision 3"), NftTableDiff::default());
         // The ownership record is kept until the table can be observed.
         assert!(diff(&unable, &Marks::new(), true, "revision 3").settled);
         assert!(diff(&ObservedMarks::Unasked, &Marks::new(), true, "revision 3").record);

@@ -11,16 +11,20 @@
 //!    table, because the kernel refuses to start a daemon while a service has real servers of another address family.
 //! 4. Add addresses, then remove addresses.
 //! 5. Remove return routes and tunnel endpoints, and restore sysctls that no VIP needs any more.
+//!
+//! The rules for `notrack` and source NAT are written before step 1, and deleted after step 5.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::addresses_and_sysctls::HostDiff;
-use super::firewall_marks::MarksDiff;
+use super::conntrack::needs_rules;
 use super::forwarding::PathDiff;
 use super::ipvs_settings::GlobalsDiff;
 use super::ipvs_table::TableDiff;
+use super::nft_table::NftTableDiff;
 use crate::plan::action::{Action, GlobalsAction, HostAction, Op, PathAction, TableAction};
 use crate::plan::addresses_and_sysctls::{LOOPBACK, is_arp_sysctl};
+use crate::plan::conntrack::ConntrackAction;
 use crate::plan::ipvs_table::{Destination, ServiceKey};
 use crate::plan::observed_kernel_state::Owned;
 
@@ -50,7 +54,7 @@ pub fn assemble(
     host: HostDiff,
     globals: GlobalsDiff,
     paths: PathDiff,
-    marks: MarksDiff,
+    marks: NftTableDiff,
 ) -> Plan {
     let stages = [
         host.raises,
@@ -78,6 +82,7 @@ pub fn assemble(
             daemons: globals.record_daemons,
             paths: paths.record,
             marks: marks.record,
+            conntrack: false,
         },
         settled: Owned {
             services: table.settled,
@@ -87,6 +92,7 @@ pub fn assemble(
             daemons: globals.settled_daemons,
             paths: paths.settled,
             marks: marks.settled,
+            conntrack: false,
         },
         withheld: [host.withheld, globals.withheld, paths.withheld, marks.withheld].concat(),
         foreign: table.foreign,
@@ -111,6 +117,7 @@ enum Stage {
     ServiceUpdates,
     DestinationAdditions,
     Marks,
+    Conntrack,
     DestinationDrainsAndRemovals,
     ServiceRemovals,
     AddAddresses,
@@ -155,6 +162,7 @@ const fn execution_stage(action: &Action) -> Stage {
             PathAction::AddRoute(_) => Stage::RouteAdditions,
         },
         Action::Marks(_) => Stage::Marks,
+        Action::Conntrack(_) => Stage::Conntrack,
     }
 }
 
@@ -257,7 +265,8 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
             }
             _ => false,
         },
-        Action::Marks(_) => false,
+        Action::Conntrack(ConntrackAction::Set(rules)) => needs_rules(next, rules),
+        Action::Marks(_) | Action::Conntrack(ConntrackAction::Clear) => false,
     }
 }
 
@@ -281,7 +290,8 @@ const fn service_of_destination_action(action: &Action) -> Option<&ServiceKey> {
         | Action::Globals(_)
         | Action::Host(_)
         | Action::Path(_)
-        | Action::Marks(_) => None,
+        | Action::Marks(_)
+        | Action::Conntrack(_) => None,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests the invariants of a diff on random kernel states and on common operational cases.
 
+mod conntrack;
 mod host;
 mod paths;
 mod preview;
@@ -13,6 +14,7 @@ use proptest::prelude::*;
 
 use super::firewall_marks::tests as marks_of;
 use crate::model::Protocol;
+use crate::plan::internal::{ConntrackAction, ConntrackRules, ObservedConntrack};
 use crate::plan::ipvs_settings::WantedGlobals;
 use crate::plan::*;
 
@@ -27,6 +29,15 @@ pub(super) fn apply_action(kernel: &mut Observed, action: &Action) -> Result<(),
         Action::Globals(action) => apply_globals_action(kernel, action),
         Action::Host(action) => apply_host_action(kernel, action),
         Action::Path(action) => paths::apply_path_action(kernel, action),
+        Action::Conntrack(action) => {
+            kernel.conntrack = match action {
+                ConntrackAction::Set(rules) => {
+                    ObservedConntrack::Present { digest: Some(rules.digest()) }
+                }
+                ConntrackAction::Clear => ObservedConntrack::Absent,
+            };
+            Ok(())
+        }
         Action::Marks(MarksAction::Set(rules)) => {
             kernel.marks = firewall_marks::ObservedMarks::Present { rules: Some(rules.clone()) };
             Ok(())
@@ -290,6 +301,7 @@ fn arb_director_settings() -> impl Strategy<Value = DirectorSettings> {
             globals: WantedGlobals { timeouts, daemon, both_roles: false },
             sysctls: sloppy.into_iter().chain(arp_settings).collect(),
             marks,
+            conntrack: ConntrackRules::default(),
             addresses,
             routed: Default::default(),
         }
@@ -379,6 +391,7 @@ fn is_recorded(action: &Action, record: &Owned) -> bool {
         },
         Action::Path(action) => paths::is_recorded(action, &record.paths),
         Action::Marks(_) => record.marks,
+        Action::Conntrack(_) => record.conntrack,
     }
 }
 

@@ -215,7 +215,7 @@ mod tests {
             Discovery: file dns http consul etcd kubernetes nacos push hold_back drain
             FileSource: path interval
             HttpSource: token_file verify ca_file cert_file key_file interval
-            Ipvs: timeouts sync sysctls connections
+            Ipvs: timeouts sync sysctls connections notrack
             IpvsTimeouts: tcp tcp_fin udp
             IpvsSync: interface id group port ttl maxlen
             IpvsSysctls: profile values
@@ -225,7 +225,7 @@ mod tests {
             Check: kind port only through by source fwmark interval timeout retries delay_before_retry rise host verify method http2 headers status command dynamic file name record helo service
             Routed: directors unserved warm_up
             Document: fleet vips pools services
-            Service: name vip addresses port protocol fwmark ports scheduler flags one_packet forwarding tunnel gateway persistence persistence_netmask persistence_prefix persistence_engine pool probe passive_check
+            Service: name vip addresses port protocol fwmark ports scheduler flags one_packet forwarding tunnel gateway source_nat persistence persistence_netmask persistence_prefix persistence_engine pool probe passive_check
         ";
         let parent_keys = [
             ("Auth", "auth"),

@@ -66,6 +66,7 @@ fn ipvs_value(wire: &v1::Ipvs) -> Value {
             "connections",
             enum_keyword(wire.connections, "CONNECTIONS_", v1::Connections::as_str_name),
         ),
+        ("notrack", wire.notrack.then_some(Value::Bool(true))),
     ])
 }
 
@@ -97,7 +98,7 @@ impl From<&Fleet> for v1::Fleet {
 
 impl From<&Ipvs> for v1::Ipvs {
     fn from(ipvs: &Ipvs) -> Self {
-        let Ipvs { timeouts, sync: daemon, sysctls, connections } = ipvs;
+        let Ipvs { timeouts, sync: daemon, sysctls, connections, notrack } = ipvs;
         let duration = |duration: Option<Duration>| duration.map_or(0, to_millis);
         let sync = |sync: &Sync| v1::IpvsSync {
             interface: sync.interface.clone(),
@@ -130,6 +131,7 @@ impl From<&Ipvs> for v1::Ipvs {
                 values: sysctls.values.iter().map(value).collect(),
             }),
             connections: connections.into(),
+            notrack: *notrack,
         }
     }
 }

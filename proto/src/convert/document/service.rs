@@ -35,6 +35,7 @@ pub(super) fn to_value(wire: &v1::Service) -> Value {
         ("forwarding", enum_keyword(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
         ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel_value)),
         ("gateway", string_if_non_empty(&wire.gateway)),
+        ("source_nat", wire.source_nat.then_some(Value::Bool(true))),
         ("persistence", duration_if_non_zero(wire.persistence_ms)),
         ("persistence_netmask", string_if_non_empty(&wire.persistence_netmask)),
         ("persistence_prefix", number_if_non_zero(wire.persistence_prefix)),
@@ -81,6 +82,7 @@ impl From<&Service> for v1::Service {
             forwarding: forwarding::encode_forwarding_method(service.forwarding).into(),
             tunnel: forwarding::encode_tunnel(service.forwarding),
             gateway: service.gateway.clone().unwrap_or_default(),
+            source_nat: service.source_nat,
             persistence_ms: to_millis(persistence.timeout),
             persistence_netmask: if persistence.netmask == default.netmask {
                 String::new()

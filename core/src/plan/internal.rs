@@ -1,0 +1,6 @@
+//! Items that other lvsmesh crates need. They may change in any release.
+
+pub use super::conntrack::{
+    CONNTRACK_SYSCTL, CONNTRACK_TABLE, ConntrackAction, ConntrackRules, ObservedConntrack,
+    Selector, SourceNatRule,
+};

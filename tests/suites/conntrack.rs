@@ -1,0 +1,79 @@
+//! The nftables table for `notrack` and source NAT, on the fake kernel and on Linux.
+
+use std::net::IpAddr;
+use std::process::Command;
+
+use lvsmesh_core::model::{PortRange, Protocol};
+use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::plan::internal::{
+    ConntrackAction, ConntrackRules, ObservedConntrack, Selector, SourceNatRule,
+};
+use lvsmesh_kernel::fake::FakeKernel;
+use lvsmesh_kernel::{Kernel, Linux, Scope};
+
+use crate::{namespace, perform_all};
+
+fn rules_of_every_kind() -> ConntrackRules {
+    let ports = [PortRange { first: 80, last: 80 }, PortRange { first: 1024, last: 65535 }];
+    let mut rules = ConntrackRules::default();
+    for text in ["192.0.2.1", "192.0.2.2", "2001:db8::1"] {
+        let address: IpAddr = text.parse().unwrap();
+        let service = ServiceKey::Mark { ipv6: address.is_ipv6(), mark: 7 };
+        let by_port = Protocol::ALL.map(|protocol| Selector::Ports(protocol, ports.into()));
+        for selector in by_port.into_iter().chain([Selector::Mark(u32::MAX)]) {
+            rules.source_nat.insert(SourceNatRule { address, selector, service });
+        }
+        rules.notrack.insert(address);
+    }
+    rules
+}
+
+async fn observe<K: Kernel>(kernel: &mut K) -> ObservedConntrack {
+    kernel.observe(&Scope { conntrack: true, ..Scope::default() }).await.unwrap().conntrack
+}
+
+async fn assert_table_is_replaced_and_deleted<K: Kernel>(mut kernel: K) {
+    assert_eq!(observe(&mut kernel).await, ObservedConntrack::Absent);
+    let all = rules_of_every_kind();
+    let only_notrack = ConntrackRules { notrack: all.notrack.clone(), ..ConntrackRules::default() };
+    for (rules, other) in [(&all, &only_notrack), (&only_notrack, &all)] {
+        perform_all(&mut kernel, [ConntrackAction::Set(rules.clone())]).await;
+        let observed = observe(&mut kernel).await;
+        assert!(rules.are_in_place(&observed) && !other.are_in_place(&observed), "{observed:?}");
+    }
+    perform_all(&mut kernel, [ConntrackAction::Clear]).await;
+    assert_eq!(observe(&mut kernel).await, ObservedConntrack::Absent);
+    assert!(kernel.perform(&ConntrackAction::Clear.into()).await.is_err());
+}
+
+#[tokio::test]
+async fn fake_table_is_replaced_and_deleted() {
+    assert_table_is_replaced_and_deleted(FakeKernel::new(&[])).await;
+}
+
+#[test]
+fn linux_table_is_replaced_and_deleted() {
+    namespace::run(|| async { assert_table_is_replaced_and_deleted(Linux::open().unwrap()).await });
+}
+
+#[test]
+fn linux_external_changes_are_detected_and_a_saved_ruleset_can_be_restored() {
+    namespace::run(|| async {
+        let (mut kernel, rules) = (Linux::open().unwrap(), rules_of_every_kind());
+        for (script, is_intact) in [
+            ("nft flush ruleset", false),
+            ("nft flush chain inet lvsmesh_conntrack prerouting", false),
+            ("nft flush chain inet lvsmesh_conntrack postrouting", false),
+            ("nft insert rule inet lvsmesh_conntrack postrouting accept", false),
+            ("nft 'chain inet lvsmesh_conntrack prerouting { policy drop; }'", false),
+            ("saved=$(nft list ruleset); nft flush ruleset; echo \"$saved\" | nft -f -", true),
+        ] {
+            perform_all(&mut kernel, [ConntrackAction::Set(rules.clone())]).await;
+            assert!(
+                Command::new("sh").args(["-ec", script]).status().unwrap().success(),
+                "{script}"
+            );
+            assert_eq!(rules.are_in_place(&observe(&mut kernel).await), is_intact, "{script}");
+        }
+    });
+}
