@@ -1,5 +1,6 @@
 //! Exports a document as a keepalived configuration or as ipvsadm rules.
 
+mod firewall_notes;
 pub mod ipvsadm;
 pub mod keepalived;
 

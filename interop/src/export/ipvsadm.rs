@@ -10,6 +10,7 @@ use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
 
 use super::Exported;
+use super::firewall_notes::{notrack_note, source_nat_note};
 use crate::import::ipvs_table::to_list_response;
 use crate::ipvsadm::listing::{Saved, save};
 
@@ -36,6 +37,8 @@ pub fn export(document: &Document) -> Exported {
             service.name
         )
     }));
+    notes.extend(document.services.iter().filter(|it| it.source_nat).map(source_nat_note));
+    notes.extend(notrack_note(document));
     let Saved { text, unsaid, refused } = save(&to_list_response(&table(document)), false);
     notes.extend(unsaid);
     notes.extend(refused.iter().map(|reason| format!("`ipvsadm -R` would fail at {reason}")));

@@ -16,6 +16,7 @@ use lvsmesh_core::model::{
 use lvsmesh_core::kernel_planner::Interfaces;
 
 use super::Exported;
+use super::firewall_notes::{notrack_note, source_nat_note};
 use crate::agent_config::AgentFile;
 use writer::{Writer, format_seconds, quote_if_needed};
 
@@ -104,6 +105,9 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
                 }
             }
         }
+    }
+    if let Some(note) = notrack_note(document) {
+        out.add_note(note);
     }
     for vip in document.vips.iter().filter(|vip| vip.unnumbered) {
         out.add_note(format!("VIP group {}: keepalived needs an address on {}; add one, or list the VIPs in another vrrp_instance with `dev`", vip.name, vip.interface));
@@ -387,6 +391,9 @@ impl Writer {
         };
         if service.gateway.is_some() {
             self.add_note(format!("service {}: `gateway` is not exported; route the real servers' replies through the director yourself", service.name));
+        }
+        if service.source_nat {
+            self.add_note(source_nat_note(service));
         }
         // The name of the service in `notify.script` entries.
         let service_key = match (header.split(' ').collect::<Vec<_>>().as_slice(), protocol) {

@@ -1,5 +1,6 @@
 mod check_sources;
 mod floating_ip;
+mod full_nat;
 mod groups;
 mod local_sorry_server;
 mod mail;

@@ -58,7 +58,13 @@ fn service_template(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Se
             }
         }
     }
-    Service { scheduler, flags, forwarding, ..Service::new("", "", 0, "") }
+    Service {
+        scheduler,
+        flags,
+        forwarding,
+        source_nat: server.source_nat,
+        ..Service::new("", "", 0, "")
+    }
 }
 
 /// Returns the flag of `scheduler` that `name` refers to, either by its own name or as `flag-N`.
@@ -104,6 +110,13 @@ fn build_entry(
     {
         service.one_packet = false;
         outcomes.mark_changed(origin, "one-packet scheduling requires UDP: skipped");
+    }
+    if let Some(origin) = server.one_packet_statement_id.filter(|_| server.source_nat) {
+        service.one_packet = false;
+        outcomes.mark_unsupported(
+            origin,
+            "one-packet scheduling does not work with source NAT: skipped",
+        );
     }
     service.persistence = translate_persistence(server, port, outcomes);
     let real_servers: Vec<RealServer> = server

@@ -14,6 +14,9 @@ use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
+const FULL_NAT_NOTE: &str = "imported as `source_nat`: real servers see the holder's own address, and get no TOA or \
+                             UOA option with the client's; a failover ends open connections";
+
 /// A parsed `virtual_server`. A `usize` paired with a value is the ID of the statement that sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VirtualServerConfig {
@@ -25,6 +28,8 @@ pub(crate) struct VirtualServerConfig {
     pub protocol: Option<Protocol>,
     pub scheduler: Option<Scheduler>,
     pub forwarding: Option<(Forwarding, usize)>,
+    /// Whether the forwarding method is `FNAT`, the full NAT of keepalived's forks.
+    pub source_nat: bool,
     pub persistence_timeout: Option<Duration>,
     pub persistence_netmask: Option<(Netmask, usize)>,
     pub persistence_engine: Option<(String, usize)>,
@@ -68,6 +73,7 @@ pub(super) fn parse_virtual_server(
         protocol: None,
         scheduler: None,
         forwarding: None,
+        source_nat: false,
         persistence_timeout: None,
         persistence_netmask: None,
         persistence_engine: None,
@@ -130,7 +136,14 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
     match node.keyword() {
         "lb_algo" | "lvs_sched" => config.scheduler = parse_scheduler(node, outcomes),
         "lb_kind" | "lvs_method" => {
-            config.forwarding = parse_forwarding(node, outcomes).map(|method| (method, node.id));
+            config.source_nat = node.value(1) == Some("FNAT");
+            let method = if config.source_nat {
+                outcomes.mark_changed(node.id, FULL_NAT_NOTE);
+                Some(Forwarding::Nat)
+            } else {
+                parse_forwarding(node, outcomes)
+            };
+            config.forwarding = method.map(|method| (method, node.id));
         }
         "protocol" => {
             let protocol_name = node.value(1).unwrap_or_default().to_lowercase();

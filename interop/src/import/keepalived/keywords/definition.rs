@@ -106,6 +106,8 @@ pub(crate) enum Availability {
     Current,
     OlderVersionsOnly,
     NewerVersionsOnly,
+    /// Supported only by the forks for full NAT: Alibaba's LVS and DPVS.
+    ForksOnly,
 }
 
 /// The content of the block that follows a keyword.
@@ -158,6 +160,10 @@ impl Keyword {
 
     pub(super) const fn newer_versions_only(self) -> Self {
         Self { supported_versions: Availability::NewerVersionsOnly, ..self }
+    }
+
+    pub(super) const fn forks_only(self) -> Self {
+        Self { supported_versions: Availability::ForksOnly, ..self }
     }
 }
 

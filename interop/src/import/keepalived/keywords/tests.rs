@@ -15,6 +15,7 @@ fn render_reference_page() -> String {
                 Availability::Current => "",
                 Availability::OlderVersionsOnly => " (old)",
                 Availability::NewerVersionsOnly => " (newer)",
+                Availability::ForksOnly => " (fork)",
             };
             let note = keyword.note.replace('|', "\\|");
             page += &format!(
