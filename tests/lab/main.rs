@@ -6,6 +6,7 @@
 mod ipvs_checks;
 mod ipvs_combined;
 mod ipvs_connection_survival;
+mod ipvs_conntrack;
 mod ipvs_defaults;
 mod ipvs_degraded;
 mod ipvs_differential;
