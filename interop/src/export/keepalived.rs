@@ -284,7 +284,7 @@ impl Writer {
             if let Some(Auth::Pass(pass)) = &vrrp.auth {
                 out.write_block("authentication", |out| {
                     out.write_line("auth_type PASS");
-                    out.write_line(format_args!("auth_pass {}", quote_if_needed(pass)));
+                    out.write_literal("auth_pass", pass);
                 });
             }
             if let Some(source) = source {

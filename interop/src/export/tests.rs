@@ -291,7 +291,7 @@ fn sample_vip_group() -> Vip {
         version: lvsmesh_core::model::VrrpVersion::V2,
         advert_interval: std::time::Duration::from_secs(1),
         priority: 100,
-        auth: Some(lvsmesh_core::model::Auth::Pass("a \"b#".into())),
+        auth: Some(lvsmesh_core::model::Auth::Pass("a b#".into())),
         checksum: lvsmesh_core::model::Checksum::default(),
         coexist: lvsmesh_core::model::Coexist::default(),
         peers: Peers::Multicast,

@@ -114,7 +114,7 @@ impl Writer {
 
     fn write_http_check(&mut self, check: &Check, page: &HttpCheck, default_interval: Duration) {
         self.write_block("url", |out| {
-            out.write_line(format_args!("path {}", quote_if_needed(&page.path)));
+            out.write_literal("path", &page.path);
             let status: Vec<String> = page.status.iter().map(ToString::to_string).collect();
             out.write_line(format_args!("status_code {}", status.join(" ")));
             let header = check.host_header().and_then(|it| {

@@ -12,7 +12,8 @@ const APPENDED_NOTIFY_ARGS: [&str; 4] = ["INSTANCE", "{instance}", "{state}", "{
 
 const NOTIFY_STATES: [&str; 5] = ["master", "backup", "fault", "stop", "deleted"];
 
-/// Formats a command as a single quoted value, with its placeholders substituted.
+/// Formats a command as a single quoted value, with its placeholders substituted. keepalived resolves quotes and
+/// backslashes twice: in the line, and again when it splits the command into arguments.
 fn format_command(words: &[String], substitutions: &[(&str, &str)]) -> String {
     let word = |word: &String| {
         let word = substitutions
@@ -21,7 +22,7 @@ fn format_command(words: &[String], substitutions: &[(&str, &str)]) -> String {
         if quote_if_needed(&word) == word {
             word
         } else {
-            format!("'{}'", word.replace('\'', "'\"'\"'"))
+            format!("'{}'", word.replace('\\', r"\\").replace('\'', r"\'"))
         }
     };
     quote_if_needed(&words.iter().map(word).collect::<Vec<_>>().join(" "))
@@ -79,7 +80,7 @@ impl Writer {
             self.write_line("enable_script_security");
         }
         if let Some(fifo) = self.agent_file.notify.fifo.clone() {
-            self.write_line(format_args!("notify_fifo {}", quote_if_needed(&fifo)));
+            self.write_literal("notify_fifo", &fifo);
         }
     }
 
@@ -163,7 +164,7 @@ impl Writer {
             track.file.iter().map(|(name, it)| (name.clone(), it.path.clone().unwrap_or_default()));
         for (name, path) in tracked_files.chain(check_files) {
             self.write_block(format_args!("track_file {name}"), |out| {
-                out.write_line(format_args!("file {}", quote_if_needed(&path)));
+                out.write_literal("file", &path);
             });
         }
         for name in track.port.keys() {

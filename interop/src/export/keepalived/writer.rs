@@ -29,6 +29,17 @@ impl Writer {
         let _ok = writeln!(self.text, "{:indent$}{line}", "");
     }
 
+    /// Writes a statement in whose value keepalived resolves no escapes, with a note if the value needs one.
+    pub(super) fn write_literal(&mut self, keyword: &str, value: &str) {
+        let quoted = quote_if_needed(value);
+        if quoted.contains('\\') {
+            self.add_note(format!(
+                "keepalived does not resolve the backslash escapes in `{keyword}`: correct that value by hand"
+            ));
+        }
+        self.write_line(format_args!("{keyword} {quoted}"));
+    }
+
     pub(super) fn write_block(
         &mut self,
         header: impl std::fmt::Display,
@@ -61,12 +72,16 @@ pub(super) fn format_seconds(duration: std::time::Duration) -> String {
 }
 
 /// Quotes and escapes a value if it is empty or contains special characters, such as spaces or comment characters.
+///
+/// Quotes and the `$` of a parameter get octal escapes, because keepalived looks for comments and substitutes parameters
+/// before it resolves escapes.
 pub(super) fn quote_if_needed(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@+=%,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();
     }
-    let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");
+    let escaped = text.replace('\\', "\\\\").replace('"', r"\042");
+    let escaped = escaped.replace("${", r"\044{").replace("$_", r"\044_");
     let escaped = escaped.replace('\n', "\\n").replace('\r', "\\r");
     format!("\"{escaped}\"")
 }

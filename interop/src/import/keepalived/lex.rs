@@ -73,8 +73,8 @@ pub(super) fn tokenize(line: &str) -> (Vec<Token>, bool) {
     (tokens, quote.is_none())
 }
 
-/// Consumes the escape sequence after a backslash inside quotes, and returns its character.
-fn parse_escape(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> char {
+/// Consumes the escape sequence after a backslash, and returns its character.
+pub(super) fn parse_escape(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> char {
     let mut read_digits = |radix: u32, max_digits: usize| {
         let mut value = 0u32;
         let mut count = 0;

@@ -1,4 +1,5 @@
 mod check_sources;
+mod escapes;
 mod floating_ip;
 mod full_nat;
 mod groups;

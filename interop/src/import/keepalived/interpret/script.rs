@@ -1,6 +1,7 @@
 //! Parses the command lines and users of scripts.
 
 use crate::agent_config::{Entry, User};
+use crate::import::keepalived::lex::parse_escape;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
@@ -90,15 +91,17 @@ pub(super) fn with_default_user(entry: Entry, script_user: &[String]) -> Entry {
 }
 
 /// Splits a command line, resolving quotes and backslashes. Also returns whether it has unquoted shell syntax.
+///
+/// Unlike a shell, keepalived also resolves escapes between single quotes.
 pub(super) fn split_command_line(line: &str) -> (Vec<String>, bool) {
     let (mut words, mut masked) = (Vec::new(), String::new());
     let (mut word, mut quote) = (None::<String>, None);
-    let mut rest = line.chars();
+    let mut rest = line.chars().peekable();
     while let Some(c) = rest.next() {
         masked.push(if quote.is_some() { '_' } else { c });
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
-            (None | Some('"'), '\\') => word.get_or_insert_default().extend(rest.next()),
+            (_, '\\') => word.get_or_insert_default().push(parse_escape(&mut rest)),
             (None, '"' | '\'') => {
                 quote = Some(c);
                 word.get_or_insert_default();
