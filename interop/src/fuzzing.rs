@@ -81,7 +81,12 @@ pub fn is_restorable(text: &str) -> bool {
 }
 
 fn fuzz_settings(interface: Option<&str>) -> ImportSettings {
-    ImportSettings { fleet: "fuzz".to_owned(), interface: interface.map(str::to_owned), vrid: None }
+    ImportSettings {
+        fleet: "fuzz".to_owned(),
+        interface: interface.map(str::to_owned),
+        vrid: None,
+        ..Default::default()
+    }
 }
 
 fn in_memory_file(name: String, text: &str) -> Text {

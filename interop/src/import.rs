@@ -17,6 +17,7 @@ mod intermediate_model;
 pub(crate) mod ipvs_table;
 pub mod ipvsadm;
 pub mod keepalived;
+mod ldirectord;
 pub mod live_ipvs_table;
 mod object_names;
 pub mod report;

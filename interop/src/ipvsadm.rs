@@ -82,7 +82,7 @@ impl Rules {
                 let index = self.services.len();
                 if *self.service_indexes.entry(service_identity(&service)).or_insert(index) != index
                 {
-                    return Err("this service was already added".to_owned());
+                    return Err(DUPLICATE_SERVICE.to_owned());
                 }
                 self.services.push(service);
                 Ok(Added::Service)
@@ -108,6 +108,9 @@ impl Rules {
         }
     }
 }
+
+/// The error for a rule that repeats a service.
+pub(crate) const DUPLICATE_SERVICE: &str = "this service was already added";
 
 fn service_identity(service: &IpvsService) -> ServiceIdentity {
     (service.protocol, service.address.clone(), service.port, service.mark, service.ipv6)

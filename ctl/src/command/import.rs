@@ -2,6 +2,7 @@
 
 mod files;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use lvsmesh_common::tree::Tree;
@@ -18,6 +19,12 @@ use lvsmesh_interop::import::build_document::ImportSettings;
 use lvsmesh_interop::import::keepalived::{Source, Text};
 
 use files::LocalFiles;
+
+/// Maximum number of errors that are listed below the report.
+const MAX_SHOWN_ERRORS: usize = 10;
+
+const VIP_PLACEMENT_HINT: &str = "specify the directors' interface: --vip-interface eth0; \
+    for VIPs that BGP announces, use --vip-routed";
 
 /// Convert a keepalived or ipvsadm configuration, or a live IPVS table, to a document.
 #[derive(Debug, clap::Subcommand)]
@@ -71,7 +78,8 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "NAME", default_value = "imported")]
     fleet: String,
 
-    /// The directors' interface for addresses that are in no VRRP instance. Without it, their services are skipped. Required for IPVS tables.
+    /// The directors' interface for addresses that are in no VRRP instance. Their services, and all IPVS tables,
+    /// need this or --vip-routed.
     #[arg(long, value_name = "NAME")]
     vip_interface: Option<String>,
 
@@ -79,13 +87,29 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     vip_vrid: Option<u8>,
 
+    /// Put those addresses in a routed VIP group, which every director announces by BGP.
+    #[arg(long, conflicts_with_all = ["vip_interface", "vip_vrid"])]
+    vip_routed: bool,
+
+    /// A further such address that the input does not name, as for a fwmark service. May be repeated.
+    #[arg(long, value_name = "ADDRESS")]
+    vip_address: Vec<IpAddr>,
+
     /// Write the report to this file instead of standard error; as JSON if the name ends in `.json`.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 
-    /// Exit with 3 if anything is not imported, or if the holder, a health check result or a script call would differ.
+    /// Exit with 3 if anything is not imported, or if the holder, a scheduler, a health check result or a script call
+    /// would differ.
     #[arg(long)]
     strict: bool,
+}
+
+impl ImportOptions {
+    /// Whether the options say what kind of VIP group gets the addresses that are in no VRRP instance.
+    const fn has_vip_placement(&self) -> bool {
+        self.vip_interface.is_some() || self.vip_routed
+    }
 }
 
 fn parse_node_file(text: &str) -> Result<(String, PathBuf), String> {
@@ -170,13 +194,13 @@ fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outc
     Ok(Outcome { stdout, ..render_import(format, imported, &import.import_options)? })
 }
 
-/// Requires `--vip-interface`, because an IPVS table does not record interfaces.
+/// Requires `--vip-interface` or `--vip-routed`, because an IPVS table does not record interfaces.
 fn require_vip_interface(import_options: &ImportOptions) -> Result<(), Failure> {
-    if import_options.vip_interface.is_some() {
+    if import_options.has_vip_placement() {
         return Ok(());
     }
     Err(Failure::usage("an IPVS table does not record the interface of its VIPs")
-        .with_hint("specify the directors' interface: --vip-interface eth0"))
+        .with_hint(VIP_PLACEMENT_HINT))
 }
 
 fn validated_import_settings(import_options: &ImportOptions) -> Result<ImportSettings, Failure> {
@@ -185,15 +209,22 @@ fn validated_import_settings(import_options: &ImportOptions) -> Result<ImportSet
         return Err(Failure::usage(format!("--fleet: `{fleet}` is not a valid name"))
             .with_hint("use 1 to 63 characters of a-z, 0-9 and `-`"));
     }
+    if !import_options.vip_address.is_empty() && !import_options.has_vip_placement() {
+        return Err(Failure::usage("--vip-address needs --vip-interface or --vip-routed")
+            .with_hint(VIP_PLACEMENT_HINT));
+    }
     Ok(ImportSettings {
         fleet: import_options.fleet.clone(),
         interface: import_options.vip_interface.clone(),
         vrid: import_options.vip_vrid,
+        routed: import_options.vip_routed,
+        addresses: import_options.vip_address.clone(),
     })
 }
 
 /// Renders the document for standard output, and the report for standard error or the `--report` file. A document
-/// without a VIP group is an error, because applying it would empty a fleet.
+/// without a VIP group is an error, because applying it would empty a fleet. One that lacks a service is an error too,
+/// but is printed.
 fn render_import(
     format: Option<Format>,
     imported: import::Import,
@@ -225,13 +256,18 @@ fn render_import(
     } else {
         Exit::Success
     };
-    if document.vips.is_empty() {
-        let exit_code = if exit_code == Exit::Success { Exit::Failed } else { exit_code };
-        let mut failure =
-            Failure::new(exit_code, "the input contains nothing that can be imported");
-        failure.details.extend(report.reason());
-        let stderr = stderr + &failure.render();
-        return Ok(Outcome { stdout: String::new(), stderr, exit_code });
+    let (stdout, message) = match (document.vips.is_empty(), report.errors.is_empty()) {
+        (false, true) => return Ok(Outcome { stdout, stderr, exit_code }),
+        (false, false) => (stdout, "the document is incomplete"),
+        (true, _) => (String::new(), "the input contains nothing that can be imported"),
+    };
+    let exit_code = if exit_code == Exit::Success { Exit::Failed } else { exit_code };
+    let mut failure = Failure::new(exit_code, message);
+    failure.details.extend(report.errors.iter().take(MAX_SHOWN_ERRORS).cloned());
+    match report.errors.len() {
+        0 => failure.details.extend(report.reason()),
+        1..=MAX_SHOWN_ERRORS => {}
+        count => failure.details.push(format!("and {} more", count - MAX_SHOWN_ERRORS)),
     }
-    Ok(Outcome { stdout, stderr, exit_code })
+    Ok(Outcome { stdout, stderr: stderr + &failure.render(), exit_code })
 }

@@ -5,6 +5,7 @@
 mod agent;
 mod changes;
 mod contexts;
+mod import;
 mod released;
 mod tls;
 

@@ -241,7 +241,8 @@ fn import_keepalived_conf(text: &str) -> Document {
         text: text.to_owned(),
         replaced: false,
     };
-    let names = ImportSettings { fleet: "f".into(), interface: None, vrid: None };
+    let names =
+        ImportSettings { fleet: "f".into(), interface: None, vrid: None, ..Default::default() };
     let imported = import(&[Source { name: None, text }], &NoIncludes, None, &names);
     assert!(!imported.report.has_loss(), "{}", imported.report.text());
     imported.document
@@ -262,7 +263,7 @@ proptest! {
     #[test]
     fn ipvs_table_round_trips_through_ipvsadm_rules(document in exportable_documents()) {
         let text = ipvsadm::export(&document).text;
-        let names = ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), vrid: None };
+        let names = ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), ..Default::default() };
         let reimported = crate::import::ipvsadm::import("rules", &text, &names);
         let expected = ipvsadm::table(&document);
         prop_assert!(!reimported.report.has_loss(), "{}\n{}", text, reimported.report.text());

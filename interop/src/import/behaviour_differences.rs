@@ -5,7 +5,18 @@ use std::collections::BTreeSet;
 use lvsmesh_core::model::{Document, Pool, PoolSource};
 
 pub(super) fn document_remarks(document: &Document) -> Vec<String> {
-    unchecked_pools_remark(document).into_iter().collect()
+    routed_groups_remark(document).into_iter().chain(unchecked_pools_remark(document)).collect()
+}
+
+fn routed_groups_remark(document: &Document) -> Option<String> {
+    let names: Vec<&str> = document.routed().map(|vip| vip.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "{}: routed VIPs need BIRD or FRR on each director, configured as in the package's routing examples; \
+             `routed.unserved: withdraw` withdraws a VIP that has no usable real server",
+            abbreviate_list(&names)
+        )
+    })
 }
 
 fn unchecked_pools_remark(document: &Document) -> Option<String> {

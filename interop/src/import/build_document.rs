@@ -2,6 +2,7 @@
 
 mod document_builder;
 mod drop_invalid_objects;
+mod routed_groups;
 mod split_vip_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use drop_invalid_objects::drop_invalid_objects;
 use split_vip_groups::{GroupPart, split_group};
 
 /// Inputs of an import that the source configuration does not contain.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportSettings {
     /// Name of the fleet, as passed to `lvs-agent init`.
     pub fleet: String,
@@ -28,7 +29,14 @@ pub struct ImportSettings {
     pub interface: Option<String>,
     /// VRID of the VIP group that is created for ungrouped addresses. Defaults to the lowest free VRID.
     pub vrid: Option<u8>,
+    /// Whether ungrouped addresses go to a routed VIP group. If so, `interface` and `vrid` are not used.
+    pub routed: bool,
+    /// Further ungrouped addresses, which the input does not name: those of its fwmark services.
+    pub addresses: Vec<IpAddr>,
 }
+
+/// The statement ID of the addresses in [`ImportSettings::addresses`], which no statement defines.
+const NO_STATEMENT: usize = usize::MAX;
 
 /// Builds a document from `draft`: names all objects and drops the invalid ones.
 pub fn assemble(
@@ -39,12 +47,21 @@ pub fn assemble(
 ) -> Document {
     let Draft { mut fleet, mut groups, mut entries } = draft;
     fleet.name.clone_from(&settings.fleet);
-    group_orphan_addresses(&mut groups, &mut entries, settings, outcomes);
-    let mut built = build_vips_and_services(groups, &entries, outcomes, report);
+    let mut orphans = find_orphan_addresses(&groups, &entries, settings);
+    if !settings.routed {
+        let orphans = std::mem::take(&mut orphans);
+        group_orphan_addresses(orphans, &mut groups, &mut entries, settings, outcomes);
+    }
+    let mut built = build_vips_and_services(groups, &orphans, &entries, outcomes, report);
     built.document.fleet = fleet;
+    built.adapt_routed_schedulers(outcomes, report);
     drop_invalid_objects(&mut built, outcomes, report);
+    if let Some((_, reason)) = outcomes.get(NO_STATEMENT) {
+        report.add_error(&format!("--vip-address: {reason}"));
+    }
+    outcomes.mark_used(used_statement_ids(&built, &entries));
     let Document { vips, services, .. } = &mut built.document;
-    for vip in vips {
+    for vip in vips.iter_mut().filter(|vip| !vip.is_routed()) {
         vip.prefixes.retain(|address, _| vip.addresses.contains(address));
         // Without services, programs on a standby must reach the holder at the VIP. On a link without another address,
         // the kernel needs the VIP for its own ARP requests.
@@ -62,45 +79,62 @@ pub fn assemble(
     built.document
 }
 
-/// Creates VIP groups for service addresses that belong to none. If no interface is given, drops their services.
+/// Returns the IDs of the statements that define the document's VIP groups, addresses, services and real servers.
+fn used_statement_ids(built: &BuiltDocument, entries: &[Entry]) -> Vec<usize> {
+    // An ungrouped address has the ID of a service, which does not count as imported for that alone.
+    let service_ids = entries.iter().flat_map(|entry| [entry.origin, entry.listen]);
+    let borrowed_ids: BTreeSet<usize> = service_ids.chain([NO_STATEMENT]).collect();
+    let mut ids = Vec::new();
+    for vip in &built.vip_statement_ids {
+        ids.push(vip.group_statement_id);
+        ids.extend_from_slice(&vip.address_statement_ids);
+    }
+    ids.retain(|id| !borrowed_ids.contains(id));
+    let real_servers = built.real_server_statement_ids.iter().flatten();
+    ids.extend(built.service_statement_ids.iter().chain(real_servers).flatten().copied());
+    ids
+}
+
+/// Returns the addresses of services and settings that belong to no VIP group, each with its statement ID.
+fn find_orphan_addresses(
+    groups: &[Group],
+    entries: &[Entry],
+    settings: &ImportSettings,
+) -> Vec<(IpAddr, usize)> {
+    let mut seen: BTreeSet<IpAddr> =
+        groups.iter().flat_map(|group| &group.addresses).map(|&(address, _)| address).collect();
+    let of_services = entries.iter().filter_map(|entry| Some((entry.address?, entry.listen)));
+    let of_settings = settings.addresses.iter().map(|&address| (address, NO_STATEMENT));
+    of_services.chain(of_settings).filter(|(address, _)| seen.insert(*address)).collect()
+}
+
+/// Creates VIP groups for the addresses that belong to none. If no interface is given, drops their services.
 fn group_orphan_addresses(
+    orphans: Vec<(IpAddr, usize)>,
     groups: &mut Vec<Group>,
     entries: &mut Vec<Entry>,
     settings: &ImportSettings,
     outcomes: &mut Outcomes,
 ) {
-    let grouped: BTreeSet<IpAddr> =
-        groups.iter().flat_map(|group| &group.addresses).map(|&(address, _)| address).collect();
     let Some(interface) = &settings.interface else {
+        let orphans: BTreeSet<IpAddr> = orphans.into_iter().map(|(address, _)| address).collect();
         entries.retain(|entry| {
-            let Some(address) = entry.address else { return true };
-            let has_group = grouped.contains(&address);
-            if !has_group {
-                let reason = format!(
-                    "skipped: no VIP group has {address}; specify its interface with --vip-interface"
-                );
-                outcomes.mark_unsupported(entry.listen, reason.clone());
-                outcomes.mark_unsupported(entry.origin, reason);
-            }
-            has_group
+            let Some(address) = entry.address.filter(|it| orphans.contains(it)) else { return true };
+            let reason = format!(
+                "skipped: no VIP group has {address}; specify its interface with --vip-interface, or \
+                 --vip-routed if a routing daemon announces it"
+            );
+            outcomes.mark_unsupported(entry.listen, reason.clone());
+            outcomes.mark_unsupported(entry.origin, reason);
+            false
         });
         return;
     };
-    let mut addresses: Vec<(IpAddr, usize)> = Vec::new();
-    let mut seen = grouped;
-    let mut origin = None;
-    for entry in entries.iter() {
-        let Some(address) = entry.address else { continue };
-        if seen.insert(address) {
-            addresses.push((address, entry.listen));
-            origin = origin.or(Some(entry.origin));
-        }
-    }
     // One group per address family, because an advert carries only one family.
     let (v4, v6): (Vec<_>, Vec<_>) =
-        addresses.into_iter().partition(|(address, _)| address.is_ipv4());
+        orphans.into_iter().partition(|(address, _)| address.is_ipv4());
     for (addresses, version) in [(v4, VrrpVersion::V2), (v6, VrrpVersion::V3)] {
-        let (Some(origin), false) = (origin, addresses.is_empty()) else { continue };
+        let Some(&(_, origin)) = addresses.first() else { continue };
         let vrid = find_free_vrid(groups, interface, settings.vrid.unwrap_or(1));
         let mut group =
             Group { addresses, ..Group::with_defaults("imported", interface, vrid, origin) };
@@ -119,9 +153,11 @@ fn find_free_vrid(groups: &[Group], interface: &str, from: u8) -> u8 {
     (from..=u8::MAX).chain(1..from).find(|vrid| !used.contains(vrid)).unwrap_or(from)
 }
 
-/// Builds a VIP group and its services from each draft group. Splits a group that has too many addresses.
+/// Builds a VIP group and its services from each draft group, and from `routed_addresses`. Splits a group that has too
+/// many addresses.
 fn build_vips_and_services(
     groups: Vec<Group>,
+    routed_addresses: &[(IpAddr, usize)],
     entries: &[Entry],
     outcomes: &mut Outcomes,
     report: &mut Report,
@@ -194,6 +230,7 @@ fn build_vips_and_services(
             built.document.vips.push(vip);
         }
     }
+    built.add_routed_groups(routed_addresses, &by_address, &mut vip_names, &mut builder_index);
     built.add_fwmark_services(entries, &mut builder_index, outcomes);
     built
 }

@@ -7,14 +7,18 @@ use std::sync::Arc;
 use super::Import;
 use super::build_document::{ImportSettings, assemble};
 use super::ipvs_table::{ServiceRow, build_draft};
+use super::ldirectord;
 use super::live_ipvs_table::service_to_row;
 use super::report::{Outcome, Place, Report};
 use super::statement_results::Outcomes;
 use crate::ipvsadm::normalize::{self, Rule};
-use crate::ipvsadm::{Added, Rules};
+use crate::ipvsadm::{Added, DUPLICATE_SERVICE, Rules};
 
 /// Imports ipvsadm rules. `name` is the file name shown in the report.
 pub fn import(name: &str, text: &str, settings: &ImportSettings) -> Import {
+    if let Some(refusal) = ldirectord::refuse(name, text) {
+        return refusal;
+    }
     let file: Arc<str> = name.into();
     let mut outcomes = Outcomes::default();
     let mut report = Report::default();
@@ -23,9 +27,20 @@ pub fn import(name: &str, text: &str, settings: &ImportSettings) -> Import {
         assemble(build_draft(&rows, &mut outcomes), settings, &mut outcomes, &mut report);
     for (number, line) in numbered_lines(text) {
         let (outcome, note) = outcomes.get(number).unwrap_or((Outcome::Taken, ""));
-        report.add(Place::new(&file, number), line, outcome, note);
+        let place = Place::new(&file, number);
+        if outcome.is_loss() && adds_service(line) && note != DUPLICATE_SERVICE {
+            report.add_line_error(&place, line, note);
+        }
+        report.add(place, line, outcome, note);
     }
     Import { document, report, agents: Vec::new() }
+}
+
+/// Whether a rule, or a line of a script, adds a service. The `-A` of iptables differs in that a chain follows it.
+fn adds_service(line: &str) -> bool {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    words.iter().any(|word| ["--add-service", "-At", "-Au", "-Af"].contains(word))
+        || words.windows(2).any(|pair| pair[0] == "-A" && pair[1].starts_with('-'))
 }
 
 /// Returns the lines that are neither empty nor comments, numbered from 1.

@@ -7,15 +7,16 @@ mod director_roles;
 mod interpret;
 mod keywords;
 mod lex;
+mod lost_services;
 mod merge_director_configs;
 mod preprocess;
 mod script_contents;
+mod skipped_statements;
 mod source_positions;
 mod sources_and_labels;
 mod syntax_tree;
 mod translate_virtual_servers;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use lex::without_comment;
@@ -23,6 +24,7 @@ pub use preprocess::{Files, Text};
 
 use super::Import;
 use super::build_document::{ImportSettings, assemble};
+use super::ldirectord;
 use super::report::{Outcome, Place, Report};
 use super::statement_results::Outcomes;
 use keywords::{BlockContent, Context};
@@ -45,50 +47,32 @@ pub fn import(
     id: Option<&str>,
     settings: &ImportSettings,
 ) -> Import {
-    let mut report = Report::default();
-    let mut outcomes = Outcomes::default();
-    let mut directors = Vec::new();
+    let mut texts = sources.iter().map(|source| &source.text);
+    if let Some(refusal) = texts.find_map(|it| ldirectord::refuse(&it.name, &it.text)) {
+        return refusal;
+    }
+    let mut preprocessor_report = Report::default();
     let mut trees = Vec::new();
     let mut file_order: Vec<Arc<str>> = Vec::new();
     let mut next_id = 0;
-    let mut seen_scripts = BTreeSet::new();
     for source in sources {
         let id = id.or(source.name.as_deref());
-        let reader = preprocess::Reader::new(files, id, next_id, &mut report);
+        let reader = preprocess::Reader::new(files, id, next_id, &mut preprocessor_report);
         let (nodes, opened_files, end_id) = reader.read(&source.text);
         next_id = end_id;
-        let label: Arc<str> = source.text.name.as_str().into();
-        directors.push(interpret::parse_director_config(
-            source.name.clone(),
-            &label,
-            &nodes,
-            &mut outcomes,
-        ));
-        script_contents::report_scripts_stopping_keepalived(
-            &nodes,
-            files,
-            &mut seen_scripts,
-            &mut outcomes,
-        );
         trees.push(nodes);
         file_order.extend(
             opened_files.into_iter().filter(|file| !file_order.contains(file)).collect::<Vec<_>>(),
         );
     }
     let positions = SourcePositions::from_trees(&trees);
-    agent_configs::track_local_real_servers(&mut directors, &mut outcomes);
-    check_sources::assign_source_networks(&mut directors, &mut outcomes);
-    let checks = agent_configs::name_check_scripts(&mut directors);
-    let draft = merge_director_configs::merge_into_draft(
-        &mut directors,
-        &positions,
-        &mut outcomes,
-        &mut report,
-    );
-    let mut document = assemble(draft, settings, &mut outcomes, &mut report);
-    sources_and_labels::add_advert_sources(&directors, &mut document, &mut outcomes, &mut report);
-    sources_and_labels::add_labels(&directors, &mut document, &mut outcomes, &mut report);
-    report.prepend_remarks(behaviour_differences::keepalived_remarks(&directors, &document));
+    let (Import { document, mut report, agents }, outcomes) =
+        skipped_statements::import_remaining(&trees, |remaining| {
+            import_trees(sources, remaining, &positions, files, settings)
+        });
+    report.lines.extend(preprocessor_report.lines);
+    report.differs |= preprocessor_report.differs;
+    lost_services::report_errors(&trees, &outcomes, &mut report);
     for nodes in &trees {
         report_statements(
             nodes,
@@ -100,8 +84,6 @@ pub fn import(
         );
     }
     report.sort_lines(&file_order);
-    let roles = director_roles::find_roles(&trees, &document);
-    report.prepend_remarks(roles.remarks);
     let differences = outcomes
         .behaviour_changes()
         .into_iter()
@@ -113,9 +95,48 @@ pub fn import(
             .collect(),
     );
     report.prepend_loss_summary();
+    Import { document, report, agents }
+}
+
+/// Imports the syntax tree of each source. The report gets only remarks and errors, and no lines.
+fn import_trees(
+    sources: &[Source],
+    trees: &[Vec<Node>],
+    positions: &SourcePositions,
+    files: &dyn Files,
+    settings: &ImportSettings,
+) -> (Import, Outcomes) {
+    let mut report = Report::default();
+    let mut outcomes = Outcomes::default();
+    let mut directors = Vec::new();
+    for (source, nodes) in sources.iter().zip(trees) {
+        let label: Arc<str> = source.text.name.as_str().into();
+        directors.push(interpret::parse_director_config(
+            source.name.clone(),
+            &label,
+            nodes,
+            &mut outcomes,
+        ));
+    }
+    agent_configs::track_local_real_servers(&mut directors, &mut outcomes);
+    check_sources::assign_source_networks(&mut directors, &mut outcomes);
+    let checks = agent_configs::name_check_scripts(&mut directors);
+    let draft = merge_director_configs::merge_into_draft(
+        &mut directors,
+        positions,
+        &mut outcomes,
+        &mut report,
+    );
+    let mut document = assemble(draft, settings, &mut outcomes, &mut report);
+    sources_and_labels::add_advert_sources(&directors, &mut document, &mut outcomes, &mut report);
+    sources_and_labels::add_labels(&directors, &mut document, &mut outcomes, &mut report);
+    report.prepend_remarks(behaviour_differences::keepalived_remarks(&directors, &document));
+    script_contents::report_script_effects(trees, &document, files, &mut outcomes);
+    let roles = director_roles::find_roles(trees, &document);
+    report.prepend_remarks(roles.remarks);
     let agents =
         agent_configs::build_agent_files(&directors, &roles.is_real_server, &checks, &document);
-    Import { document, report, agents }
+    (Import { document, report, agents }, outcomes)
 }
 
 /// Adds every statement to the report. Its outcome is the one recorded in `outcomes`, else its keyword's default, else
@@ -132,10 +153,7 @@ fn report_statements(
     report: &mut Report,
 ) {
     for node in nodes {
-        let keyword = match content {
-            BlockContent::Keywords(context) => context.find_keyword(node.keyword()),
-            BlockContent::NoBlock | BlockContent::List => None,
-        };
+        let keyword = content.find_keyword(node.keyword());
         let recorded = outcomes.get(node.id);
         let unknown_note = match content {
             BlockContent::Keywords(context) if keyword.is_none() => {
@@ -169,16 +187,18 @@ fn report_statements(
             }
             (None, None) => default_outcome,
         };
-        match skipped_block {
-            // Show an unknown keyword on its own line, because it may be why the block was skipped.
-            Some(_) if !unknown_note.is_empty() => {
+        match (skipped_block, recorded.filter(|(outcome, _)| outcome.is_loss())) {
+            // Show an unknown keyword or another loss on its own line, because it may be why the block was skipped.
+            (Some(_), _) if !unknown_note.is_empty() => {
                 report.add(node.place.clone(), node.text(), default_outcome.0, default_outcome.1);
             }
-            Some(_) if recorded.is_some_and(|recorded| recorded.0 == Outcome::Wrong) => {
+            (Some(_), Some((outcome, note))) => {
                 report.add(node.place.clone(), node.text(), outcome, note);
             }
-            Some(block) => report.add_inside(block, node.place.clone(), node.text(), outcome, note),
-            None => report.add(node.place.clone(), node.text(), outcome, note),
+            (Some(block), None) => {
+                report.add_inside(block, node.place.clone(), node.text(), outcome, note);
+            }
+            (None, _) => report.add(node.place.clone(), node.text(), outcome, note),
         }
         if !node.has_block {
             continue;

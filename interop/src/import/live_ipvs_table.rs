@@ -21,8 +21,10 @@ pub fn import(table: &v1::ListIpvsResponse, settings: &ImportSettings) -> Import
     let mut report = Report::default();
     let mut rows = Vec::new();
     let mut lines: Vec<String> = vec![String::new()];
+    let mut service_lines = Vec::new();
     for service in &table.services {
         let origin = lines.len();
+        service_lines.push(origin);
         lines.push(format_rule(service, None));
         let mut destinations = Vec::new();
         for destination in &service.destinations {
@@ -40,6 +42,11 @@ pub fn import(table: &v1::ListIpvsResponse, settings: &ImportSettings) -> Import
     }
     let document =
         assemble(build_draft(&rows, &mut outcomes), settings, &mut outcomes, &mut report);
+    for number in service_lines {
+        if let Some((_, cause)) = outcomes.get(number).filter(|(outcome, _)| outcome.is_loss()) {
+            report.add_line_error(&Place::new(&file, number), &lines[number], cause);
+        }
+    }
     for (number, line) in lines.into_iter().enumerate().skip(1) {
         let (outcome, note) = outcomes.get(number).unwrap_or((Outcome::Taken, ""));
         report.add(Place::new(&file, number), line, outcome, note);

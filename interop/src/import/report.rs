@@ -106,6 +106,8 @@ pub struct Report {
     /// Whether lvsmesh may behave differently from the imported setup in holder election, health checks or script
     /// calls.
     pub differs: bool,
+    /// Why the document must not replace the imported setup, such as a lost service. Each entry names its cause.
+    pub errors: Vec<String>,
 }
 
 impl Report {
@@ -133,6 +135,15 @@ impl Report {
         let (words, note) =
             (truncate_for_display(words.as_ref()), replace_control_chars(&note.into()));
         self.lines.push(Line { place, words, fate, note, inside: Some(block.clone()) });
+    }
+
+    pub(crate) fn add_error(&mut self, text: &str) {
+        self.errors.push(replace_control_chars(text));
+    }
+
+    /// Adds an error that quotes the input line `words`.
+    pub(crate) fn add_line_error(&mut self, place: &Place, words: &str, cause: &str) {
+        self.add_error(&format!("{place}: {}: {cause}", truncate_for_display(words)));
     }
 
     pub fn prepend_remarks(&mut self, remarks: impl IntoIterator<Item = String>) {
@@ -252,6 +263,7 @@ impl Report {
         struct Json<'a> {
             lines: Vec<LineJson<'a>>,
             remarks: &'a [String],
+            errors: &'a [String],
         }
         #[derive(Serialize)]
         struct LineJson<'a> {
@@ -265,7 +277,7 @@ impl Report {
         let lines = self.lines.iter().map(|Line { place, words, fate, note, inside: _ }| {
             LineJson { file: &place.file, line: place.line, words, fate: fate.json_name(), note }
         });
-        Json { lines: lines.collect(), remarks: &self.remarks }
+        Json { lines: lines.collect(), remarks: &self.remarks, errors: &self.errors }
     }
 }
 

@@ -1,20 +1,29 @@
 //! Collects the outcome of each statement, by statement ID, during an import.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::report::Outcome;
 
-/// Import results: the outcome and note by statement ID, and the first statement ID of each behaviour-change note.
+/// The results of an import, by statement ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcomes(BTreeMap<usize, (Outcome, String)>, BTreeMap<String, usize>);
+pub struct Outcomes {
+    /// The outcome and note of each statement.
+    recorded: BTreeMap<usize, (Outcome, String)>,
+    /// The first statement ID of each behaviour-change note.
+    behaviour_changes: BTreeMap<String, usize>,
+    /// Statements from which a part of the document was built.
+    used: BTreeSet<usize>,
+    /// Statements that define several objects, of which only some were imported.
+    partly_imported: BTreeSet<usize>,
+}
 
 impl Outcomes {
     /// Records the outcome of statement `id`. The most severe outcome wins, and the first one on a tie.
     pub fn set(&mut self, id: usize, outcome: Outcome, note: impl Into<String>) {
-        match self.0.get(&id) {
+        match self.recorded.get(&id) {
             Some((existing, _)) if *existing >= outcome => {}
             Some(_) | None => {
-                self.0.insert(id, (outcome, note.into()));
+                self.recorded.insert(id, (outcome, note.into()));
             }
         }
     }
@@ -31,14 +40,14 @@ impl Outcomes {
     /// scripts.
     pub fn mark_behaviour_change(&mut self, id: usize, note: impl Into<String>) {
         let note = note.into();
-        self.1.entry(note.clone()).or_insert(id);
+        self.behaviour_changes.entry(note.clone()).or_insert(id);
         self.mark_changed(id, note);
     }
 
     /// Returns each distinct behaviour change with the ID of its first statement, sorted by ID.
     pub fn behaviour_changes(&self) -> Vec<(usize, &str)> {
         let mut changes: Vec<(usize, &str)> =
-            self.1.iter().map(|(note, id)| (*id, note.as_str())).collect();
+            self.behaviour_changes.iter().map(|(note, id)| (*id, note.as_str())).collect();
         changes.sort_unstable();
         changes
     }
@@ -48,6 +57,41 @@ impl Outcomes {
     }
 
     pub fn get(&self, id: usize) -> Option<(Outcome, &str)> {
-        self.0.get(&id).map(|(outcome, note)| (*outcome, note.as_str()))
+        self.recorded.get(&id).map(|(outcome, note)| (*outcome, note.as_str()))
+    }
+
+    /// Records that a part of the document was built from these statements.
+    pub(crate) fn mark_used(&mut self, ids: impl IntoIterator<Item = usize>) {
+        self.used.extend(ids);
+    }
+
+    /// Turns the loss of a statement that is also used, such as a range with one invalid address, into a behaviour
+    /// change.
+    pub(crate) fn resolve_partial_losses(&mut self) {
+        for id in &self.used {
+            if let Some((outcome, note)) = self.recorded.get_mut(id)
+                && outcome.is_loss()
+            {
+                *outcome = Outcome::Changed;
+                note.insert_str(0, "partly imported: ");
+                self.behaviour_changes.entry(note.clone()).or_insert(*id);
+                self.partly_imported.insert(*id);
+            }
+        }
+    }
+
+    pub(crate) fn is_partly_imported(&self, id: usize) -> bool {
+        self.partly_imported.contains(&id)
+    }
+
+    /// Returns the ID, outcome and note of each statement that is recorded as not imported.
+    pub(crate) fn losses(&self) -> impl Iterator<Item = (usize, Outcome, &str)> {
+        let lost = self.recorded.iter().filter(|(_, (outcome, _))| outcome.is_loss());
+        lost.map(|(id, (outcome, note))| (*id, *outcome, note.as_str()))
+    }
+
+    /// Records the outcome of statement `id` in place of any earlier one.
+    pub(crate) fn replace(&mut self, id: usize, outcome: Outcome, note: String) {
+        self.recorded.insert(id, (outcome, note));
     }
 }

@@ -53,10 +53,12 @@ fn import_keepalived(
     let Output { status, stdout, stderr } = output;
     let succeeded = status.success();
     assert!(succeeded || status.code() == Some(1), "{file}: {status}");
-    assert_eq!((succeeded, succeeded), (stderr.is_empty(), !stdout.is_empty()), "{file}");
+    // An import that loses a service fails, but still prints the rest.
+    let has_document = !stdout.is_empty();
+    assert!(succeeded == stderr.is_empty() && (has_document || !succeeded), "{file}");
     std::fs::write(&document, stdout).expect("the directory is writable");
     let text = std::fs::read_to_string(report).expect("the report is there");
-    (succeeded.then_some(document), serde_json::from_str(&text).expect("the report is JSON"))
+    (has_document.then_some(document), serde_json::from_str(&text).expect("the report is JSON"))
 }
 
 /// Returns the output of `keepalived --config-test` for `file`.

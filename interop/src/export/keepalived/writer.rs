@@ -73,8 +73,8 @@ pub(super) fn format_seconds(duration: std::time::Duration) -> String {
 
 /// Quotes and escapes a value if it is empty or contains special characters, such as spaces or comment characters.
 ///
-/// Quotes and the `$` of a parameter get octal escapes, because keepalived looks for comments and substitutes parameters
-/// before it resolves escapes.
+/// Quotes and the `$` of a parameter get octal escapes, because keepalived looks for comments and substitutes
+/// parameters before it resolves escapes.
 pub(super) fn quote_if_needed(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@+=%,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {

@@ -134,8 +134,10 @@ impl BuiltDocument {
             let (first, is_ambiguous) = (candidates.next().cloned(), candidates.next().is_some());
             let Some(vip) = first else {
                 let family = if entry.ipv6 { "IPv6" } else { "IPv4" };
-                let reason =
-                    format!("a fwmark service needs a VIP group, and none has an {family} address");
+                let reason = format!(
+                    "a fwmark service needs a VIP group, and none has an {family} address: name the \
+                     address that clients use with --vip-address"
+                );
                 outcomes.mark_unsupported(entry.origin, reason.clone());
                 outcomes.mark_unsupported(entry.listen, reason);
                 continue;

@@ -157,7 +157,8 @@ impl BuiltDocument {
                 );
                 if is_now_empty {
                     self.document.vips.remove(vip);
-                    self.vip_statement_ids.remove(vip);
+                    let origin = self.vip_statement_ids.remove(vip);
+                    report_skipped(&[origin.group_statement_id], "VIP group");
                     self.drop_services(&reason, outcomes, |service| service.vip == name);
                 } else {
                     self.remove_address_from_services(&name, removed, &reason, outcomes);

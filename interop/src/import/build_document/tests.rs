@@ -20,8 +20,12 @@ fn service_entry(address: &str, port: u16, origin: usize, real_server: &str) -> 
 
 fn assemble_entries(entries: Vec<Entry>) -> (Document, Outcomes, Report) {
     let draft = Draft { fleet: lvsmesh_core::model::Fleet::default(), groups: Vec::new(), entries };
-    let names =
-        ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), vrid: Some(255) };
+    let names = ImportSettings {
+        fleet: "f".into(),
+        interface: Some("eth0".into()),
+        vrid: Some(255),
+        ..Default::default()
+    };
     let (mut outcomes, mut report) = (Outcomes::default(), Report::default());
     let document = assemble(draft, &names, &mut outcomes, &mut report);
     (document, outcomes, report)

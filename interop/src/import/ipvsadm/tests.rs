@@ -21,7 +21,12 @@ const RULES: &str = "\
 ";
 
 fn sample_settings() -> ImportSettings {
-    ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), vrid: Some(51) }
+    ImportSettings {
+        fleet: "f".into(),
+        interface: Some("eth0".into()),
+        vrid: Some(51),
+        ..Default::default()
+    }
 }
 
 #[test]
@@ -93,8 +98,43 @@ fn fwmark_service_without_vip_of_its_family_is_reported_as_lost() {
 }
 
 #[test]
+fn lost_service_is_an_error_but_other_lost_lines_are_not() {
+    let text = "-A -t 192.0.2.1:80 -s rr\n-A -t 192.0.2.1:80 -s rr\niptables -A INPUT -j ACCEPT\n\
+                ipvsadm -A -t 192.0.2.1:81 -s warp\n";
+    let errors = import("r", text, &sample_settings()).report.errors;
+    assert!(matches!(&errors[..], [error] if error.starts_with("r:4: ")), "{errors:?}");
+}
+
+#[test]
+fn dump_with_only_marks_is_imported_with_an_address_from_the_settings() {
+    let text = "-A -f 7 -s wrr\n-a -f 7 -r 192.0.2.21:0 -g -w 1\n";
+    let import_with = |addresses: &[&str]| {
+        let addresses =
+            addresses.iter().map(|it| it.parse::<std::net::IpAddr>().unwrap()).collect();
+        import("r", text, &ImportSettings { addresses, ..sample_settings() })
+    };
+    let errors = import_with(&[]).report.errors;
+    assert!(errors[0].contains("--vip-address"), "{errors:?}");
+
+    let Import { document, report, .. } = import_with(&["192.0.2.100"]);
+    assert!(!report.has_loss() && report.errors.is_empty(), "{}", report.text());
+    assert_eq!(ipvsadm::export(&document).text, text);
+
+    let errors = import_with(&["192.0.2.100", "127.0.0.1"]).report.errors;
+    assert!(
+        matches!(&errors[..], [error] if error.contains("127.0.0.1 is a loopback")),
+        "{errors:?}"
+    );
+}
+
+#[test]
 fn simple_variables_and_loops_are_expanded_and_other_syntax_gets_a_hint() {
-    let names = ImportSettings { fleet: "a".into(), interface: Some("eth0".into()), vrid: None };
+    let names = ImportSettings {
+        fleet: "a".into(),
+        interface: Some("eth0".into()),
+        vrid: None,
+        ..Default::default()
+    };
     let import_script = |list: &str| {
         let text = format!(
             "#!/bin/sh\nLB=/sbin/ipvsadm\nVIP=192.0.2.100 # front\nRIPS=\"192.0.2.11 192.0.2.12\"\ncase $1 in\nstart)\n$LB -A -t $VIP:80 -s rr\n\

@@ -19,7 +19,15 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
                 .to_owned(),
         );
     }
-    if directors.len() == 1 {
+    let has_holder = document.held().next().is_some();
+    if has_holder && directors.iter().all(|it| it.instances.is_empty()) {
+        remarks.push(
+            "there is no vrrp_instance, but the fleet elects one holder for the VIPs and sends VRRP adverts; if a \
+             routing daemon announces them from every director, import with --vip-routed instead"
+                .to_owned(),
+        );
+    }
+    if has_holder && directors.len() == 1 {
         remarks.push(
             "a single file does not describe the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
         );
@@ -46,12 +54,10 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     }
     let on_lo = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
     let on_lo: Vec<&String> = on_lo.map(|vip| &vip.name).collect();
-    let has_scripts = directors
-        .iter()
-        .any(|it| !it.notify_scripts.is_empty() || !it.tracked_items.script.is_empty());
-    if !on_lo.is_empty() && (has_scripts || document.vips.iter().any(|vip| vip.vrrp.virtual_mac)) {
+    if !on_lo.is_empty() {
         remarks.push(format!(
-            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and connections from a standby to these VIPs are delivered locally",
+            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and a \
+             standby's own connections to them do not reach the holder, so its programs cannot rely on these services",
             abbreviate_list(&on_lo)
         ));
     }

@@ -1,6 +1,7 @@
 //! Interprets the syntax tree of one director's configuration as typed settings.
 
 mod check;
+mod check_targets;
 mod forwarding;
 mod garp;
 mod http_check;
@@ -134,6 +135,8 @@ fn parse_global_defs(
             "notify_fifo" | "vrrp_notify_fifo" | "lvs_notify_fifo" => {
                 parse_notify_fifo(node, director, outcomes);
             }
+            "script_user" => script::report_supplementary_groups(node, node.value(2), outcomes),
+            "v3_checksum_as_v2" => defaults.checksum = vrrp::parse_checksum(node),
             "vrrp_version" => defaults.version = value::parse_vrrp_version(node, outcomes),
             "default_interface" => defaults.interface = value::parse_interface(node, outcomes),
             "lvs_timeouts" => director.ipvs_timeouts = parse_lvs_timeouts(node, outcomes),
@@ -293,7 +296,7 @@ fn report_unused_groups(nodes: &[Node], outcomes: &mut Outcomes) {
             outcomes.set(
                 group.id,
                 crate::import::report::Outcome::Idle,
-                "no virtual_server uses this group",
+                "no imported virtual_server uses this group",
             );
         }
     }

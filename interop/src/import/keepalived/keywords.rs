@@ -1,7 +1,7 @@
 //! The table of all keepalived keywords and their default import outcomes.
 //!
 //! The importer, the tests and `docs/reference/keepalived.md` share this table. It follows keepalived.conf(5) of
-//! version 2.2.7, and marks the keywords that only older or only newer versions have.
+//! versions up to 2.4, and marks the keywords that version 2.2.7 does not have as older or newer.
 
 mod check;
 mod definition;
@@ -39,7 +39,7 @@ impl Context {
             Self::Http => &[check::CONNECTION, check::TIMING, check::HTTP],
             Self::Url => &[check::URL],
             Self::Smtp => &[check::CONNECTION, check::TIMING, check::SMTP],
-            Self::SmtpHost => &[check::UNSUPPORTED_CONNECTION, check::UNSUPPORTED_TIMING],
+            Self::SmtpHost => &[check::CONNECTION, check::TIMING],
             Self::Dns => &[check::CONNECTION, check::TIMING, check::DNS],
             Self::Misc => &[check::MISC, check::UNSUPPORTED_CONNECTION, check::TIMING],
             Self::BfdCheck => &[check::BFD],
@@ -57,6 +57,16 @@ impl Context {
     /// Returns the keyword closest to the unknown `name`, for a "did you mean" hint.
     pub(super) fn suggest_keyword(self, name: &str) -> Option<&'static str> {
         nearest(name, self.keyword_groups().iter().copied().flatten().map(|keyword| keyword.name))
+    }
+}
+
+impl BlockContent {
+    /// Returns the keyword `name` if a block with this content can have it.
+    pub(super) fn find_keyword(self, name: &str) -> Option<&'static Keyword> {
+        match self {
+            Self::Keywords(context) => context.find_keyword(name),
+            Self::NoBlock | Self::List => None,
+        }
     }
 }
 

@@ -124,6 +124,12 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reports a malformed line that is imported anyway, although keepalived may read it differently.
+    fn report_repair(&mut self, place: &Place, line: &str, reason: &str) {
+        self.report.add(place.clone(), line, Outcome::Changed, reason);
+        self.report.differs = true;
+    }
+
     /// Whether reading must stop at this line. The first line that exceeds a limit is reported.
     fn should_stop(&mut self, place: &Place, line: &str) -> bool {
         let limits = [
@@ -176,13 +182,11 @@ impl<'a> Reader<'a> {
             }
             if text.replaced && line.contains(char::REPLACEMENT_CHARACTER) {
                 // A block's name may contain any bytes, so the line is kept. A value may not.
-                let has_brace = line.contains(['{', '}']);
-                let reason = match has_brace {
-                    true => "not UTF-8: invalid bytes are replaced",
-                    false => "not UTF-8, and skipped: save the file as UTF-8",
-                };
-                self.report.add(place.clone(), line, Outcome::Wrong, reason);
-                if !has_brace && open_parameter.is_none() {
+                if line.contains(['{', '}']) || open_parameter.is_some() {
+                    self.report_repair(&place, line, "not UTF-8: invalid bytes are replaced");
+                } else {
+                    let reason = "not UTF-8, and skipped: save the file as UTF-8";
+                    self.report.add(place, line, Outcome::Wrong, reason);
                     continue;
                 }
             }
@@ -343,8 +347,13 @@ impl<'a> Reader<'a> {
             return;
         }
         if !quotes_closed {
+            // Skipping a brace would shift the following blocks.
+            if tokens.iter().all(|token| matches!(token, lex::Token::Word(_))) {
+                self.report.add(place.clone(), line, Outcome::Wrong, "unterminated quote");
+                return;
+            }
             let reason = "unterminated quote; the rest of the line counts as one word";
-            self.report.add(place.clone(), line, Outcome::Wrong, reason);
+            self.report_repair(place, line, reason);
         }
         let errors = self.tree_builder.push_line(place, tokens);
         self.report_syntax_errors(errors);

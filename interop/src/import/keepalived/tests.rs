@@ -4,13 +4,17 @@ mod floating_ip;
 mod full_nat;
 mod groups;
 mod local_sorry_server;
+mod losses;
 mod mail;
+mod newer_keywords;
 mod omega;
+mod other_setups;
 mod review;
 mod roles;
 mod scripts;
 mod sources_and_labels;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use lvsmesh_common::tree::Tree;
@@ -42,12 +46,20 @@ fn sample_settings(interface: Option<&str>) -> ImportSettings {
     ImportSettings {
         fleet: "reference".into(),
         interface: interface.map(str::to_owned),
-        vrid: None,
+        ..Default::default()
     }
 }
 
 fn import_conf(text: &str) -> Import {
     import(&[director_source(None, "k.conf", text)], &NoIncludes, None, &sample_settings(None))
+}
+
+/// Returns a TCP service on `10.0.0.1` with `settings`, and one real server, `10.0.0.3`, with `body`.
+fn service_conf(settings: &str, body: &str) -> String {
+    format!(
+        "virtual_server 10.0.0.1 25 {{\n lb_kind DR\n protocol TCP\n{settings}\n \
+         real_server 10.0.0.3 25 {{\n{body}\n }}\n}}\n"
+    )
 }
 
 fn document_yaml(import: &Import) -> String {

@@ -344,6 +344,7 @@ fn translate_checks(
                 );
                 outcomes.mark_unsupported(check.statement_id, reason);
             } else {
+                outcomes.mark_used([check.statement_id]);
                 server_checks.push(translated);
             }
         }

@@ -22,7 +22,12 @@ fn sample_service(protocol: u32, destinations: Vec<v1::IpvsDestination>) -> v1::
 }
 
 fn sample_settings() -> ImportSettings {
-    ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), vrid: Some(51) }
+    ImportSettings {
+        fleet: "f".into(),
+        interface: Some("eth0".into()),
+        vrid: Some(51),
+        ..Default::default()
+    }
 }
 
 #[test]
@@ -74,7 +79,9 @@ fn unknown_protocol_and_forwarding_method_are_reported() {
         services: vec![unknown_protocol, local],
         ..Default::default()
     };
-    let text = import(&table, &sample_settings()).report.text();
+    let report = import(&table, &sample_settings()).report;
+    assert_eq!(report.errors.len(), 1, "only one service is lost: {:?}", report.errors);
+    let text = report.text();
     assert!(text.contains("unknown protocol 47"), "{text}");
     assert!(text.contains("unknown forwarding method local"), "{text}");
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{self, CheckKind, Exchange, Lookup, RecordType};
 
+use super::check_targets::{report_connect_addresses, split_hosts};
 use super::http_check::parse_http_checks;
 use super::track::{self, TopLevelBlocks};
 use super::{script, value};
@@ -120,9 +121,14 @@ pub(super) fn parse_checks(
     outcomes: &mut Outcomes,
 ) -> Vec<Check> {
     let mut checks = Vec::new();
-    for block in
-        real_server.children.iter().filter(|node| SUPPORTED_CHECKERS.contains(&node.keyword()))
-    {
+    report_connect_addresses(real_server, outcomes);
+    let checkers =
+        real_server.children.iter().filter(|node| SUPPORTED_CHECKERS.contains(&node.keyword()));
+    for block in checkers.flat_map(split_hosts) {
+        let block: &Node = &block;
+        if outcomes.get(block.id).is_some_and(|(outcome, _)| outcome.is_loss()) {
+            continue;
+        }
         if block.keyword() == "FILE_CHECK" {
             checks.push(parse_file_check(block, outcomes));
             continue;

@@ -23,7 +23,7 @@ pub(super) fn parse_http_checks(
     // keepalived does not verify certificates.
     let base_check = Check { host, verify: !kind.is_encrypted(), ..Check::new(kind) };
     let urls = block.children.iter().filter(|node| node.keyword() == "url");
-    let mut checks: Vec<(Check, usize)> = urls
+    let checks: Vec<(Check, usize)> = urls
         .map(|url| {
             let host = child_value(url, "virtualhost").or_else(|| base_check.host.clone());
             (
@@ -33,7 +33,7 @@ pub(super) fn parse_http_checks(
         })
         .collect();
     if checks.is_empty() {
-        checks.push((base_check, block.id));
+        outcomes.mark_invalid(block.id, "no usable url: keepalived ignores a check without one");
     }
     checks
 }

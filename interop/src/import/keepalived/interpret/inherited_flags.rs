@@ -39,6 +39,6 @@ fn collect_nested_statements<'a>(block: &'a Node, keyword: &str, found: &mut Vec
 }
 
 /// Whether a flag statement enables the flag. A flag without a value is on.
-fn is_on(node: &Node) -> bool {
+pub(super) fn is_on(node: &Node) -> bool {
     !matches!(node.value(1), Some("off" | "no" | "false"))
 }

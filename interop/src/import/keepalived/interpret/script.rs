@@ -2,6 +2,7 @@
 
 use crate::agent_config::{Entry, User};
 use crate::import::keepalived::lex::parse_escape;
+use crate::import::keepalived::script_contents::names_keepalived;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
@@ -40,7 +41,7 @@ pub(super) fn parse_command(
         outcomes.mark_unsupported(node.id, "relative path: use the program's absolute path");
         return None;
     }
-    if words.iter().any(|word| word == "keepalived" || word.ends_with(" keepalived")) {
+    if names_keepalived(line) {
         outcomes.mark_behaviour_change(
             node.id,
             "the command acts on keepalived, which will no longer run: make a tracked script fail instead",
@@ -57,11 +58,13 @@ pub(super) fn parse_block_script(
     outcomes: &mut Outcomes,
 ) -> Option<Entry> {
     let Some(node) = block.child(keyword) else {
-        outcomes.mark_invalid(block.id, format!("missing {keyword}"));
+        outcomes.mark_invalid(block.id, format!("no usable {keyword}"));
         return None;
     };
     let entry = parse_command(node, &node.words[1..].join(" "), &[], outcomes)?;
-    Some(with_user(entry, block.child("user").map_or(&[], |user| &user.words[1..])))
+    let Some(user) = block.child("user") else { return Some(entry) };
+    report_supplementary_groups(user, user.value(2), outcomes);
+    Some(with_user(entry, &user.words[1..]))
 }
 
 /// Parses `SCRIPT [USER [GROUP]]` after a `notify` keyword.
@@ -71,15 +74,29 @@ pub(super) fn parse_notify_script(
     outcomes: &mut Outcomes,
 ) -> Option<Entry> {
     let entry = parse_command(node, node.value(1).unwrap_or_default(), appended_args, outcomes)?;
+    report_supplementary_groups(node, node.value(3), outcomes);
     Some(with_user(entry, node.words.get(2..).unwrap_or_default()))
 }
 
-/// Sets the script's user and group from `words` (`USER [GROUP]`), unless it already has a user.
+/// Reports a `group` with a leading colon, which makes keepalived also set the user's supplementary groups.
+pub(super) fn report_supplementary_groups(
+    node: &Node,
+    group: Option<&str>,
+    outcomes: &mut Outcomes,
+) {
+    if group.is_some_and(|group| group.starts_with(':')) {
+        let reason = "`:GROUP` is not supported: the script runs without supplementary groups";
+        outcomes.mark_behaviour_change(node.id, reason);
+    }
+}
+
+/// Sets the script's user and group from `words` (`USER [:][GROUP]`), unless it already has a user.
 pub(super) fn with_user(entry: Entry, words: &[String]) -> Entry {
     if entry.user.is_some() {
         return entry;
     }
-    Entry { user: words.first().cloned().map(User::One), group: words.get(1).cloned(), ..entry }
+    let group = words.get(1).map(|it| it.trim_start_matches(':')).filter(|it| !it.is_empty());
+    Entry { user: words.first().cloned().map(User::One), group: group.map(str::to_owned), ..entry }
 }
 
 /// Sets keepalived's default user on a script that has none: `script_user`, else `keepalived_script` if it exists, else

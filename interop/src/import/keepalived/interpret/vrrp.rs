@@ -8,7 +8,7 @@ use lvsmesh_core::model::{
     Auth, Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
-use super::{garp, routing, value};
+use super::{garp, inherited_flags, routing, value};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
@@ -17,6 +17,7 @@ use crate::import::statement_results::Outcomes;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct InstanceDefaults {
     pub(super) version: Option<VrrpVersion>,
+    pub(super) checksum: Checksum,
     pub(super) interface: Option<String>,
     pub(super) garp: garp::GarpSettings,
 }
@@ -77,7 +78,7 @@ pub(super) fn parse_instance(
     };
     let mut version = defaults.version;
     let (mut vrid, mut priority, mut interval, mut auth) = (None, None, None, None);
-    let mut checksum = Checksum::default();
+    let mut checksum = defaults.checksum;
     let mut addresses = Vec::new();
     let mut garp = defaults.garp;
     let mut peers = Peers::Multicast;
@@ -92,7 +93,7 @@ pub(super) fn parse_instance(
                 interval = value::parse_timer(node, outcomes).map(|duration| (duration, node.id));
             }
             "version" => version = value::parse_vrrp_version(node, outcomes),
-            "v3_checksum_as_v2" => checksum = Checksum::Plain,
+            "v3_checksum_as_v2" => checksum = parse_checksum(node),
             keyword if keyword.starts_with("garp_") => garp.apply_statement(node, outcomes),
             "mcast_src_ip" | "unicast_src_ip" => {
                 if let Some(address) = value::parse_address(node, outcomes)
@@ -164,6 +165,9 @@ pub(super) fn parse_instance(
     // keepalived ignores `nopreempt` and `preempt_delay` in an instance that starts as master.
     let starts_as_backup =
         block.child("state").and_then(|node| node.value(1)) != Some("MASTER") && priority < 255;
+    if !starts_as_backup {
+        report_ignored_preemption(block, outcomes);
+    }
     let delay = block
         .child("preempt_delay")
         .filter(|_| starts_as_backup)
@@ -193,6 +197,14 @@ pub(super) fn parse_instance(
     {
         outcomes.mark_behaviour_change(node.id, "a custom MAC address is not supported: the standard VRRP virtual MAC (RFC 9568) is used");
     }
+    let names_device = |word: &String| !word.contains(':') && word != "netlink_notify_msg";
+    if let Some(node) = block.child("use_vmac").filter(|it| it.words[1..].iter().any(names_device))
+    {
+        outcomes.mark_changed(
+            node.id,
+            "the device's name and `group` are not supported: adapt firewall rules and routes that use them",
+        );
+    }
     // Adverts cannot reach peers of the other address family.
     if let Peers::Unicast(unicast_peers) = &mut vrrp.peers {
         unicast_peers.retain(|peer| peer.is_ipv6() == is_ipv6);
@@ -209,6 +221,26 @@ pub(super) fn parse_instance(
         advert_source,
         statement_id: block.id,
     })
+}
+
+/// Parses `v3_checksum_as_v2 [BOOL]`.
+pub(super) fn parse_checksum(node: &Node) -> Checksum {
+    if inherited_flags::is_on(node) { Checksum::Plain } else { Checksum::default() }
+}
+
+/// Reports the preemption settings of an instance that starts as master, which have no effect.
+fn report_ignored_preemption(block: &Node, outcomes: &mut Outcomes) {
+    let state = block.child("state").filter(|node| node.value(1) == Some("MASTER"));
+    for node in &block.children {
+        if !["nopreempt", "preempt_delay"].contains(&node.keyword()) {
+            continue;
+        }
+        let reason = "keepalived ignores it in an instance that starts as master";
+        outcomes.set(node.id, Outcome::Idle, reason);
+        if let Some(state) = state {
+            outcomes.mark_changed(state.id, "the instance preempts at once, as in keepalived");
+        }
+    }
 }
 
 /// Parses `unicast_peer { ADDRESS [min_ttl N] [max_ttl N] ... }`.

@@ -35,7 +35,7 @@ pub(super) const TCP: &[Keyword] = &[imported(
 )
 .older_versions_only()];
 
-/// Connection options in blocks where they cannot be imported: `MISC_CHECK`, and `host` in `SMTP_CHECK`.
+/// Connection options in `MISC_CHECK`, where they cannot be imported.
 pub(super) const UNSUPPORTED_CONNECTION: &[Keyword] = &[
     unsupported("connect_ip", UNSUPPORTED_CHECK_NOTE),
     unsupported("connect_port", UNSUPPORTED_CHECK_NOTE),
@@ -43,17 +43,6 @@ pub(super) const UNSUPPORTED_CONNECTION: &[Keyword] = &[
     unsupported("bind_if", UNSUPPORTED_CHECK_NOTE),
     unsupported("bind_port", UNSUPPORTED_CHECK_NOTE),
     unsupported("fwmark", UNSUPPORTED_CHECK_NOTE),
-];
-
-/// Timing options of `host` in `SMTP_CHECK`, which cannot be imported.
-pub(super) const UNSUPPORTED_TIMING: &[Keyword] = &[
-    unsupported("delay_loop", UNSUPPORTED_CHECK_NOTE),
-    unsupported("connect_timeout", UNSUPPORTED_CHECK_NOTE),
-    unsupported("retry", UNSUPPORTED_CHECK_NOTE),
-    unsupported("delay_before_retry", UNSUPPORTED_CHECK_NOTE),
-    unsupported("warmup", UNSUPPORTED_CHECK_NOTE),
-    unsupported("alpha", UNSUPPORTED_CHECK_NOTE),
-    unsupported("log_all_failures", UNSUPPORTED_CHECK_NOTE),
 ];
 
 pub(super) const HTTP: &[Keyword] = &[
@@ -86,7 +75,8 @@ pub(super) const URL: &[Keyword] = &[
 
 pub(super) const SMTP: &[Keyword] = &[
     imported("helo_name", "`pools[].check.helo`"),
-    unsupported("host", "a real server is probed at its own address").with_block(Context::SmtpHost),
+    imported("host", "a check of its own, unless it has another address than the real server")
+        .with_block(Context::SmtpHost),
 ];
 
 pub(super) const DNS: &[Keyword] =

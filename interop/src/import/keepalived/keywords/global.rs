@@ -17,6 +17,7 @@ const FIREWALL_NOTE: &str = "lvsmesh needs no firewall rules for this";
 const GARP_NOTE: &str = "the holder sends gratuitous ARP on its own schedule";
 const ADVERTS_NOTE: &str = "lvsmesh sends VRRP adverts, but elects its holder with Raft";
 const BUFFERS_NOTE: &str = "applies only to keepalived's own sockets";
+const IPROUTE_NOTE: &str = "routes and rules name their tables by number";
 const BFD_NOTE: &str = "no BFD: a dead holder is detected when its lease expires";
 
 pub(super) const TOP_LEVEL: &[Keyword] = &[
@@ -72,6 +73,7 @@ pub(super) const GLOBAL_DEFS: &[Keyword] = &[
     changed("router_id", "used as the director's name if several files are given without --node"),
     changed("lvs_id", "used as the director's name if no other is given").older_versions_only(),
     imported("vrrp_version", "default for `vips[].vrrp.version`"),
+    changed("v3_checksum_as_v2", "default for `vips[].vrrp.checksum`").newer_versions_only(),
     imported("default_interface", "default for `vips[].interface`"),
     imported("lvs_timeouts", "`fleet.ipvs.timeouts`"),
     changed("lvs_sync_daemon", "`fleet.ipvs.sync`; the holder is the sync master"),
@@ -96,6 +98,10 @@ pub(super) const GLOBAL_DEFS: &[Keyword] = &[
     unsupported("shutdown_script_timeout", SCRIPTS_NOTE),
     imported("script_user", "`user` of each script in `agent.toml`"),
     not_needed("enable_script_security", "scripts that other users can change are always refused"),
+    not_needed("use_symlink_paths", "a script is run by the path that is written")
+        .newer_versions_only(),
+    unsupported("set_supplementary_groups", "scripts run without supplementary groups")
+        .newer_versions_only(),
     imported("notify_fifo", FIFO_NOTE),
     unsupported("notify_fifo_script", FIFO_SCRIPT_NOTE),
     imported("vrrp_notify_fifo", FIFO_NOTE),
@@ -113,6 +119,8 @@ pub(super) const GLOBAL_DEFS: &[Keyword] = &[
     unsupported("enable_snmp_rfcv3", SNMP_NOTE),
     unsupported("enable_traps", SNMP_NOTE),
     unsupported("snmp_vrrp_stats_update_interval", SNMP_NOTE).newer_versions_only(),
+    unsupported("snmp_vs_stats_update_interval", SNMP_NOTE).newer_versions_only(),
+    unsupported("snmp_rs_stats_update_interval", SNMP_NOTE).newer_versions_only(),
     unsupported("enable_dbus", "no D-Bus: use lvsctl or gRPC"),
     unsupported("dbus_service_name", "no D-Bus: use lvsctl or gRPC"),
     unsupported("dbus_no_interface_name", "no D-Bus: use lvsctl or gRPC").newer_versions_only(),
@@ -168,16 +176,8 @@ pub(super) const GLOBAL_DEFS: &[Keyword] = &[
     not_needed("vrrp_startup_delay", "a starting agent holds no VIP until it has the lease"),
     not_needed("vrrp_delay_after_boot", "a starting agent holds no VIP until it has the lease")
         .newer_versions_only(),
-    not_needed(
-        "timer_expired_backup",
-        "a holder that is starved of CPU time loses its lease, so no delay limit is needed",
-    )
-    .newer_versions_only(),
-    not_needed(
-        "thread_timer_expired",
-        "a holder that is starved of CPU time loses its lease, so no delay limit is needed",
-    )
-    .newer_versions_only(),
+    not_needed("iproute_etc_dir", IPROUTE_NOTE).newer_versions_only(),
+    not_needed("iproute_usr_dir", IPROUTE_NOTE).newer_versions_only(),
     not_needed("random_seed", "not applicable: no random values are generated"),
     not_needed("include_check", "an unreadable file is always reported"),
     not_needed("reload_check_config", RELOAD_NOTE),
@@ -192,6 +192,12 @@ pub(super) const PROCESS_TUNING: &[Keyword] = &[
     not_needed("config_save_dir", PROCESS_NOTE),
     not_needed("data_use_instance", PROCESS_NOTE),
     not_needed("json_version", PROCESS_NOTE).newer_versions_only(),
+    not_needed("state_dump_file", PROCESS_NOTE).newer_versions_only(),
+    not_needed("stats_dump_file", PROCESS_NOTE).newer_versions_only(),
+    not_needed("json_dump_file", PROCESS_NOTE).newer_versions_only(),
+    not_needed("state_file_location", PROCESS_NOTE).newer_versions_only(),
+    not_needed("stats_file_location", PROCESS_NOTE).newer_versions_only(),
+    not_needed("json_file_location", PROCESS_NOTE).newer_versions_only(),
     not_needed("umask", PROCESS_NOTE),
     not_needed("process_names", PROCESS_NOTE),
     not_needed("process_name", PROCESS_NOTE),

@@ -87,6 +87,16 @@ pub(super) const INSTANCE: &[Keyword] = &[
     not_needed("kernel_rx_buf_size", "applies only to keepalived's own sockets"),
     not_needed("debug", "applies only to keepalived's own log"),
     not_needed("down_timer_adverts", ADVERTS_NOTE),
+    not_needed(
+        "timer_expired_backup",
+        "a holder that is starved of CPU time loses its lease, so no delay limit is needed",
+    )
+    .newer_versions_only(),
+    not_needed(
+        "thread_timer_expired",
+        "a holder that is starved of CPU time loses its lease, so no delay limit is needed",
+    )
+    .newer_versions_only(),
     not_needed("lower_prio_no_advert", ADVERTS_NOTE),
     not_needed("higher_prio_send_advert", ADVERTS_NOTE),
     not_needed("skip_check_adv_addr", ADVERTS_NOTE),

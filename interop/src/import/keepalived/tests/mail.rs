@@ -56,7 +56,8 @@ fn incomplete_or_invalid_mail_settings_are_reported() {
     6  taken          smtp_server mail  # `fleet.notifications.mail.server`
 
     no mail
-    2  not supported  notification_email  # no valid recipient remains (with 1 line inside)
+    2  not supported  notification_email  # no valid recipient remains
+    3  not supported  root  # invalid mail address "root"
     5  not needed     smtp_server mail  # no mail is sent without notification_email and smtp_server
     6  not needed     smtp_connect_timeout 5  # no mail is sent without notification_email and smtp_server
 

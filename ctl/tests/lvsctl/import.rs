@@ -1,0 +1,62 @@
+//! The options and exit codes of imports that need more than their input.
+
+use super::{run_lvsctl, write_temp_file};
+
+const INSTANCE: &str = "vrrp_instance V {\n interface eth0\n virtual_router_id 7\n \
+    virtual_ipaddress {\n 192.0.2.1\n }\n}\n";
+const SERVICE: &str = "virtual_server 192.0.2.1 80 {\n lb_kind DR\n protocol TCP\n real_server 192.0.2.3 80 {\n }\n}\n";
+
+#[tokio::test]
+async fn lost_service_fails_the_import_and_the_rest_is_printed() {
+    let (_directory, path) =
+        write_temp_file(&(INSTANCE.to_owned() + &SERVICE.replacen(" {", "", 1)));
+    let imported = run_lvsctl(&["import", "keepalived", "--report", "/dev/null", &path]).await;
+    assert_eq!(imported.code, 1, "{}", imported.stderr);
+    assert!(imported.stdout.contains("192.0.2.1"), "{}", imported.stdout);
+    assert!(
+        imported.stderr.starts_with("error: the document is incomplete")
+            && imported.stderr.contains("virtual_server 192.0.2.1 80: missing `{`"),
+        "{}",
+        imported.stderr
+    );
+    assert_eq!(run_lvsctl(&["import", "keepalived", "--strict", &path]).await.code, 3);
+}
+
+#[tokio::test]
+async fn routed_import_is_a_valid_document() {
+    let (_directory, path) = write_temp_file(SERVICE);
+    let imported = run_lvsctl(&["import", "keepalived", "--vip-routed", &path]).await;
+    assert_eq!(imported.code, 0, "{}", imported.stderr);
+    assert!(imported.stdout.contains("attach: routed"), "{}", imported.stdout);
+    let (_other_directory, document) = write_temp_file(&imported.stdout);
+    let exported = run_lvsctl(&["export", "ipvsadm", "--file", &document]).await;
+    assert!(exported.stdout.starts_with("-A -t 192.0.2.1:80 -s mh"), "{}", exported.stderr);
+
+    let both = ["import", "keepalived", "--vip-routed", "--vip-interface", "eth0", &path];
+    assert_eq!(run_lvsctl(&both).await.code, 2);
+    let unplaced = ["import", "keepalived", "--vip-address", "192.0.2.1", &path];
+    assert_eq!(run_lvsctl(&unplaced).await.code, 2);
+}
+
+#[tokio::test]
+async fn marks_get_their_vip_from_an_option() {
+    let (_directory, path) = write_temp_file("-A -f 7 -s wrr\n-a -f 7 -r 192.0.2.3:0 -g -w 1\n");
+    let options = ["--strict", "--vip-interface", "eth0", "--vip-address", "192.0.2.1"];
+    let imported =
+        run_lvsctl(&[&["import", "ipvsadm", path.as_str()][..], &options[..]].concat()).await;
+    assert_eq!(imported.code, 0, "{}", imported.stderr);
+    assert!(imported.stdout.contains("192.0.2.1"), "{}", imported.stdout);
+}
+
+#[tokio::test]
+async fn ldirectord_file_is_recognized_by_both_importers() {
+    let (_directory, path) =
+        write_temp_file("quiescent=no\nvirtual = 192.0.2.1:443\n\treal=192.0.2.3:443 masq\n");
+    for format in ["keepalived", "ipvsadm"] {
+        let refused = run_lvsctl(&["import", format, "--vip-interface", "eth0", &path]).await;
+        assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{}", refused.stderr);
+        for expected in ["an ldirectord configuration", "`lvsctl import kernel`", "are lost"] {
+            assert!(refused.stderr.contains(expected), "{}", refused.stderr);
+        }
+    }
+}
