@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::kernel_planner::internal::undeclared_address_warnings;
+use lvsmesh_core::kernel_planner::internal::undeclared_address_faults;
 use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces, needs_table};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::plan::hash_schedulers::RestingWeights;
@@ -252,6 +252,7 @@ impl<K: Kernel> RoundRunner<K> {
         self.report.revision = state.revision();
         self.report.readiness = state.all_readiness().clone();
         self.report.warnings.clear();
+        self.report.faults.clear();
         self.report.obstacles.clear();
         let Some(member) = state.member(self.node_id) else {
             // An unknown or removed node leaves its kernel as it is; only `lvs-agent leave` clears it.
@@ -272,8 +273,7 @@ impl<K: Kernel> RoundRunner<K> {
                 self.has_holder_only_services = is_dual_role_holder;
                 if tenure == Tenure::None {
                     let addresses = &outcome.observed.addresses;
-                    let warnings = undeclared_address_warnings(member, &plan.table, addresses);
-                    self.report.warnings.extend(warnings);
+                    self.report.faults = undeclared_address_faults(state, member, &plan, addresses);
                 }
                 let needs_ipvs = member.is_director() && needs_table(state);
                 self.record_round_outcome(member, &plan, outcome, needs_ipvs, links);

@@ -58,6 +58,8 @@ pub struct NodeReport {
     pub hashed: BTreeMap<ServiceKey, u64>,
     /// Operator warnings that no other field covers, one line each.
     pub warnings: Vec<String>,
+    /// Problems that make clients fail although the kernel matches the plan, one line each with the remedy.
+    pub faults: Vec<String>,
     /// Kernel errors and withheld changes that prevent convergence.
     pub obstacles: Vec<Finding>,
     /// Number of kernel operations since the agent started, excluding those of the lease thread.
@@ -89,6 +91,7 @@ impl Default for NodeReport {
             vips_attached: vec![],
             hashed: BTreeMap::new(),
             warnings: vec![],
+            faults: vec![],
             obstacles: vec![],
             operations: 0,
             drift_repaired: 0,

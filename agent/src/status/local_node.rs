@@ -106,7 +106,7 @@ impl LocalStatus for LocalNode {
             self.listening_sockets.missing_listeners(&applied, self.identity.id);
         let missing_listeners: Vec<String> =
             missing_listeners.iter().map(format_listen_address).collect();
-        let faults = self.observer.faults.messages();
+        let faults = [self.observer.faults.messages(), report.faults.clone()].concat();
         let stopping = self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
         let lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
         let reporting =

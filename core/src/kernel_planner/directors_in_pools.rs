@@ -10,8 +10,14 @@ use std::net::IpAddr;
 use super::document_index::DocumentIndex;
 use super::real_server_setup::plan_real_server_config;
 use crate::model::{Document, Member, RealServer, Service};
-use crate::plan::{Address, Method, Table};
+use crate::plan::{Address, Method, NodePlan, Sysctl, Want};
 use crate::state::State;
+
+/// Whether directors can forward packets to each other. A sole director without the role needs no configuration, so its
+/// IPVS table can outlive its agent.
+pub(super) fn has_several_directors(state: &State) -> bool {
+    state.members().filter(|member| member.is_director()).count() > 1
+}
 
 /// Whether a director at the address of `real_server` gets packets for the VIP from other directors. IPVS delivers to a
 /// loopback address on the machine that schedules the packet.
@@ -58,31 +64,40 @@ pub fn missing_role_warnings(state: &State, document: &Document) -> Vec<String> 
     warnings.collect()
 }
 
-/// Returns a warning for each real server in a standby's `table` that is the machine itself, at an address that the
+/// Returns a fault for each real server in a standby's `plan` that is the machine itself, at an address that the
 /// fleet does not know as one of `member`. The planner cannot prevent that loop.
 #[must_use]
-pub fn undeclared_address_warnings(
+pub fn undeclared_address_faults(
+    state: &State,
     member: &Member,
-    table: &Table,
+    plan: &NodePlan,
     local_addresses: &BTreeSet<Address>,
 ) -> Vec<String> {
+    // With this sysctl, a director that runs the backup sync daemon forwards nothing.
+    let backup_only = Sysctl("net/ipv4/vs/backup_only".to_owned());
+    let forwards_nothing = plan.director.globals.daemon.is_some()
+        && plan.director.sysctls.get(&backup_only) == Some(&Want::Exactly(1));
+    if forwards_nothing || !has_several_directors(state) {
+        return Vec::new();
+    }
     let undeclared: BTreeSet<IpAddr> = local_addresses
         .iter()
         .map(|local| local.address)
         .filter(|address| !address.is_loopback() && !member.addresses.contains(address))
         .collect();
-    let looping: BTreeSet<IpAddr> = table
+    let looping: BTreeSet<IpAddr> = plan
+        .table
         .values()
         .flat_map(|service| &service.destinations)
         .filter(|(_, destination)| destination.method != Method::Masq)
         .map(|(real_server, _)| real_server.ip())
         .filter(|address| undeclared.contains(address))
         .collect();
-    let warnings = looping.into_iter().map(|address| {
+    let faults = looping.into_iter().map(|address| {
         format!(
             "real server {address} is this director, so packets loop between the directors; add the address to \
              `addresses` in agent.toml and rejoin with `lvs-agent join --replace`"
         )
     });
-    warnings.collect()
+    faults.collect()
 }

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::director_settings::merge_adjacent_ranges;
+use super::directors_in_pools::has_several_directors;
 use super::document_index::DocumentIndex;
 use crate::model::{Attach, Listen, NodeId, PortRange, Protocol, Through, Vip};
 use crate::state::State;
@@ -40,6 +41,9 @@ pub fn blocked_vips(state: &State, node: NodeId) -> BlockedVips {
     let responder_groups = document.held().filter(|vip| vip.attach == Attach::Responder);
     let mut blocked: BlockedVips =
         responder_groups.flat_map(Vip::served).map(|address| (address, BTreeMap::new())).collect();
+    if !member.is_real_server() && !has_several_directors(state) {
+        return blocked;
+    }
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         if vip.is_routed() {

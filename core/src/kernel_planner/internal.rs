@@ -2,6 +2,6 @@
 
 pub use super::connection_expiry::{EXPIRE_NODEST_CONN, connection_expiry_warnings};
 pub use super::directors_in_pools::{
-    is_forwarded_to, missing_role_warnings, undeclared_address_warnings,
+    is_forwarded_to, missing_role_warnings, undeclared_address_faults,
 };
 pub use super::exclusion::{BlockedVips, Exclusion, blocked_vips};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::directors_in_pools::gets_vip_packets;
+use super::directors_in_pools::{gets_vip_packets, has_several_directors};
 use super::document_index::DocumentIndex;
 use super::forwarding_setup;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
@@ -28,7 +28,7 @@ pub(super) fn plan_real_server_config(
 }
 
 /// Computes in one pass the configuration of each of `members` as a real server. A member without that role is
-/// configured only where it [gets packets for a VIP](gets_vip_packets).
+/// configured only where it [gets packets for a VIP](gets_vip_packets) from another director.
 pub(super) fn plan_real_server_configs<'a>(
     state: &State,
     document: &Document,
@@ -43,6 +43,7 @@ pub(super) fn plan_real_server_configs<'a>(
             owners.entry(*address).or_default().push(member);
         }
     }
+    let can_loop = has_several_directors(state);
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         // Real servers of a sorry pool must be ready before the pool becomes active.
@@ -50,8 +51,8 @@ pub(super) fn plan_real_server_configs<'a>(
             let real_servers = state.real_servers(pool);
             for real_server in real_servers {
                 let owners = owners.get(&real_server.address).into_iter().flatten();
-                let owners = owners
-                    .filter(|it| it.is_real_server() || gets_vip_packets(service, real_server));
+                let implies_role = can_loop && gets_vip_packets(service, real_server);
+                let owners = owners.filter(|it| it.is_real_server() || implies_role);
                 for member in owners.filter(|it| !(vip.is_routed() && vip.routed.includes(it))) {
                     let config = configs.entry(member.id).or_default();
                     if service.forwarding_to(real_server).keeps_ports() {

@@ -77,6 +77,18 @@ fn reference_document() -> Document {
     }
 }
 
+fn with_sync(mut document: Document) -> Document {
+    document.fleet.ipvs.sync = Some(Sync {
+        interface: "eth0".into(),
+        id: 7,
+        group: Sync::GROUP,
+        port: Sync::PORT,
+        ttl: 1,
+        maxlen: None,
+    });
+    document
+}
+
 /// A test step that modifies the fleet.
 type FleetAction = fn(&mut TestFleet);
 

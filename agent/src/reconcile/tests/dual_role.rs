@@ -42,12 +42,12 @@ async fn dual_role_node_has_ipvs_services_only_as_holder() {
 }
 
 #[tokio::test]
-async fn standby_warns_if_a_pool_has_an_address_that_it_did_not_declare() {
+async fn standby_reports_a_fault_if_a_pool_has_an_address_that_it_did_not_declare() {
     let mut machine = Machine::new(LVS_1);
     let in_pool = Address { interface: "eth0".into(), address: ip(3), prefix: 24, marked: false };
     machine.kernel.state().addresses.insert(in_pool);
-    let warnings = machine.run_round(Tenure::None).await.warnings;
-    let [warning] = warnings.as_slice() else { panic!("{warnings:?}") };
-    assert!(warning.starts_with("real server 192.168.3.3 is this director"), "{warning}");
-    assert_eq!(machine.run_round(HOLDING).await.warnings, [""; 0]);
+    let faults = machine.run_round(Tenure::None).await.faults;
+    let [fault] = faults.as_slice() else { panic!("{faults:?}") };
+    assert!(fault.starts_with("real server 192.168.3.3 is this director"), "{fault}");
+    assert_eq!(machine.run_round(HOLDING).await.faults, [""; 0]);
 }

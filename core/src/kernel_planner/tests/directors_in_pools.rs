@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::kernel_planner::internal::{blocked_vips, is_forwarded_to, missing_role_warnings};
+use crate::kernel_planner::internal::{
+    blocked_vips, is_forwarded_to, missing_role_warnings, undeclared_address_faults,
+};
 
 /// Builds a document whose pool has .9 and `lvs-1`, which is only a director.
 fn document_with_lvs_1(forwarding: Forwarding) -> Document {
@@ -104,4 +106,45 @@ fn standby_drops_its_table_while_discovery_lists_it() {
         planner.update(&Arc::new(fleet.state.clone()), false);
         assert_eq!(planner.plan().table.len(), service_count, "with .{second}");
     }
+}
+
+#[test]
+fn sole_director_in_its_pool_becomes_a_real_server_only_when_a_second_director_joins() {
+    let first = candidate("lvs-1", 101, &[Role::Director]);
+    let mut fleet = TestFleet { state: State::init("blue", first), log_index: 0 };
+    fleet.run_command(Command::Admit(candidate("web-1", 3, &[Role::RealServer])));
+    let mut document = document_with_lvs_1(Forwarding::Dr);
+    document.vips[0].attach = Attach::Responder;
+    fleet.apply_document(document);
+    let mut planner = IncrementalPlanner::new(LVS_1);
+    planner.update(&Arc::new(fleet.state.clone()), false);
+    assert_eq!(planner.plan().table.len(), 1);
+    assert_eq!(planner.plan().real_server, RealServerConfig::default());
+    assert!(blocked_vips(&fleet.state, LVS_1)[&ip(100)].is_empty(), "no port stays open");
+
+    fleet.run_command(Command::Admit(candidate("lvs-2", 102, &[Role::Director])));
+    assert!(planner.update(&Arc::new(fleet.state.clone()), false).others);
+    assert!(planner.plan().table.is_empty());
+    assert_eq!(planner.plan().real_server.addresses, BTreeSet::from([ip(100)]));
+}
+
+#[test]
+fn undeclared_address_is_a_fault_only_if_packets_can_loop() {
+    let local = Address { interface: "eth1".into(), address: ip(9), prefix: 24, marked: false };
+    let local = BTreeSet::from([local]);
+    let count_faults = |fleet: &TestFleet| {
+        let (state, plan) = (&fleet.state, plan_node(&fleet.state, LVS_1, false));
+        undeclared_address_faults(state, state.member(LVS_1).unwrap(), &plan, &local).len()
+    };
+    let first = candidate("lvs-1", 101, &[Role::Director]);
+    let mut fleet = TestFleet { state: State::init("blue", first), log_index: 0 };
+    let mut document = reference_document();
+    document.pools = vec![pool("web", &[real_server_at(9, 1)])];
+    document.fleet.ipvs.sysctls.values.insert("backup_only", 1);
+    fleet.apply_document(document.clone());
+    assert_eq!(count_faults(&fleet), 0, "with one director");
+    fleet.run_command(Command::Admit(candidate("lvs-2", 102, &[Role::Director])));
+    assert_eq!(count_faults(&fleet), 1);
+    fleet.apply_document(with_sync(document));
+    assert_eq!(count_faults(&fleet), 0, "`backup_only` takes effect with a sync daemon");
 }
