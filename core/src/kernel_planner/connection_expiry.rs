@@ -4,6 +4,8 @@
 //! reuses the port returns to a drained real server. `expire_nodest_conn` fixes both (`ip_vs_in_hook` in
 //! `ip_vs_core.c`), and leaves established connections and persistence templates alone while the weight is 0.
 
+use std::collections::BTreeSet;
+
 use super::director_settings::implied_sysctls;
 use super::document_index::DocumentIndex;
 use crate::model::{Document, OnFailure, Pool, PoolSource, Service, SysctlProfile};
@@ -63,10 +65,10 @@ pub fn connection_expiry_warnings(
              IPVS service on the directors; set it to 0 under `values` to keep it disabled"
         ));
     }
-    if !state.allows(Feature::ConnectionExpiry)
-        && cluster_version >= Feature::ConnectionExpiry.level()
-        && any_service_removes_unlisted_servers(document)
-    {
+    let removing = services_that_remove_unlisted_servers(document, cluster_version);
+    let removing_now = services_that_remove_unlisted_servers(current, state.cluster_version());
+    let mut existing = current.services.iter().map(|service| service.name.as_str());
+    if existing.any(|name| removing.contains(name) && !removing_now.contains(name)) {
         warnings.push(
             "fleet.ipvs.sysctls: from cluster version 6, a persistent service removes a real server as soon as it \
              leaves its discovery source, which resets its connections; set expire_quiescent_template under `values` \
@@ -77,13 +79,24 @@ pub fn connection_expiry_warnings(
     warnings
 }
 
-fn any_service_removes_unlisted_servers(document: &Document) -> bool {
+fn services_that_remove_unlisted_servers(
+    document: &Document,
+    cluster_version: u32,
+) -> BTreeSet<&str> {
+    let mut names = BTreeSet::new();
+    if cluster_version < Feature::ConnectionExpiry.level() {
+        return names;
+    }
     let document_index = DocumentIndex::new(document);
-    document.services.iter().enumerate().any(|(index, service)| {
-        let Some((_, pool)) = document_index.vip_and_pool(index, service) else { return false };
-        document_index.pool_and_sorry_pools(pool).any(|pool| {
+    for (index, service) in document.services.iter().enumerate() {
+        let Some((_, pool)) = document_index.vip_and_pool(index, service) else { continue };
+        let removes = document_index.pool_and_sorry_pools(pool).any(|pool| {
             matches!(pool.source, PoolSource::Discovery(_))
                 && removes_unlisted_servers(document, service, pool)
-        })
-    })
+        });
+        if removes {
+            names.insert(service.name.as_str());
+        }
+    }
+    names
 }

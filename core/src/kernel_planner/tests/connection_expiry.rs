@@ -104,6 +104,20 @@ fn defaults_start_when_the_upgrade_is_finalized_and_are_announced() {
 }
 
 #[test]
+fn dropping_the_profile_announces_the_removal_of_unlisted_servers() {
+    let values = [("drop_entry", 1)];
+    let fleet = TestFleet::new(with_sysctls(discovered_document(), SysctlProfile::Kernel, &values));
+    let mut document = with_sysctls(discovered_document(), SysctlProfile::Unset, &values);
+    let is_announced = |document: &Document| {
+        let warnings = connection_expiry_warnings(&fleet.state, document, 6);
+        warnings.iter().any(|warning| warning.contains("discovery source"))
+    };
+    assert!(is_announced(&document));
+    document.services[0].name = "new".into();
+    assert!(!is_announced(&document), "a new service has no clients yet");
+}
+
+#[test]
 fn only_persistent_services_remove_a_server_that_left_its_source() {
     let mut fleet = TestFleet::new(discovered_document());
     let mut planner = IncrementalPlanner::new(LVS_1);
