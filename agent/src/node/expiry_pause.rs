@@ -2,7 +2,8 @@
 //!
 //! If the sysctl is on when a real server or its service is removed, the kernel deletes all its connection entries
 //! (`__ip_vs_del_dest` in `ip_vs_ctl.c`). Otherwise they stay, and work again once the real server is back. Connection
-//! sync would not restore them, because it sends nothing for an idle connection.
+//! sync would not restore them, because it sends nothing for an idle connection. Any later removal with the sysctl on
+//! deletes them too, even in another service (`ip_vs_expire_nodest_conn_flush` in `ip_vs_conn.c`).
 
 use lvsmesh_core::kernel_planner::internal::EXPIRE_NODEST_CONN;
 use lvsmesh_core::plan::{Action, HostAction, Op, Sysctl, TableAction};
@@ -32,22 +33,29 @@ impl ExpiryPause {
         Ok(Self { previous })
     }
 
-    /// Begins a pause if `ops` remove a service and do not write the sysctl themselves. A failure is ignored, because
-    /// the removal matters more than the entries.
-    pub(crate) async fn for_service_removals<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Self {
-        let removes_service =
-            ops.iter().any(|op| matches!(op.action, Action::Table(TableAction::RemoveService(_))));
+    /// Begins a pause if `ops` remove a service or, on a standby, a real server, and do not write the sysctl
+    /// themselves. A failure is ignored, because the removal matters more than the entries.
+    pub(crate) async fn for_removals<K: Kernel>(
+        kernel: &mut K,
+        ops: &[Op],
+        is_standby: bool,
+    ) -> Self {
+        let needs_pause = ops.iter().any(|op| {
+            matches!(op.action, Action::Table(TableAction::RemoveService(_)))
+                || (is_standby
+                    && matches!(op.action, Action::Table(TableAction::RemoveDestination(..))))
+        });
         let writes_sysctl = ops.iter().any(|op| {
             matches!(&op.action, Action::Host(HostAction::SetSysctl { name, .. }) if *name == sysctl())
         });
-        if removes_service && !writes_sysctl {
+        if needs_pause && !writes_sysctl {
             Self::begin(kernel).await.unwrap_or_default()
         } else {
             Self::default()
         }
     }
 
-    /// Restores the sysctl. If that fails, the reconciler corrects it as drift.
+    /// Restores the sysctl. If that fails, the reconciler corrects it only if the plan sets it; otherwise it stays off.
     pub(crate) async fn end<K: Kernel>(self, kernel: &mut K) {
         let Some(value) = self.previous else { return };
         if let Err(error) = kernel.perform(&set_sysctl(value)).await {

@@ -268,7 +268,7 @@ impl<K: Kernel> RoundRunner<K> {
         let plan = self.planner.plan();
         let is_dual_role_holder = acts_in_both_roles(member, &plan) && tenure != Tenure::None;
         self.has_holder_only_services |= is_dual_role_holder;
-        match self.run_pass_with_retry(member, &plan, depth).await {
+        match self.run_pass_with_retry(member, &plan, tenure, depth).await {
             Ok(outcome) => {
                 self.has_holder_only_services = is_dual_role_holder;
                 if tenure == Tenure::None {
@@ -300,16 +300,17 @@ impl<K: Kernel> RoundRunner<K> {
         &mut self,
         member: &Member,
         plan: &NodePlan,
+        tenure: Tenure,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
         let scope = self.observation_scope(member, plan);
         let is_full_read =
             depth == ReadDepth::FullTable || !scope.ipvs || self.table_cache.is_empty();
-        let outcome = self.run_pass(member, plan, &scope, depth).await?;
+        let outcome = self.run_pass(member, plan, tenure, &scope, depth).await?;
         if is_full_read || !outcome.has_new_failure {
             return Ok(outcome);
         }
-        self.run_pass(member, plan, &scope, ReadDepth::FullTable).await
+        self.run_pass(member, plan, tenure, &scope, ReadDepth::FullTable).await
     }
 
     /// Reads the kernel, diffs it against the plan, records ownership, executes the operations and reads back.
@@ -317,6 +318,7 @@ impl<K: Kernel> RoundRunner<K> {
         &mut self,
         member: &Member,
         plan: &NodePlan,
+        tenure: Tenure,
         scope: &Scope,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
@@ -373,8 +375,9 @@ impl<K: Kernel> RoundRunner<K> {
             });
         }
         // A dual-role node removes its services at every failover, and needs their connections if the VIPs return.
+        let is_standby = tenure == Tenure::None;
         let pause = match is_dual_role {
-            true => ExpiryPause::for_service_removals(&mut self.kernel, &work.ops).await,
+            true => ExpiryPause::for_removals(&mut self.kernel, &work.ops, is_standby).await,
             false => ExpiryPause::default(),
         };
         let result = execute_ops(&mut self.kernel, &work.ops).await;

@@ -1,6 +1,6 @@
 //! Tests for a director that is also a real server.
 
-use lvsmesh_core::model::{Pool, RealServer};
+use lvsmesh_core::model::{Pool, RealServer, Service, Vip};
 
 use super::*;
 
@@ -38,6 +38,38 @@ async fn dual_role_node_has_ipvs_services_only_as_holder() {
         assert!(machine.kernel.state().addresses.iter().any(is_vip_on_lo));
         assert!(report.converged && report.drift_repaired == 0, "{report:?}");
         assert!(!machine.runner.must_remove_holder_services(Tenure::None));
+    }
+}
+
+#[tokio::test]
+async fn dual_role_standby_keeps_its_entries_when_another_service_loses_a_real_server() {
+    let document_with = |last_octets: &[u8]| {
+        let mut document = reference_document();
+        let real_servers = last_octets.iter().map(|last| RealServer::new(ip(*last), 25, 1));
+        document.vips.push(Vip::new("mail", "eth0", 52, vec![ip(110)]));
+        document.pools.push(Pool::new("mail", real_servers.collect()));
+        document.services.push(Service::new("mail", "mail", 25, "mail"));
+        document
+    };
+    let removal = "remove real server 192.168.3.9:25 from tcp 192.168.3.110:25";
+    let paused = vec![
+        "set net/ipv4/vs/expire_nodest_conn to 0",
+        removal,
+        "set net/ipv4/vs/expire_nodest_conn to 1",
+    ];
+    let cases = [
+        (LVS_2, Tenure::None, paused),
+        (LVS_2, HOLDING, vec![removal]),
+        (LVS_1, Tenure::None, vec![removal]),
+    ];
+    for (node_id, tenure, expected) in cases {
+        let mut machine = Machine::new(node_id);
+        machine.fleet = TestFleet::with_document(document_with(&[8, 9]));
+        machine.run_round(tenure).await;
+        machine.take_executed_actions();
+        machine.fleet.apply_document(document_with(&[8]));
+        machine.run_round(tenure).await;
+        assert_eq!(machine.take_executed_actions(), expected, "{node_id:?}, {tenure:?}");
     }
 }
 
