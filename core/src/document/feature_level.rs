@@ -16,6 +16,7 @@ mod vip;
 pub use key_levels::Need;
 use key_levels::{Needs, as_old_as_its_parent};
 pub use older_clients::{for_client, keep_hidden};
+pub(crate) use sysctl_profile::has_level_5_spelling;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {

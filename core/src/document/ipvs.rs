@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::feature_level::has_level_5_spelling;
 use super::grammar::limits::PORT;
 use super::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, boolean, integer,
@@ -247,10 +248,12 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
         sync(old).unwrap_or_default(),
         sync(new).unwrap_or_default(),
     );
-    // The history is rebuilt from the log, and must keep the text `kernel -> recommended` of earlier revisions.
+    // The history is rebuilt from the log, and must keep the text of revisions in which an unset profile was `kernel`.
     let profiles = [old.sysctls.profile, new.sysctls.profile];
+    let is_unset_kernel = profiles.contains(&SysctlProfile::Recommended)
+        || (has_level_5_spelling(&old.sysctls) && has_level_5_spelling(&new.sysctls));
     let [old_profile, new_profile] = profiles.map(|profile| {
-        if profile == SysctlProfile::Unset && profiles.contains(&SysctlProfile::Recommended) {
+        if profile == SysctlProfile::Unset && is_unset_kernel {
             SysctlProfile::Kernel.name()
         } else {
             profile.name()

@@ -18,6 +18,11 @@ fn stored_profile(sysctls: &Sysctls, level: u32) -> SysctlProfile {
     }
 }
 
+/// Whether releases below feature level 6 store the profile of `sysctls` as it is.
+pub(crate) fn has_level_5_spelling(sysctls: &Sysctls) -> bool {
+    stored_profile(sysctls, 5) == sysctls.profile
+}
+
 /// Replaces the profile with the one that a release of feature `level` stores.
 pub fn fit_sysctl_profile(sysctls: &mut Sysctls, level: u32) {
     sysctls.profile = stored_profile(sysctls, level);
@@ -39,6 +44,7 @@ pub(super) fn restore_sysctl_profile(sent: &mut Sysctls, current: &Sysctls, leve
 mod tests {
     use super::SysctlProfile::{Kernel, Recommended, Unset};
     use super::*;
+    use crate::document::changes;
     use crate::document::feature_level::{for_client, keep_hidden, needs};
     use crate::model::Document;
 
@@ -67,6 +73,22 @@ mod tests {
             assert_eq!(sent, document(shown, has_values));
             let kept = keep_hidden(&mut sent, &current, 5);
             assert_eq!((sent, kept.is_empty()), (current, profile == shown));
+        }
+    }
+
+    #[test]
+    fn changes_omit_a_profile_that_only_follows_the_values() {
+        let cases = [
+            (document(Unset, false), document(Kernel, true), false),
+            (document(Unset, false), document(Kernel, false), true),
+            (document(Unset, true), document(Kernel, true), true),
+            (document(Unset, false), document(Recommended, false), true),
+        ];
+        for (first, second, is_listed) in cases {
+            for lines in [changes(&first, &second), changes(&second, &first)] {
+                let [line] = lines.as_slice() else { panic!("{lines:?}") };
+                assert_eq!(line.contains("ipvs.sysctls.profile"), is_listed, "{line}");
+            }
         }
     }
 
