@@ -17,6 +17,11 @@ use super::{A, B};
 const PROBE_SOURCES: [(&str, Ipv4Addr); 2] =
     [(A, Ipv4Addr::new(192, 168, 3, 202)), (B, Ipv4Addr::new(192, 168, 3, 201))];
 
+/// Stops the daemon and waits for both down scripts, which can outlive it.
+const STOP_AND_AWAIT_SCRIPTS: &str = "systemctl stop DAEMON
+    timeout 60 sh -c 'until grep -q service /run/calls && grep -q server /run/calls; do sleep 0.1; done' ||
+        { cat /run/calls; false; }";
+
 const SETUP: Scenario = Scenario {
     config: r#"
 vrrp_instance WEB {
@@ -56,7 +61,7 @@ virtual_server 192.168.3.100 80 {
     events: &[
         (Call("the real server fails", |bench| fail_real_server(bench, &[A, B])), A, 1),
         (Call("the real server recovers", |bench| restore_real_server(bench, &[A, B])), A, 1),
-        (On(A, "systemctl stop DAEMON"), B, 1),
+        (On(A, STOP_AND_AWAIT_SCRIPTS), B, 1),
         (Call("the real server fails again", |bench| fail_real_server(bench, &[B])), B, 1),
         (Call("the real server recovers again", |bench| restore_real_server(bench, &[B])), B, 1),
     ],
