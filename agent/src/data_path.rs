@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+use self::probes::ProbeOutcome;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::{Observer, ProbeTemplates};
 use crate::fleet::node_status::{format_listen_address, successful_responses};
@@ -175,8 +176,13 @@ impl DataPath {
         let (now, pause) = (raw_now(), sample.interval());
         sample.entries.retain(|(client, _), _| !monitor_state.probe_sources.contains(&client.ip()));
         monitor_state.monitor.observe(now, sample);
-        for ((index, _), probe) in due.into_iter().zip(probes) {
-            monitor_state.monitor.record_probe(now, index, probe);
+        let monitor = &mut monitor_state.monitor;
+        for ((index, _), outcome) in due.into_iter().zip(probes) {
+            match outcome {
+                ProbeOutcome::NotSent => monitor.record_probe(now, index, None),
+                ProbeOutcome::Inconclusive => monitor.record_inconclusive_probe(now, index),
+                ProbeOutcome::Conclusive(probe) => monitor.record_probe(now, index, Some(probe)),
+            }
         }
         pause
     }

@@ -210,7 +210,8 @@ const METRICS: &[Measure] = &[
         |s| samples_if_holder_or_leader(s, service_verdict_samples)),
     gauge("service.path_failing",
         "1 while clients' connections or probes of the service fail through this director; absent otherwise",
-        |s| s.observer.own_path_faults.borrow().keys().flat_map(|name| labelled_sample(&[("service", name)], 1.0)).collect()),
+        |s| s.observer.own_path_faults.borrow().iter().filter(|(_, fault)| !fault.is_warning)
+            .flat_map(|(name, _)| labelled_sample(&[("service", name)], 1.0)).collect()),
     gauge("vip.verdict", "1 for the VIP group's current health, with the same values and exporters as for a service",
         |s| samples_if_holder_or_leader(s, fleet_state::vip_verdict_samples)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked_item_samples),

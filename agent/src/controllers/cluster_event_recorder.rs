@@ -216,7 +216,7 @@ fn failing_components(
         .observer
         .all_path_faults()
         .into_iter()
-        .filter(|_| state.allows(Feature::PathReports));
+        .filter(|(_, fault)| !fault.is_warning && state.allows(Feature::PathReports));
     sources
         .chain(paths.map(|(service, fault)| (MonitoredComponent::Path(service), fault.message)))
         .chain(registries)

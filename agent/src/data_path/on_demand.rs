@@ -72,7 +72,7 @@ impl DataPath {
                 due.iter()
                     .zip(&probes)
                     .filter(|((probed_index, _), _)| *probed_index == index)
-                    .filter_map(|(_, probe)| *probe)
+                    .filter_map(|(_, outcome)| outcome.result())
             };
             let forwarded = listener_probes()
                 .any(|it| !it.has_failed() || matches!(it.scheduled, Scheduled::To(_)));

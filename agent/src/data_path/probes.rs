@@ -24,6 +24,24 @@ pub(super) const SYN_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_CODES: [(u32, Reply); 4] =
     [(0, Reply::Timeout), (1, Reply::Accepted), (2, Reply::Untranslated), (3, Reply::Reset)];
 
+/// What became of a probe that was due.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ProbeOutcome {
+    NotSent,
+    /// IPVS may have scheduled the probe to the prober's own real server.
+    Inconclusive,
+    Conclusive(Probe),
+}
+
+impl ProbeOutcome {
+    pub(super) const fn result(self) -> Option<Probe> {
+        match self {
+            Self::Conclusive(probe) => Some(probe),
+            Self::NotSent | Self::Inconclusive => None,
+        }
+    }
+}
+
 /// Returns an interface's addresses that belong to a subnet. This excludes VIPs and IPv6 link-local addresses.
 fn subnet_addresses(addresses: &[IpNet]) -> impl Iterator<Item = IpAddr> {
     let in_subnet =
@@ -37,7 +55,7 @@ impl DataPath {
         &self,
         monitor_state: &mut MonitorState,
         due: &[(usize, SocketAddr)],
-    ) -> Option<(Sample, Vec<Option<Probe>>)> {
+    ) -> Option<(Sample, Vec<ProbeOutcome>)> {
         let state = self.fleet.applied_state();
         let mut other_directors: Vec<&Member> = state
             .members()
@@ -79,13 +97,12 @@ impl DataPath {
             spawn_blocking(move || sample::read_connection_sample(&sources)).await.ok()??;
         self.probe_templates.send_replace(templates);
         let probes = due.iter().enumerate().map(|(position, (index, _))| {
-            let (source, reply) = replies.get(&position)?;
-            sample.probe(
-                &monitor_state.monitor.listeners()[*index],
-                *source,
-                *reply,
-                &prober?.addresses,
-            )
+            let (Some((source, reply)), Some(prober)) = (replies.get(&position), prober) else {
+                return ProbeOutcome::NotSent;
+            };
+            let listener = &monitor_state.monitor.listeners()[*index];
+            let probe = sample.probe(listener, *source, *reply, &prober.addresses);
+            probe.map_or(ProbeOutcome::Inconclusive, ProbeOutcome::Conclusive)
         });
         let probes = probes.collect();
         Some((sample, probes))

@@ -75,8 +75,8 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
 pub(crate) fn path_faults_by_service<'a>(
     responses: impl Iterator<Item = &'a SelfResponse>,
 ) -> BTreeMap<String, Fault> {
-    let from_proto = |PathFault { service, clients_fail, message, fix }| {
-        (service, Fault { clients_fail, message, fix })
+    let from_proto = |PathFault { service, clients_fail, message, fix, is_warning }| {
+        (service, Fault { clients_fail, message, fix, is_warning })
     };
     Fault::by_service(responses.flat_map(|it| it.path_faults.clone()).map(from_proto))
 }

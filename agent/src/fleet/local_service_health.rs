@@ -164,15 +164,12 @@ impl Observer {
 
     /// Returns a bounded list of data path faults for this node's status, starting with those that affect clients.
     pub(crate) fn path_faults(&self) -> Vec<internal::PathFault> {
-        let to_proto = |(service, Fault { clients_fail, message, fix })| internal::PathFault {
-            service,
-            clients_fail,
-            message,
-            fix,
+        let to_proto = |(service, Fault { clients_fail, message, fix, is_warning })| {
+            internal::PathFault { service, clients_fail, message, fix, is_warning }
         };
         let mut faults: Vec<_> =
             self.own_path_faults.borrow().clone().into_iter().map(to_proto).collect();
-        faults.sort_by_key(|it| !it.clients_fail);
+        faults.sort_by_key(|it| (!it.clients_fail, it.is_warning));
         faults.truncate(2048);
         faults
     }

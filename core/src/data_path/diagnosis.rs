@@ -81,8 +81,8 @@ pub enum Clients {
     Served,
     /// No connection completes.
     Failing,
-    /// No connection completes, but only one or two addresses try, and probes succeed. Health checks and port scans
-    /// that reset the handshake look like this, because IPVS ignores their reset.
+    /// No connection completes, but only one or two addresses try, and probes show no fault. Health checks and port
+    /// scans that reset the handshake look like this, because IPVS ignores their reset.
     Suspect,
 }
 

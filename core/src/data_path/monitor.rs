@@ -19,7 +19,8 @@ const FAILURE_THRESHOLD: u32 = 3;
 const EVIDENCE_TTL: Duration = Duration::from_secs(60);
 /// Number of client addresses with stuck connections that outweighs a successful probe.
 const STUCK_CLIENT_THRESHOLD: usize = 3;
-/// Number of consecutive probes without a result after which a listener counts as not probed.
+/// Number of consecutive probes without a result after which earlier results no longer count. If none of them was sent,
+/// the listener counts as not probed.
 const MAX_PROBES_WITHOUT_RESULT: u32 = 6;
 
 /// A problem on a service's data path.
@@ -31,13 +32,15 @@ pub struct Fault {
     pub message: String,
     /// The suggested fix, as in [`Diagnosis`].
     pub fix: String,
+    /// Whether a harmless cause is likely. A warning is shown in the verdict, but causes no event or alert.
+    pub is_warning: bool,
 }
 
 impl Fault {
     /// Returns the worst fault of each service.
     pub fn by_service(faults: impl IntoIterator<Item = (String, Self)>) -> BTreeMap<String, Self> {
         let mut faults = Vec::from_iter(faults);
-        faults.sort_by_key(|(_, fault)| fault.clients_fail);
+        faults.sort_by_key(|(_, fault)| (fault.clients_fail, !fault.is_warning));
         faults.into_iter().collect()
     }
 }
@@ -84,6 +87,7 @@ struct ListenerState {
     /// Like `last_probe`, but ignores probes without a result.
     last_probe_result: Option<Probe>,
     probes_without_result: u32,
+    consecutive_unsent_probes: u32,
     consecutive_probe_failures: u32,
     /// Whether clients were served while probes failed, which shows that probes are filtered.
     is_probe_filtered: bool,
@@ -91,11 +95,11 @@ struct ListenerState {
 }
 
 impl ListenerState {
-    /// Whether probes succeed, or their first result is still expected. Each probe reaches only one server, so a server
-    /// that got none is judged by the others.
-    fn probes_succeed(&self, server: &ServerStats) -> bool {
+    /// Whether probes are sent and show no fault. Each probe reaches only one server, so a server that got none is
+    /// judged by the others.
+    fn probes_show_no_fault(&self, server: &ServerStats) -> bool {
         let failure = self.last_probe_result.filter(|it| it.has_failed());
-        self.probes_without_result < MAX_PROBES_WITHOUT_RESULT
+        self.consecutive_unsent_probes < MAX_PROBES_WITHOUT_RESULT
             && failure.is_none_or(|it| matches!(it.scheduled, Scheduled::To(_)))
             && server.passed_last_probe.unwrap_or(failure.is_none())
     }
@@ -175,8 +179,8 @@ impl Monitor {
         due
     }
 
-    /// Records a probe result. `None` stands for a probe that was not sent or was inconclusive. A failure is retried in
-    /// the next batch until it is confirmed, and so is a missing result while connections are stuck.
+    /// Records a probe result. `None` stands for a probe that was not sent. A failure is retried in the next batch
+    /// until it is confirmed, and so is a missing result while connections are stuck.
     pub fn record_probe(&mut self, now: Mono, index: usize, probe: Option<Probe>) {
         let state = &mut self.listener_states[index];
         let failed = probe.is_some_and(Probe::has_failed);
@@ -186,12 +190,28 @@ impl Monitor {
         state.last_probe_result = probe.or(state.last_probe_result);
         state.probes_without_result =
             if probe.is_some() { 0 } else { state.probes_without_result.saturating_add(1) };
+        state.consecutive_unsent_probes =
+            if probe.is_some() { 0 } else { state.consecutive_unsent_probes.saturating_add(1) };
         let is_retried = (1..FAILURE_THRESHOLD).contains(&state.consecutive_probe_failures)
             || ((1..MAX_PROBES_WITHOUT_RESULT).contains(&state.probes_without_result)
                 && state.servers.values().any(|it| !it.stuck.recent_clients(now).is_empty()));
         state.next_probe_at = if is_retried { Mono(0) } else { now.after(PROBE_INTERVAL) };
         if let Some(Probe { scheduled: Scheduled::To(server), .. }) = probe {
             state.servers.entry(server).or_default().passed_last_probe = Some(!failed);
+        }
+    }
+
+    /// Records a probe that was sent, but for which [`Sample::probe`] has no result. With persistence, IPVS can give
+    /// every probe to the prober's own real server, so an earlier failure must expire without a success.
+    pub fn record_inconclusive_probe(&mut self, now: Mono, index: usize) {
+        self.record_probe(now, index, None);
+        let state = &mut self.listener_states[index];
+        state.consecutive_unsent_probes = 0;
+        if state.probes_without_result >= MAX_PROBES_WITHOUT_RESULT {
+            state.last_probe_result = None;
+            for server in state.servers.values_mut() {
+                server.passed_last_probe.take_if(|passed| !*passed);
+            }
         }
     }
 
@@ -282,7 +302,10 @@ impl Monitor {
             && stuck_clients > 0
         {
             let is_probed = listener.service.probe && listener.probe_address().is_some();
-            if stuck_clients < STUCK_CLIENT_THRESHOLD && is_probed && state.probes_succeed(stats) {
+            if stuck_clients < STUCK_CLIENT_THRESHOLD
+                && is_probed
+                && state.probes_show_no_fault(stats)
+            {
                 Clients::Suspect
             } else {
                 Clients::Failing
@@ -336,6 +359,7 @@ impl Monitor {
             clients_fail,
             message: format!("{symptom} at hop {}: {cause}", hop.name()),
             fix,
+            is_warning: false,
         };
         if listener.stranded {
             return Some(fault(false, "connections stop", listener.without_servers()?));
@@ -376,7 +400,7 @@ impl Monitor {
         let warning = |server: &Server| {
             let Diagnosis { cause, fix, .. } =
                 self.half_open_warning(now, index, server.address)?;
-            Some(Fault { clients_fail: false, message: cause, fix })
+            Some(Fault { clients_fail: false, message: cause, fix, is_warning: true })
         };
         let worst =
             listener.servers.iter().filter_map(server_fault).min_by_key(|it| !it.clients_fail);

@@ -116,6 +116,19 @@ fn stuck_connections_from_one_or_two_addresses_only_warn_while_probes_succeed() 
         let director = director_with_stuck_clients(listener, clients);
         let fault = director.monitor.fault(director.now, 0, |_| false).unwrap();
         assert!(fault.clients_fail == clients_fail && fault.message.contains(text), "{fault:?}");
+        assert_eq!(fault.is_warning, !clients_fail, "{fault:?}");
+    }
+}
+
+#[test]
+fn warning_does_not_hide_another_fault_of_its_service() {
+    let warning = Fault { is_warning: true, ..Fault::default() };
+    let failure = Fault { clients_fail: true, ..Fault::default() };
+    for fault in [Fault::default(), failure] {
+        for faults in [[&warning, &fault], [&fault, &warning]] {
+            let worst = Fault::by_service(faults.map(|it| ("web".to_owned(), it.clone())));
+            assert_eq!(worst["web"], fault);
+        }
     }
 }
 
@@ -136,7 +149,7 @@ fn one_stuck_client_is_a_failure_until_the_probe_of_its_server_succeeds() {
 }
 
 #[test]
-fn one_stuck_client_is_a_failure_after_retried_probes_have_no_result() {
+fn one_stuck_client_is_a_failure_after_retried_probes_are_not_sent() {
     let mut director = director_with_stuck_clients(listener_on_port(80), &[200]);
     for _ in 0..5 {
         assert_eq!(director.tick(&STUCK[..1], None), Some(false));
@@ -144,6 +157,21 @@ fn one_stuck_client_is_a_failure_after_retried_probes_have_no_result() {
     }
     assert_eq!(director.tick(&STUCK[..1], None), Some(true));
     assert!(director.monitor.due(director.now).is_empty());
+}
+
+#[test]
+fn one_stuck_client_only_warns_while_every_probe_goes_to_the_prober() {
+    for (earlier_probe, failing_rounds) in
+        [(probe_to(2, Reply::Accepted), 0), (probe_to(1, Reply::Timeout), 5), (DROPPED, 5)]
+    {
+        let mut director = director_with_stuck_clients(listener_on_port(80), &[200]);
+        director.tick(&STUCK[..1], earlier_probe);
+        for round in 0..20 {
+            director.monitor.record_inconclusive_probe(director.now, 0);
+            let fault = director.monitor.fault(director.now, 0, |_| false).unwrap();
+            assert_eq!(fault.is_warning, round >= failing_rounds, "{earlier_probe:?}, {round}");
+        }
+    }
 }
 
 #[test]

@@ -81,23 +81,29 @@ fn haproxy_check_of_a_quiet_vip_only_warns_and_three_stuck_clients_fail() {
         scene.endpoint(case)
     );
     std::fs::write(&config, text).unwrap();
-    let haproxy = Process::start(
+    let mut haproxy = Process::start(
         &scene.fleet.client().namespace,
         "haproxy",
         Command::new("haproxy").args(["-db", "-n", "20", "-f"]).arg(&config),
         &config.with_extension("log"),
     )
     .expect("HAProxy is installed");
+    let mut assert_haproxy_runs = || {
+        let exit = haproxy.try_wait();
+        assert!(exit.is_none(), "HAProxy exited with {exit:?}:\n{}", haproxy.output());
+    };
 
     let warning = format!("connections from {} to", CLIENT.1);
     let is_named = timing::poll_until(MINUTE, || {
+        assert_haproxy_runs();
         let status = scene.lvsctl("status");
         assert_eq!(status.code, 0, "{status:?}");
         status.out.contains(&warning).then_some(())
     });
-    assert!(is_named.is_some(), "{:?}\n{}", scene.lvsctl("status"), haproxy.output());
+    assert!(is_named.is_some(), "{:?}", scene.lvsctl("status"));
     // Longer than a director waits for the result of a probe.
     timing::assert_no_fault_for("the check only warns", Duration::from_secs(35), || {
+        assert_haproxy_runs();
         let probe = scene.lvsctl("probe quiet");
         let status = scene.lvsctl("status");
         let only_warns =
@@ -105,6 +111,8 @@ fn haproxy_check_of_a_quiet_vip_only_warns_and_three_stuck_clients_fail() {
         (!only_warns).then(|| format!("{probe:?}\n{status:?}"))
     });
     assert_eq!(scene.accepted_probes(), 0);
+    let events = scene.lvsctl("events -n 0 -o json").expect_success();
+    assert!(!events.contains("path-failed"), "{events}");
 
     // The server still answers probes.
     scene.repair(case, "drop input ip saddr $CLIENT");
