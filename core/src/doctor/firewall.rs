@@ -42,19 +42,20 @@ pub fn check_firewall(
     for service in document.services.iter().filter(|it| !it.is_udp()) {
         let only_new = firewalls.iter().any(|it| it.accepts_only_new(service));
         let is_exempt = || firewalls.iter().any(|it| it.exempts(document, service));
-        let drops_teardown = drops_invalid && !has_notrack && !is_exempt();
+        let drops_its_invalid = drops_invalid && !is_exempt();
         let problem = if service.forwarding != Forwarding::Nat {
             if only_new {
                 Some(Problem::AcceptsOnlyNew)
             } else {
-                drops_teardown.then_some(Problem::DropsInvalid)
+                (drops_its_invalid && !has_notrack).then_some(Problem::DropsInvalid)
             }
         } else if ipvs_conntrack || service.source_nat {
             None
         } else if firewalls.iter().any(|it| it.drops_invalid_replies) {
             Some(Problem::DropsNatReplies)
         } else {
-            (only_new || drops_teardown).then_some(Problem::UntrackedNat)
+            // `notrack` does not help the replies, which such a firewall usually forwards only if they are tracked.
+            (only_new || drops_its_invalid).then_some(Problem::UntrackedNat)
         };
         if let Some(problem) = problem {
             affected.entry(problem).or_default().push(&service.name);
@@ -136,6 +137,13 @@ impl Problem {
         };
         let (severity, effect) = if ipvs_conntrack || self == Self::DropsNatReplies {
             (Severity::Fault, format!("clients of {names} cannot complete a handshake"))
+        } else if self == Self::UntrackedNat {
+            (
+                Severity::Warning,
+                format!(
+                    "replies for {names} may be dropped, and closed connections may count as open"
+                ),
+            )
         } else {
             (
                 Severity::Warning,
@@ -204,6 +212,13 @@ mod tests {
             );
             assert_eq!(findings(listing, Forwarding::Nat, false, true), "");
         }
+    }
+
+    #[test]
+    fn notrack_is_not_enough_for_nat() {
+        let found = findings(JUMPS_TO_DROP, Forwarding::Nat, true, false);
+        assert!(found.contains("replies for http may be dropped"), "{found}");
+        assert_eq!(findings(JUMPS_TO_DROP, Forwarding::Nat, true, true), "");
     }
 
     #[test]
