@@ -6,6 +6,7 @@
 //! Each round observes, diffs, records ownership, executes and reads back (`iteration.rs`). `table_cache.rs` limits how
 //! much of the IPVS table is read, `execute.rs` runs the operations, and `interface_monitor.rs` watches kernel events.
 
+mod conntrack_cache;
 pub(crate) mod exclusion_table;
 mod execute;
 mod interface_monitor;

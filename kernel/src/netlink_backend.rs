@@ -94,7 +94,7 @@ impl Kernel for Linux {
             observed.marks = nft::read_mark_table().await?;
         }
         if scope.conntrack {
-            observed.conntrack = nft::conntrack::read_table().await?;
+            observed.conntrack = nft::conntrack::read_table().await;
         }
         for name in &scope.sysctls_to_read(&observed.addresses) {
             if let Some(value) = sysctl::read(name)? {

@@ -13,6 +13,7 @@ use lvsmesh_core::kernel_planner::internal::undeclared_address_faults;
 use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces, needs_table};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::plan::hash_schedulers::RestingWeights;
+use lvsmesh_core::plan::internal::ConntrackAction;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
     arp_fault, diff_within, real_server_fault,
@@ -440,7 +441,9 @@ impl<K: Kernel> RoundRunner<K> {
         needs_ipvs: bool,
         links: &Links,
     ) {
-        let PassOutcome { observed, compared_services, remaining_diff, failures, .. } = outcome;
+        let PassOutcome { observed, compared_services, mut remaining_diff, failures, .. } = outcome;
+        let remaining_actions = remaining_diff.ops.iter().map(|op| op.action.clone()).collect();
+        remaining_diff.ops.retain(|op| !is_optional(&op.action));
         let known_failures =
             self.last_round.take().map(|last| last.logged_failures).unwrap_or_default();
         let refused = failures.iter().filter_map(|failure| failure.finding.clone());
@@ -448,7 +451,12 @@ impl<K: Kernel> RoundRunner<K> {
             .withheld
             .iter()
             .map(|line| Finding::fault(Check::Kernel, line, DEFAULT_REMEDY));
-        self.report.obstacles = refused.chain(withheld).take(MAX_REPORTED_OBSTACLES).collect();
+        let warnings = remaining_diff
+            .warnings
+            .iter()
+            .map(|line| Finding::warning(Check::Kernel, line, DEFAULT_REMEDY));
+        self.report.obstacles =
+            refused.chain(withheld).chain(warnings).take(MAX_REPORTED_OBSTACLES).collect();
         let logged_failures: BTreeSet<String> =
             failures.into_iter().map(|failure| failure.description).collect();
         for failure in truncate_lines(logged_failures.difference(&known_failures)) {
@@ -490,6 +498,7 @@ impl<K: Kernel> RoundRunner<K> {
             remaining_diff.foreign,
         );
         report.warnings.extend(remaining_diff.withheld);
+        report.warnings.extend(remaining_diff.warnings);
         let ipvs = no_ipvs.then(|| describe_error(&ipvs_missing()));
         report.warnings.extend(ipvs.clone());
         report.ineligible = if member.is_director() {
@@ -505,8 +514,7 @@ impl<K: Kernel> RoundRunner<K> {
         report.add_unclaimable_groups(interface_faults, plan.vips.len());
         self.table_cache.store(observed);
         self.pending_plan_change = Change::none();
-        let remaining = remaining_diff.ops.into_iter().map(|op| op.action).collect();
-        self.last_round = Some(LastRound { remaining_actions: remaining, logged_failures });
+        self.last_round = Some(LastRound { remaining_actions, logged_failures });
     }
 
     fn observation_scope(&self, member: &Member, plan: &NodePlan) -> Scope {
@@ -549,6 +557,11 @@ impl<K: Kernel> RoundRunner<K> {
         self.report.last_drift = format!("{latest_change} at {now}");
         self.report.drifted = Some(Instant::now());
     }
+}
+
+/// Whether the node is ready even if `action` fails. That holds for `notrack` rules without source NAT.
+fn is_optional(action: &Action) -> bool {
+    matches!(action, Action::Conntrack(ConntrackAction::Set(rules)) if rules.source_nat.is_empty())
 }
 
 /// Whether the node is a director and a real server, by its roles or because a pool lists it.

@@ -60,7 +60,7 @@ pub struct NodeReport {
     pub warnings: Vec<String>,
     /// Problems that make clients fail although the kernel matches the plan, one line each with the remedy.
     pub faults: Vec<String>,
-    /// Kernel errors and withheld changes that prevent convergence.
+    /// Kernel errors and withheld changes, as findings for `doctor`.
     pub obstacles: Vec<Finding>,
     /// Number of kernel operations since the agent started, excluding those of the lease thread.
     pub operations: u64,

@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::plan::{Extent, Observed, Op, ServiceKey, ServiceSpec, Table, VirtualService};
+use lvsmesh_core::plan::{
+    Action, Extent, Observed, Op, ServiceKey, ServiceSpec, Table, VirtualService,
+};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
+use super::conntrack_cache::ConntrackCache;
+
 /// How much kernel state a round reads before it diffs. Every depth except [`ReadDepth::CacheOnly`] reads all non-table
-/// state, such as addresses and sysctls.
+/// state, such as addresses and sysctls, apart from what [`ConntrackCache`] has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReadDepth {
     /// Reads nothing. Used if only the IPVS table has to change.
@@ -47,6 +51,7 @@ pub(super) struct TableCache {
     table: Option<Table>,
     /// The last observed state other than the IPVS table.
     non_table_state: Option<Observed>,
+    conntrack: ConntrackCache,
     last_read_service: Option<ServiceKey>,
     last_partial_read_duration: Duration,
 }
@@ -87,13 +92,18 @@ impl TableCache {
         scope: &Scope,
         depth: ReadDepth,
     ) -> Result<Observed, KernelError> {
+        match depth {
+            ReadDepth::CacheOnly | ReadDepth::SkipTable => {}
+            ReadDepth::PartialTable => self.conntrack.expire_if_due(Instant::now()),
+            ReadDepth::FullTable => self.conntrack.expire(),
+        }
         let non_table_state = self.non_table_state.take().filter(|_| depth == ReadDepth::CacheOnly);
         let cached = self.table.take().filter(|_| scope.ipvs && depth != ReadDepth::FullTable);
-        let Some(mut table) = cached else { return kernel.observe(scope).await };
+        let Some(mut table) = cached else { return self.conntrack.observe(kernel, scope).await };
         if depth == ReadDepth::PartialTable {
             let started_at = Instant::now();
             let Some(services) = kernel.services().await? else {
-                return kernel.observe(scope).await;
+                return self.conntrack.observe(kernel, scope).await;
             };
             let new_keys = merge_service_list(&mut table, services);
             reload_services(kernel, &mut table, &new_keys).await?;
@@ -102,7 +112,7 @@ impl TableCache {
         }
         let non_table_state = match non_table_state {
             Some(non_table_state) => non_table_state,
-            None => kernel.observe(&Scope { ipvs: false, ..scope.clone() }).await?,
+            None => self.conntrack.observe(kernel, &Scope { ipvs: false, ..scope.clone() }).await?,
         };
         Ok(Observed { table: Some(table), ..non_table_state })
     }
@@ -117,15 +127,19 @@ impl TableCache {
         ops: &[Op],
         is_uncertain: bool,
     ) -> Result<(Observed, Extent), KernelError> {
+        if ops.iter().any(|op| matches!(op.action, Action::Conntrack(_))) {
+            self.conntrack.invalidate();
+        }
         let touched: BTreeSet<ServiceKey> =
             ops.iter().filter_map(|op| op.action.service()).copied().collect();
         let Some(mut table) = before.filter(|table| {
             !is_uncertain && touched.len() <= SERVICES_PER_READ_BATCH.max(table.len() / 2)
         }) else {
-            return Ok((kernel.observe(scope).await?, Extent::All));
+            return Ok((self.conntrack.observe(kernel, scope).await?, Extent::All));
         };
         reload_services(kernel, &mut table, &touched).await?;
-        let non_table_state = kernel.observe(&Scope { ipvs: false, ..scope.clone() }).await?;
+        let non_table_state =
+            self.conntrack.observe(kernel, &Scope { ipvs: false, ..scope.clone() }).await?;
         Ok((Observed { table: Some(table), ..non_table_state }, Extent::Only(touched)))
     }
 

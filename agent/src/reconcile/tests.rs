@@ -1,3 +1,4 @@
+mod conntrack;
 mod crash;
 mod dual_role;
 mod scale;

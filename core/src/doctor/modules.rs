@@ -74,7 +74,7 @@ pub fn needed(purpose: &Purpose) -> BTreeSet<String> {
         needed.insert(format!("{IPVS}_{}", service.spec.scheduler));
         needed.extend(service.spec.engine.iter().map(|engine| format!("{IPVS}_pe_{engine}")));
     }
-    if !plan.director.marks.is_empty() || !plan.director.conntrack.is_empty() {
+    if !plan.director.marks.is_empty() || !plan.director.conntrack.source_nat.is_empty() {
         needed.insert("nf_tables".to_owned());
     }
     let paths = &plan.real_server.paths;

@@ -11,7 +11,7 @@ use lvsmesh_core::plan::internal::{
 use serde_json::Value;
 
 use super::{Listing, apply_script, list_table};
-use crate::error::KernelError;
+use crate::error::{KernelError, chain};
 
 /// Runs just after connection tracking (`NF_IP_PRI_CONNTRACK`, -200). There `notrack` changes only packets that have no
 /// entry because they are invalid (`nft_notrack_eval`), so the machine's own rules for `ct state new`, its NAT and its
@@ -21,12 +21,14 @@ const NOTRACK_CHAIN: &str = "chain prerouting {\n    type filter hook prerouting
 /// Runs just before the machine's own source NAT (`NF_IP_PRI_NAT_SRC`, 100).
 const SOURCE_NAT_CHAIN: &str = "chain postrouting {\n    type nat hook postrouting priority 99";
 
-pub(crate) async fn read_table() -> Result<ObservedConntrack, KernelError> {
-    Ok(match list_table(CONNTRACK_TABLE).await? {
-        Listing::Unable(reason) => ObservedConntrack::Unable(reason),
-        Listing::Absent => ObservedConntrack::Absent,
-        Listing::Present(json) => ObservedConntrack::Present { digest: parse_digest(&json) },
-    })
+/// Reads the table. An error becomes part of the result, because it must not stop changes to other kernel state.
+pub(crate) async fn read_table() -> ObservedConntrack {
+    match list_table(CONNTRACK_TABLE).await {
+        Err(error) => ObservedConntrack::Unable(chain(&error)),
+        Ok(Listing::Unable(reason)) => ObservedConntrack::Unable(reason),
+        Ok(Listing::Absent) => ObservedConntrack::Absent,
+        Ok(Listing::Present(json)) => ObservedConntrack::Present { digest: parse_digest(&json) },
+    }
 }
 
 pub(crate) async fn perform(action: &ConntrackAction) -> Result<(), KernelError> {

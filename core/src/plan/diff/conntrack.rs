@@ -42,7 +42,11 @@ pub(super) fn add_to_plan(
     } else if let Some(op) = diff.ops.pop() {
         plan.ops.insert(0, op);
     }
-    plan.withheld.append(&mut diff.withheld);
+    if desired.source_nat.is_empty() {
+        plan.warnings.append(&mut diff.withheld);
+    } else {
+        plan.withheld.append(&mut diff.withheld);
+    }
     (plan.record.conntrack, plan.settled.conntrack) = (diff.record, diff.settled);
     plan
 }

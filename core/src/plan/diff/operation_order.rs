@@ -42,6 +42,8 @@ pub struct Plan {
     /// Desired changes that have no operation, each with a one-line reason. For example, an address is withheld while a
     /// required sysctl is unreadable.
     pub withheld: Vec<String>,
+    /// Like `withheld`, but for changes without which the node can still serve.
+    pub warnings: Vec<String>,
     /// IPVS services in the kernel that are neither planned nor owned. They are left alone.
     pub foreign: BTreeSet<ServiceKey>,
 }
@@ -95,6 +97,7 @@ pub fn assemble(
             conntrack: false,
         },
         withheld: [host.withheld, globals.withheld, paths.withheld, marks.withheld].concat(),
+        warnings: Vec::new(),
         foreign: table.foreign,
     }
 }

@@ -61,3 +61,13 @@ fn connections_are_not_tracked_if_the_table_cannot_be_written() {
     assert_eq!(work.ops, []);
     assert_eq!(work.withheld, ["source NAT does not work: no nft"]);
 }
+
+#[test]
+fn notrack_alone_only_warns_if_the_table_cannot_be_written() {
+    let mut plan = NodePlan::default();
+    plan.director.conntrack.notrack.insert(ip(100));
+    let kernel = kernel_with(ObservedConntrack::Unable("no nft".into()));
+    let work = diff(&kernel, &plan, &Owned::default());
+    assert!(work.ops.is_empty() && work.withheld.is_empty(), "{work:?}");
+    assert_eq!(work.warnings, ["`notrack` has no effect: no nft"]);
+}
