@@ -14,7 +14,8 @@ use lvsmesh_tests::lab::{Node, ipv6_address};
 use lvsmesh_tests::reference::http_timeout;
 use lvsmesh_tests::{Fleet, Lab, timing};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than the 5 s between an agent's checks of its nftables table.
+const TIMEOUT: Duration = Duration::from_secs(10);
 const TABLE: &str = "table inet lvsmesh_conntrack";
 
 fn dual_stack_lab() -> Lab {

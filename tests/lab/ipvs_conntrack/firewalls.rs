@@ -29,6 +29,9 @@ table inet filter {
 }";
 
 /// Runs the manual's ufw commands on the holder, with a private copy of `/etc/ufw`.
+///
+/// `ufw` is slow in an emulated VM, so it runs for nothing else: the service's port is added to the application
+/// profile, and the firewall is started as at boot.
 fn enable_ufw(lab: &Lab) {
     let commands = INSTALL_GUIDE.lines().find(|line| line.starts_with("ufw "));
     let commands = commands.expect("the guide has ufw commands");
@@ -37,9 +40,10 @@ fn enable_ufw(lab: &Lab) {
         LVS_1.0,
         &format!(
             "cp -a /etc/ufw {copy}
-             cp {TESTS_DIRECTORY}/../deploy/firewall/lvsmesh {copy}/applications.d
+             sed 's,^ports=,&80/tcp|,' {TESTS_DIRECTORY}/../deploy/firewall/lvsmesh >{copy}/applications.d/lvsmesh
+             sed -i 's/^ENABLED=.*/ENABLED=no/' {copy}/ufw.conf
              unshare --mount sh -ec 'mount --bind {copy} /etc/ufw
-             {commands} && ufw allow 80/tcp && ufw --force enable'"
+             {commands} && sed -i s/^ENABLED=no/ENABLED=yes/ /etc/ufw/ufw.conf && /lib/ufw/ufw-init start'"
         ),
     );
 }
@@ -143,4 +147,11 @@ fn notrack_ends_connections_behind_ufw_and_firewalld_and_opens_no_port() {
     wait_for_table(&fleet, false);
     wait_until_served(&fleet, "`ct state new` without notrack");
     wait_for_finding(&fleet, Some("new, untracked"));
+
+    fleet.lab.run_on(LVS_1.0, "nft flush ruleset");
+    for vip in both_families(VIP) {
+        wait_for(&fleet, "only the firewalls closed port 81", || {
+            connect(&fleet, (vip, 81).into()).map(drop)
+        });
+    }
 }
