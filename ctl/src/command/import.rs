@@ -174,7 +174,8 @@ fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outc
         import::keepalived::import(&sources, &LocalFiles, import.id.as_deref(), &names);
     let Some(directory) = import.out.as_ref().filter(|_| !imported.document.vips.is_empty()) else {
         if imported.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
-            let reason = "scripts and tracking need an `agent.toml` on each director: import with --out DIR to generate them";
+            let reason = "scripts, tracking and `bindto` need an `agent.toml` on each director: \
+                          import with --out DIR to generate them";
             imported.report.prepend_behaviour_differences(vec![reason.to_owned()]);
         }
         return render_import(format, imported, &import.import_options);

@@ -60,3 +60,12 @@ async fn ldirectord_file_is_recognized_by_both_importers() {
         }
     }
 }
+
+#[tokio::test]
+async fn bindto_without_an_output_directory_gets_a_hint() {
+    let service = SERVICE.replace(".3 80 {\n", ".3 80 {\n TCP_CHECK {\n bindto 192.0.2.11\n }\n");
+    let (_directory, path) = write_temp_file(&(INSTANCE.to_owned() + &service));
+    let imported = run_lvsctl(&["import", "keepalived", &path]).await;
+    assert_eq!(imported.code, 0, "{}", imported.stderr);
+    assert!(imported.stderr.contains("`bindto` need an `agent.toml`"), "{}", imported.stderr);
+}

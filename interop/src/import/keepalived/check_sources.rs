@@ -24,11 +24,15 @@ struct CheckKey {
 }
 
 /// Sets the `source` of each check that has a usable `bindto` in every file, and each director's source addresses.
-pub(super) fn assign_source_networks(directors: &mut [DirectorConfig], outcomes: &mut Outcomes) {
-    let instances = directors.iter().flat_map(|director| &director.instances);
-    let vips: BTreeSet<IpAddr> =
-        instances.flat_map(|instance| &instance.addresses).map(|it| it.address).collect();
-    let lacks_other_files = matches!(&*directors, [only] if !only.instances.is_empty());
+/// `extra_vips` are the VIPs that the files do not name.
+pub(super) fn assign_source_networks(
+    directors: &mut [DirectorConfig],
+    extra_vips: &[IpAddr],
+    outcomes: &mut Outcomes,
+) {
+    let mut vips: BTreeSet<IpAddr> = directors.iter().flat_map(vips_of).collect();
+    vips.extend(extra_vips);
+    let lacks_other_files = directors.len() == 1;
     let mut addresses_by_check: BTreeMap<CheckKey, Vec<Option<IpAddr>>> = BTreeMap::new();
     for (key, check) in directors.iter_mut().flat_map(checks_with_keys) {
         discard_unusable_address(check, key.real_server, &vips, outcomes);
@@ -66,6 +70,17 @@ pub(super) fn assign_source_networks(directors: &mut [DirectorConfig], outcomes:
         }
         director.source_addresses = own_addresses;
     }
+}
+
+/// Returns the addresses of a director's VRRP instances and virtual servers.
+fn vips_of(director: &DirectorConfig) -> Vec<IpAddr> {
+    let of_instances = director.instances.iter().flat_map(|instance| &instance.addresses);
+    let targets = director.virtual_servers.iter().flat_map(|server| &server.listen_targets);
+    let of_servers = targets.filter_map(|&(listen, _)| match listen {
+        Listen::Address(address, _) => Some(address),
+        Listen::Mark(..) => None,
+    });
+    of_instances.map(|it| it.address).chain(of_servers).collect()
 }
 
 fn checks_with_keys(director: &mut DirectorConfig) -> Vec<(CheckKey, &mut Check)> {

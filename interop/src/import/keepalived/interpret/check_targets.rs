@@ -20,7 +20,8 @@ const CONNECTION_OPTIONS: [&str; 8] = [
     "fwmark",
 ];
 
-/// Accepts each `connect_ip` that is the real server's own address, and skips each `host` with another address.
+/// Accepts each `connect_ip` that is the real server's own address. Skips each `host` with another address, and
+/// the `bindto` of a check with another address.
 pub(super) fn report_connect_addresses(real_server: &Node, outcomes: &mut Outcomes) {
     let address_of = |node: &Node| node.value(1).and_then(|text| text.parse::<IpAddr>().ok());
     for check in &real_server.children {
@@ -31,9 +32,18 @@ pub(super) fn report_connect_addresses(real_server: &Node, outcomes: &mut Outcom
                 } else if is_host(block) {
                     outcomes
                         .mark_unsupported(block.id, "a real server is probed at its own address");
+                } else {
+                    skip_source_addresses(block, outcomes);
                 }
             }
         }
+    }
+}
+
+/// Skips `bindto`, because the real server may not answer an address that was chosen for another destination.
+fn skip_source_addresses(check: &Node, outcomes: &mut Outcomes) {
+    for node in check.children.iter().filter(|it| matches!(it.keyword(), "bindto" | "bind_to")) {
+        outcomes.mark_unsupported(node.id, "belongs to a `connect_ip` that is not imported");
     }
 }
 

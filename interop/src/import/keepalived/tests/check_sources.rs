@@ -72,6 +72,7 @@ fn unusable_bind_options_are_refused_and_leave_the_check_as_routed() {
         ("TCP_CHECK {\n bindto eth1\n}", "invalid address `eth1`"),
         ("TCP_CHECK {\n bind_if eth1\n}", "`bind_if`"),
         ("TCP_CHECK {\n bind_port 4000\n}", "`bind_port`"),
+        ("TCP_CHECK {\n connect_ip 10.9.0.3\n bindto 10.9.0.1\n}", "belongs to a `connect_ip`"),
         ("PING_CHECK {\n bindto 10.0.1.11\n}", "pings come from"),
     ] {
         assert_refused(check, check, note);
@@ -93,5 +94,33 @@ fn export_writes_the_directors_own_bindto() {
         let text = export(&imported.document, Some("b"), &context).text;
         assert_eq!(text.contains("bindto 10.0.1.202\n"), is_known, "{text}");
         assert_eq!(text.contains("add `bindto`"), !is_known, "{text}");
+    }
+}
+
+#[test]
+fn bindto_of_an_smtp_host_is_imported_or_lost_with_that_host() {
+    let check = "SMTP_CHECK {\n host {\n connect_ip 10.0.1.3\n bindto 10.0.1.11\n}\n \
+                 host {\n connect_ip 10.9.0.3\n bindto 10.9.0.1\n}\n}";
+    let imported = import_checks(&[check]);
+    assert_eq!(source_networks(&imported), ["10.0.1.11/32"]);
+    let lines = imported.report.lines.iter().filter(|line| line.words.starts_with("bindto"));
+    let is_lost: Vec<bool> = lines.map(|line| line.fate.is_loss()).collect();
+    assert_eq!(is_lost, [false, true], "{}", imported.report.text());
+}
+
+#[test]
+fn bindto_in_a_file_without_vrrp_is_reported() {
+    let addresses = vec![[10, 0, 0, 2].into()];
+    let settings = ImportSettings { addresses, ..sample_settings(Some("eth0")) };
+    for (source, network_count, note) in [
+        ("10.0.0.11", 1, "only a director with the address 10.0.0.11"),
+        ("10.0.0.1", 0, "no replies at a VIP"),
+        ("10.0.0.2", 0, "no replies at a VIP"),
+    ] {
+        let file = director_source(None, "k.conf", &service_conf("", &tcp_check(25, source)));
+        let imported = import(&[file], &NoIncludes, None, &settings);
+        let report = imported.report.text();
+        assert!(report.contains(note), "{report}");
+        assert_eq!(source_networks(&imported).len(), network_count, "{report}");
     }
 }
