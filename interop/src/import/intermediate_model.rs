@@ -11,6 +11,7 @@ pub struct Draft {
     /// Fleet settings. The name is not set yet.
     pub fleet: Fleet,
     pub groups: Vec<Group>,
+    /// Entries that differ only in their statement IDs become one service.
     pub entries: Vec<Entry>,
 }
 

@@ -15,6 +15,8 @@ pub struct Outcomes {
     used: BTreeSet<usize>,
     /// Statements that define several objects, of which only some were imported.
     partly_imported: BTreeSet<usize>,
+    /// For each statement that was merged into an equal one, the ID of that one.
+    originals: BTreeMap<usize, usize>,
 }
 
 impl Outcomes {
@@ -63,6 +65,25 @@ impl Outcomes {
     /// Records that a part of the document was built from these statements.
     pub(crate) fn mark_used(&mut self, ids: impl IntoIterator<Item = usize>) {
         self.used.extend(ids);
+    }
+
+    /// Records that statement `id` was merged into the equal statement `original`.
+    pub(crate) fn mark_copy(&mut self, id: usize, original: usize) {
+        self.originals.insert(id, original);
+    }
+
+    /// Marks each copy of a statement as used or lost if the original is.
+    pub(crate) fn resolve_copies(&mut self) {
+        for (id, original) in std::mem::take(&mut self.originals) {
+            if self.used.contains(&original) {
+                self.used.insert(id);
+            }
+            let loss =
+                self.recorded.get(&original).filter(|(outcome, _)| outcome.is_loss()).cloned();
+            if let Some((outcome, note)) = loss {
+                self.set(id, outcome, note);
+            }
+        }
     }
 
     /// Turns the loss of a statement that is also used, such as a range with one invalid address, into a behaviour

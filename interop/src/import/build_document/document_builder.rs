@@ -84,8 +84,11 @@ impl BuiltDocument {
                     });
                     pending_services.len() - 1
                 });
-                pending_services[index].addresses.push(*address);
-                pending_services[index].statement_ids.extend([entry.origin, entry.listen]);
+                let pending = &mut pending_services[index];
+                if pending.addresses.last() != Some(address) {
+                    pending.addresses.push(*address);
+                }
+                pending.statement_ids.extend([entry.origin, entry.listen]);
             }
         }
         for pending in pending_services {
@@ -128,6 +131,7 @@ impl BuiltDocument {
         builder_index: &mut BuilderIndex,
         outcomes: &mut Outcomes,
     ) {
+        let mut service_indexes: BTreeMap<(&Listen, bool, usize), usize> = BTreeMap::new();
         for entry in entries.iter().filter(|entry| entry.address.is_none()) {
             let serves_family = |vip: &&Vip| vip.served().any(|it| it.is_ipv6() == entry.ipv6);
             let mut candidates = self.document.vips.iter().filter(serves_family);
@@ -151,8 +155,14 @@ impl BuiltDocument {
             }
             let pool_index =
                 self.add_pools(entry, &service_name(&vip.name, &entry.service), builder_index);
-            let addresses = vip.served().filter(|it| it.is_ipv6() == entry.ipv6).collect();
             let statement_ids = BTreeSet::from([entry.origin, entry.listen]);
+            let key = (&entry.service.listen, entry.ipv6, pool_index);
+            if let Some(&index) = service_indexes.get(&key) {
+                self.service_statement_ids[index].extend(statement_ids);
+                continue;
+            }
+            service_indexes.insert(key, self.service_statement_ids.len());
+            let addresses = vip.served().filter(|it| it.is_ipv6() == entry.ipv6).collect();
             self.add_service(
                 &vip,
                 PendingService { entry, pool_index, addresses, statement_ids },

@@ -7,7 +7,8 @@ use std::time::Duration;
 use lvsmesh_core::document::changes;
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
-    Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, VipRoute, Vrrp, text,
+    Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, PoolSource, RealServer, VipRoute,
+    Vrrp, text,
 };
 
 use super::interpret::{DirectorConfig, VrrpInstance};
@@ -171,6 +172,12 @@ fn merge_instance(
     };
     group.members.push(member);
     let merged = &mut group.instance;
+    if shared_settings(instance) == shared_settings(merged) {
+        outcomes.mark_copy(instance.statement_id, merged.statement_id);
+        for (copy, original) in instance.addresses.iter().zip(&merged.addresses) {
+            outcomes.mark_copy(copy.statement_id, original.statement_id);
+        }
+    }
     let first_position = positions.describe(merged.statement_id);
     let mut differences = Vec::new();
     let mut compare = |setting: &str, this_value: String, merged_value: String| {
@@ -254,6 +261,21 @@ fn merge_instance(
     }
 }
 
+/// Returns the instance without its statement IDs and the settings that are specific to one director.
+fn shared_settings(instance: &VrrpInstance) -> VrrpInstance {
+    let mut shared = VrrpInstance {
+        preempt_delay: None,
+        advert_source: None,
+        statement_id: 0,
+        ..instance.clone()
+    };
+    shared.vrrp.priority = 0;
+    for address in &mut shared.addresses {
+        address.statement_id = 0;
+    }
+    shared
+}
+
 impl MergedGroup {
     /// Returns one draft group for the instance's interface, and one for each other interface of its addresses.
     fn into_groups(mut self) -> Vec<Group> {
@@ -330,16 +352,18 @@ fn report_missing_instances(
     }
 }
 
-/// The services of all directors, without duplicates.
+/// The services of all directors: the first definition of each, and those that equal it.
 #[derive(Default)]
 struct MergedServices {
     entries: Vec<Entry>,
-    /// Indexes into `entries`, by address, whether the service is IPv6, and port or fwmark.
+    /// The index of each first definition, by address, whether the service is IPv6, and port or fwmark.
     index_by_key: BTreeMap<(Option<IpAddr>, bool, Listen), usize>,
 }
 
 impl MergedServices {
-    /// Adds a service unless one with the same key exists. Reports any differences from the existing service.
+    /// Adds a service, unless it differs from an earlier one with the same key. Reports any differences.
+    ///
+    /// An equal service is added too, so that its statements are imported or lost together with the earlier ones.
     fn add(&mut self, entry: Entry, positions: &SourcePositions, outcomes: &mut Outcomes) {
         let key = (entry.address, entry.ipv6, entry.service.listen.clone());
         let index = *self.index_by_key.entry(key).or_insert(self.entries.len());
@@ -348,7 +372,10 @@ impl MergedServices {
             return;
         };
         let differences = describe_differences(existing, &entry);
-        if !differences.is_empty() {
+        if differences.is_empty() {
+            let copy = with_statement_ids_of(existing, &entry);
+            self.entries.extend(copy);
+        } else {
             let first_position = positions.describe(existing.origin);
             let text = differences.join("; ");
             let reason = format!(
@@ -357,6 +384,33 @@ impl MergedServices {
             outcomes.mark_behaviour_change(entry.origin, reason);
         }
     }
+}
+
+/// Returns `first` with the statement IDs of `second`, if both have the same real servers, in any order, and the same
+/// sorry server.
+fn with_statement_ids_of(first: &Entry, second: &Entry) -> Option<Entry> {
+    let sorry_server = |entry: &Entry| entry.sorry.map(|(server, _)| server);
+    let (PoolSource::Listed(first_servers), PoolSource::Listed(second_servers)) =
+        (&first.pool.source, &second.pool.source)
+    else {
+        return None;
+    };
+    if first_servers.len() != second_servers.len() || sorry_server(first) != sorry_server(second) {
+        return None;
+    }
+    // A real server may be listed twice. The IDs are stored last to first, so that `pop` keeps their order.
+    let mut ids_by_server: BTreeMap<RealServer, Vec<usize>> = BTreeMap::new();
+    for (server, id) in second_servers.iter().zip(&second.real_servers).rev() {
+        ids_by_server.entry(*server).or_default().push(*id);
+    }
+    let ids = first_servers.iter().map(|server| ids_by_server.get_mut(server)?.pop());
+    Some(Entry {
+        origin: second.origin,
+        listen: second.listen,
+        real_servers: ids.collect::<Option<Vec<usize>>>()?,
+        sorry: second.sorry,
+        ..first.clone()
+    })
 }
 
 fn describe_differences(first: &Entry, second: &Entry) -> Vec<String> {

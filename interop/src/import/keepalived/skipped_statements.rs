@@ -43,6 +43,7 @@ pub(super) fn import_remaining(
     let mut passes_left = MAX_PASSES_PER_DIRECTOR * trees.len();
     loop {
         let (mut imported, mut outcomes) = import(&trees);
+        outcomes.resolve_copies();
         outcomes.resolve_partial_losses();
         for (id, outcome, note) in outcomes.losses() {
             losses.entry(id).or_insert_with(|| (outcome, note.to_owned()));

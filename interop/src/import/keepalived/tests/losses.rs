@@ -51,7 +51,7 @@ connect_port 587
 }";
 
 /// Statements that have an effect in some block, or that are invalid in ways that only a later stage notices.
-const STATEMENTS: [&str; 24] = [
+const STATEMENTS: [&str; 26] = [
     "nb_get_retry 3",
     "misc_timeout 9",
     "connect_port 81",
@@ -74,7 +74,9 @@ const STATEMENTS: [&str; 24] = [
     "10.0.0.1-2 81",
     "10.0.0.9 dev an-overlong-interface",
     "real_server 255.255.255.255 80 {\n}",
+    "real_server 10.0.0.3 80 {\n}",
     "real_server 10.0.0.5 80",
+    "sorry_server 255.255.255.255 80",
     "sorry_server 10.0.0.8 80 {\nweight 5\n}",
 ];
 
@@ -135,6 +137,48 @@ fn without_ignored_lines(text: &str, report: &Report) -> String {
     kept.join("\n")
 }
 
+/// Imports `text` for two directors. Asserts that the report shows no difference between the files, that both lose the
+/// same lines, and that the services are those of a single file.
+fn assert_copies_agree(text: &str, settings: &ImportSettings) {
+    let sources = ["a", "b"].map(|name| director_source(Some(name), name, text));
+    let single = import(&sources[..1], &NoIncludes, None, settings).document;
+    let Import { document, report, .. } = import(&sources, &NoIncludes, None, settings);
+    let context = format!("{text}\n{}", report.text());
+    for difference in [
+        "is used instead",
+        "from that at",
+        "from those at",
+        "using the latter",
+        "the same vrrp_instance",
+        "defined in only",
+        "another file has no",
+    ] {
+        assert!(!context.contains(difference), "{context}");
+    }
+    let lost_lines = |file: &str| -> Vec<usize> {
+        let lost = report.lines.iter().filter(|it| it.fate.is_loss() && &*it.place.file == file);
+        lost.map(|it| it.place.line).collect()
+    };
+    assert_eq!(lost_lines("a"), lost_lines("b"), "{context}");
+    assert_eq!((document.pools, document.services), (single.pools, single.services), "{context}");
+}
+
+#[test]
+fn equal_statements_of_two_files_are_lost_together() {
+    let conf = |settings: &str| INSTANCE_CONF.to_owned() + &service_conf(settings, "");
+    let group = "virtual_server_group G {\n 10.0.0.9 25\n 10.0.0.1 25\n fwmark 7\n}\n";
+    for text in [
+        conf("real_server 10.0.0.3 26 {\n}"),
+        conf("sorry_server 255.255.255.255 25"),
+        conf("real_server 10.0.0.3 25 {\n}").replace("10.0.0.1 25", "fwmark 7"),
+        conf("").replace("10.0.0.1 25", "group G") + group,
+        conf("").replace("10.0.0.2", "10.0.0.2\n 10.0.0.2 dev eth1"),
+    ] {
+        assert!(import_conf(&text).report.has_loss(), "{text}");
+        assert_copies_agree(&text, &sample_settings(None));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
@@ -151,6 +195,14 @@ proptest! {
         prop_assert_eq!(document_yaml(&reduced), document_yaml(&whole), "{}\n{}", text, report);
         prop_assert_eq!(&reduced.agents, &whole.agents, "{}\n{}", text, report);
         prop_assert!(!reduced.report.has_loss(), "{}\n{}\n{}", text, report, reduced.report.text());
+    }
+
+    #[test]
+    fn two_copies_of_a_file_do_not_differ(
+        text in config_with_random_statements(),
+        has_interface in any::<bool>(),
+    ) {
+        assert_copies_agree(&text, &sample_settings(has_interface.then_some("eth1")));
     }
 }
 
@@ -249,6 +301,9 @@ fn lost_member_of_a_group_is_an_error_and_the_others_are_imported() {
 
 #[test]
 fn repetitions_of_an_invalid_service_take_a_limited_number_of_passes() {
-    let errors = import_conf(&service_conf("", "").repeat(100)).report.errors;
+    // Equal definitions would be lost in a single pass.
+    let services: Vec<String> =
+        (1..=100).map(|weight| service_conf("", &format!("weight {weight}"))).collect();
+    let errors = import_conf(&services.concat()).report.errors;
     assert!(errors[0].starts_with("too many errors") && errors.len() < 100, "{errors:?}");
 }
