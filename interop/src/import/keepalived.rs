@@ -71,6 +71,7 @@ pub fn import(
             import_trees(sources, remaining, &positions, files, settings)
         });
     report.lines.extend(preprocessor_report.lines);
+    report.errors.extend(preprocessor_report.errors);
     report.differs |= preprocessor_report.differs;
     lost_services::report_errors(&trees, &outcomes, &mut report);
     for nodes in &trees {

@@ -73,8 +73,9 @@ impl Files for LocalFiles {
             let pattern = directory.join(pattern);
             let found = glob::glob(&pattern.to_string_lossy())
                 .map_err(|error| format!("invalid pattern: {error}"))?;
-            // Skip directories that cannot be listed.
-            paths.extend(found.filter_map(Result::ok).filter(|path| !path.is_dir()));
+            let found: Vec<PathBuf> =
+                found.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+            paths.extend(found.into_iter().filter(|path| !path.is_dir()));
         }
         paths.iter().map(|path| read(path).map_err(|failure| failure.message)).collect()
     }

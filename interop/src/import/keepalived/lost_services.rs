@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::preprocess::is_include_keyword;
 use super::skipped_statements::MISSING_BRACE_NOTE;
 use super::syntax_tree::Node;
 use crate::import::report::{Line, Report};
@@ -11,7 +12,9 @@ use crate::import::statement_results::Outcomes;
 pub(super) fn report_errors(trees: &[Vec<Node>], outcomes: &Outcomes, report: &mut Report) {
     let is_lost_service = |line: &&Line| {
         let is_conditional_or_repeated = line.words.starts_with(['@', '~']);
-        is_conditional_or_repeated && line.fate.is_loss() && line.words.contains("virtual_server")
+        let may_define_service = line.words.contains("virtual_server")
+            || line.words.split_whitespace().any(is_include_keyword);
+        is_conditional_or_repeated && line.fate.is_loss() && may_define_service
     };
     let unread: Vec<Line> = report.lines.iter().filter(is_lost_service).cloned().collect();
     for line in unread {

@@ -154,9 +154,14 @@ impl<'a> Reader<'a> {
 
     fn stop_reading(&mut self, place: &Place, line: &str, reason: &str) {
         if !std::mem::replace(&mut self.is_stopped, true) {
-            let reason = format!("{reason}; the rest is skipped");
-            self.report.add(place.clone(), line, Outcome::Wrong, reason);
+            self.report_unread(place, line, &format!("{reason}; the rest is skipped"));
         }
+    }
+
+    /// Reports input that was not read. That is an error, because it may define services.
+    fn report_unread(&mut self, place: &Place, line: &str, reason: &str) {
+        self.report.add(place.clone(), line, Outcome::Wrong, reason);
+        self.report.add_line_error(place, line, reason);
     }
 
     fn read_file(&mut self, text: &Text, mut include_chain: Vec<PathBuf>) {
@@ -200,10 +205,6 @@ impl<'a> Reader<'a> {
                 }
                 continue;
             }
-            if let Some(pattern) = parse_include(line) {
-                self.process_include(&file, place, line, pattern);
-                continue;
-            }
             match parse_definition(line) {
                 Some((name, rest))
                     if rest.trim_end_matches('\\').trim().is_empty() && rest.ends_with('\\') =>
@@ -221,10 +222,6 @@ impl<'a> Reader<'a> {
     }
 
     fn process_include(&mut self, file: &CurrentFile<'_>, place: Place, line: &str, pattern: &str) {
-        self.line_count += 1;
-        if self.should_stop(&place, line) {
-            return;
-        }
         let (words, _) = lex::tokenize(pattern);
         let pattern = match words.as_slice() {
             // Unquote a single word. Braces in a glob pattern are not block delimiters, so keep other patterns whole.
@@ -233,14 +230,16 @@ impl<'a> Reader<'a> {
         };
         if file.include_chain.len() >= MAX_NESTING_DEPTH {
             let reason = format!("includes are nested more than {MAX_NESTING_DEPTH} deep");
-            self.report.add(place, line, Outcome::Wrong, reason);
+            self.report_unread(&place, line, &reason);
             return;
         }
         match self.files.matching(file.directory, pattern) {
-            Err(reason) => self.report.add(place, line, Outcome::Wrong, reason),
-            Ok(texts) if texts.is_empty() => {
+            Err(reason) => self.report_unread(&place, line, &reason),
+            // A glob may match nothing on the director too, as for an empty `conf.d`.
+            Ok(texts) if texts.is_empty() && pattern.contains(['*', '?', '[']) => {
                 self.report.add(place, line, Outcome::Wrong, "no file matches");
             }
+            Ok(texts) if texts.is_empty() => self.report_unread(&place, line, "no file matches"),
             Ok(texts) => {
                 let names: Vec<_> = texts.iter().map(|text| text.name.as_str()).collect();
                 self.report.add(place.clone(), line, Outcome::Taken, names.join(", "));
@@ -263,7 +262,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Evaluates a line's `@id` condition and expands its parameters. Not used for includes or multi-line definitions.
+    /// Evaluates a line's `@id` condition and expands its parameters. Not used for multi-line definitions.
     fn expand_line(
         &mut self,
         file: &CurrentFile<'_>,
@@ -294,7 +293,10 @@ impl<'a> Reader<'a> {
                 return;
             }
             let Some((range, name)) = self.find_parameter_reference(&line) else {
-                self.parse_line(&place, &line);
+                match parse_include(&line) {
+                    Some(pattern) => self.process_include(file, place, &line, pattern),
+                    None => self.parse_line(&place, &line),
+                }
                 return;
             };
             match self.parameter_value(file, &name) {
@@ -426,8 +428,11 @@ enum ConditionResult {
 /// Returns the file pattern if the line is any form of `include`.
 fn parse_include(line: &str) -> Option<&str> {
     let (keyword, rest) = line.split_once(char::is_whitespace)?;
-    matches!(keyword, "include" | "includea" | "includeb" | "includem" | "includer" | "includew")
-        .then(|| rest.trim())
+    is_include_keyword(keyword).then(|| rest.trim())
+}
+
+pub(super) fn is_include_keyword(word: &str) -> bool {
+    matches!(word, "include" | "includea" | "includeb" | "includem" | "includer" | "includew")
 }
 
 /// Returns the name and value if the line is `$NAME=VALUE`.

@@ -3,6 +3,7 @@ mod escapes;
 mod floating_ip;
 mod full_nat;
 mod groups;
+mod includes;
 mod local_sorry_server;
 mod losses;
 mod mail;
