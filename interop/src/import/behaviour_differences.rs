@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{Document, Pool, PoolSource};
+use lvsmesh_core::model::{Attach, Document, Pool, PoolSource};
 
 pub(super) fn document_remarks(document: &Document) -> Vec<String> {
     routed_groups_remark(document).into_iter().chain(unchecked_pools_remark(document)).collect()
@@ -33,6 +33,19 @@ fn unchecked_pools_remark(document: &Document) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "{pools} {} {have} no `check`: a dead real server keeps getting traffic",
+            abbreviate_list(&names)
+        )
+    })
+}
+
+/// Returns a remark if standbys have VIPs on `lo`. Call it once each group's `attach` is final.
+pub(super) fn standby_remark(document: &Document) -> Option<String> {
+    let on_lo = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
+    let names: Vec<&str> = on_lo.map(|vip| vip.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and a \
+             standby's own connections to them do not reach the holder, so its programs cannot rely on these services",
             abbreviate_list(&names)
         )
     })

@@ -5,6 +5,7 @@ mod shell_script;
 use std::sync::Arc;
 
 use super::Import;
+use super::behaviour_differences::standby_remark;
 use super::build_document::{ImportSettings, assemble};
 use super::ipvs_table::{ServiceRow, build_draft};
 use super::ldirectord;
@@ -25,6 +26,7 @@ pub fn import(name: &str, text: &str, settings: &ImportSettings) -> Import {
     let rows = parse_rows(text, &mut outcomes);
     let document =
         assemble(build_draft(&rows, &mut outcomes), settings, &mut outcomes, &mut report);
+    report.prepend_remarks(standby_remark(&document));
     for (number, line) in numbered_lines(text) {
         let (outcome, note) = outcomes.get(number).unwrap_or((Outcome::Taken, ""));
         let place = Place::new(&file, number);

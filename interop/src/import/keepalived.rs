@@ -119,7 +119,7 @@ fn import_trees(
             &mut outcomes,
         ));
     }
-    agent_configs::track_local_real_servers(&mut directors, &mut outcomes);
+    agent_configs::track_local_real_servers(&mut directors, trees, &mut outcomes);
     check_sources::assign_source_networks(&mut directors, &settings.addresses, &mut outcomes);
     let checks = agent_configs::name_check_scripts(&mut directors);
     let draft = merge_director_configs::merge_into_draft(

@@ -8,6 +8,7 @@ use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec};
 use lvsmesh_proto::v1;
 
 use super::Import;
+use super::behaviour_differences::standby_remark;
 use super::build_document::{ImportSettings, assemble};
 use super::ipvs_table::{ServiceRow, build_draft};
 use super::report::{Outcome, Place, Report};
@@ -42,6 +43,7 @@ pub fn import(table: &v1::ListIpvsResponse, settings: &ImportSettings) -> Import
     }
     let document =
         assemble(build_draft(&rows, &mut outcomes), settings, &mut outcomes, &mut report);
+    report.prepend_remarks(standby_remark(&document));
     for number in service_lines {
         if let Some((_, cause)) = outcomes.get(number).filter(|(outcome, _)| outcome.is_loss()) {
             report.add_line_error(&Place::new(&file, number), &lines[number], cause);

@@ -157,3 +157,13 @@ fn simple_variables_and_loops_are_expanded_and_other_syntax_gets_a_hint() {
         "{report}"
     );
 }
+
+#[test]
+fn held_group_gets_the_note_on_standbys() {
+    let rules = "-A -t 192.0.2.1:80 -s mh\n-a -t 192.0.2.1:80 -r 192.0.2.3:80 -g\n";
+    for routed in [false, true] {
+        let settings = ImportSettings { routed, ..sample_settings() };
+        let report = import("r", rules, &settings).report.text();
+        assert_eq!(report.contains("standby's own connections"), !routed, "{report}");
+    }
+}

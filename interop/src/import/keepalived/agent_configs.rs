@@ -8,6 +8,7 @@ use super::interpret::{
     DirectorConfig, Listen, VirtualServerConfig, VrrpInstance, format_agent_duration,
     insert_placeholders,
 };
+use super::syntax_tree::Node;
 use crate::agent_config::{AgentFile, Entries, Entry, Section};
 use crate::import::object_names;
 use crate::import::statement_results::Outcomes;
@@ -45,7 +46,11 @@ pub(super) fn name_check_scripts(directors: &mut [DirectorConfig]) -> Entries {
 ///
 /// That real server is assumed to be the director itself, typically in a database pair. A pool would balance between
 /// the directors, so the holder instead serves the VIP directly and tracks its local server.
-pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcomes: &mut Outcomes) {
+pub(super) fn track_local_real_servers(
+    directors: &mut [DirectorConfig],
+    trees: &[Vec<Node>],
+    outcomes: &mut Outcomes,
+) {
     let service_key = |server: &VirtualServerConfig| {
         (server.listen_targets.iter().map(|(it, _)| *it).collect::<Vec<_>>(), server.protocol)
     };
@@ -79,7 +84,7 @@ pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcome
                 .iter()
                 .position(|it| sole_real_server(it).is_some() && service_key(it) == key)
         };
-        for director in directors.iter_mut() {
+        for (director, nodes) in directors.iter_mut().zip(trees) {
             let Some(server) =
                 find_index(director).map(|index| director.virtual_servers.remove(index))
             else {
@@ -87,12 +92,13 @@ pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcome
             };
             let Some((address, port)) = sole_real_server(&server) else { continue };
             let reason = format!(
-                "each file has a different single real server on port {port}, assumed to be the director itself: no service is created, the holder serves the VIP directly and tracks that server, and notify_up and notify_down are not run"
+                "each file has a different single real server on port {port}, assumed to be the director itself: no \
+                 service is created, and the holder serves the VIP directly and tracks that server"
             );
             outcomes.mark_behaviour_change(server.statement_id, reason);
-            director
-                .notify_scripts
-                .retain(|notify| notify.block_statement_id != server.statement_id);
+            if let Some(block) = nodes.iter().find(|node| node.id == server.statement_id) {
+                skip_service_notifications(block, outcomes);
+            }
             let mut used_names: object_names::UsedNames =
                 director.tracked_items.names().map(|name| (name.clone(), 1)).collect();
             for check in server.real_servers.iter().flat_map(|real_server| &real_server.checks) {
@@ -131,6 +137,22 @@ pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcome
                     );
                 }
             }
+        }
+    }
+}
+
+/// Skips the statements in a `virtual_server` block that notify of the state of its service or real servers.
+fn skip_service_notifications(block: &Node, outcomes: &mut Outcomes) {
+    for node in &block.children {
+        match node.keyword() {
+            "omega" | "quorum_up" | "quorum_down" | "notify_up" | "notify_down" => {
+                outcomes.mark_unsupported(
+                    node.id,
+                    "the real server is tracked instead of balanced: use the notify scripts of the vrrp_instance",
+                );
+            }
+            "real_server" => skip_service_notifications(node, outcomes),
+            _ => {}
         }
     }
 }

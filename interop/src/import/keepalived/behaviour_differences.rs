@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{Attach, CheckKind, Document, NoQuorum};
+use lvsmesh_core::model::{CheckKind, Document, NoQuorum};
 
 use super::interpret::DirectorConfig;
 use crate::agent_config::Section;
-use crate::import::behaviour_differences::abbreviate_list;
+use crate::import::behaviour_differences::{abbreviate_list, standby_remark};
 
 pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Document) -> Vec<String> {
     if document.vips.is_empty() {
@@ -52,15 +52,7 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
             abbreviate_list(&Vec::from_iter(tracked))
         ));
     }
-    let on_lo = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
-    let on_lo: Vec<&String> = on_lo.map(|vip| &vip.name).collect();
-    if !on_lo.is_empty() {
-        remarks.push(format!(
-            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and a \
-             standby's own connections to them do not reach the holder, so its programs cannot rely on these services",
-            abbreviate_list(&on_lo)
-        ));
-    }
+    remarks.extend(standby_remark(document));
     if document
         .pools
         .iter()

@@ -29,13 +29,13 @@ pub(super) fn find_roles(trees: &[Vec<Node>], document: &Document) -> DirectorRo
         files.iter().flat_map(|file| file.sources.iter().chain(&file.peers)).collect();
     let mut remarks = Vec::new();
     for address in directors.into_iter().filter(|it| with_vip.contains(it)) {
-        let advice = match own_addresses.iter().find(|own| own.contains(address)) {
-            Some(own) if needs_role(own) => "its agent.toml has",
-            None if !with_nat.contains(address) => "give its agent",
+        let hint = match own_addresses.iter().find(|own| own.contains(address)) {
+            Some(own) if needs_role(own) => " (`--out` writes them)",
+            None if !with_nat.contains(address) => "",
             Some(_) | None => continue,
         };
         remarks.push(format!(
-            "{address} is a director and a real server: {advice} the roles `director,realserver`"
+            "{address} is a director and a real server: give its agent the roles `director,realserver`{hint}"
         ));
     }
     DirectorRoles { is_real_server: own_addresses.iter().map(needs_role).collect(), remarks }

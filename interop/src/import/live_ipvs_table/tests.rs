@@ -63,6 +63,7 @@ fn imported_live_table_is_exported_as_the_same_rules() {
     );
     let text = imported.report.text();
     assert!(text.contains("lvs-1:5  taken          -a -u 192.168.3.100:80"), "{text}");
+    assert!(text.contains("standby's own connections"), "{text}");
     assert_eq!(imported.document.vips[0].vrrp.vrid, 51);
 }
 

@@ -18,8 +18,6 @@ pub(crate) struct NotifyScript {
     pub name_hint: String,
     /// Statement ID of the script's VRRP instance. `None` for the script of a virtual or real server.
     pub instance_statement_id: Option<usize>,
-    /// Statement ID of the top-level block that contains the script.
-    pub block_statement_id: usize,
     pub agent_config_entry: Entry,
 }
 
@@ -63,7 +61,6 @@ pub(super) fn parse_instance_scripts(
                         node.keyword().trim_start_matches("notify")
                     ),
                     instance_statement_id: Some(instance.statement_id),
-                    block_statement_id: owner.id,
                     agent_config_entry: script::with_default_user(entry, blocks.script_user),
                 }));
             }
@@ -112,7 +109,6 @@ pub(super) fn parse_server_scripts(
             scripts.push(NotifyScript {
                 name_hint: format!("{}-{state}", owner.words[1..].join("-")),
                 instance_statement_id: None,
-                block_statement_id: block.id,
                 agent_config_entry: script::with_default_user(entry, blocks.script_user),
             });
         }

@@ -44,3 +44,26 @@ fn omega_applies_to_a_fifo_without_scripts() {
     ));
     assert_eq!(imported.agents[0].1.notify.down_at_stop, ["[10.0.0.1]:tcp:80"]);
 }
+
+#[test]
+fn notifications_of_a_virtual_server_that_becomes_tracking_are_reported_as_lost() {
+    let server = virtual_server_conf(
+        3306,
+        "omega\n quorum_up /opt/up\n quorum_down /opt/down",
+        "notify_up /opt/up\n notify_down /opt/down\n TCP_CHECK {\n}",
+    );
+    let sources = [("a", "10.0.1.3"), ("b", "10.0.1.4")].map(|(name, address)| {
+        let text = INSTANCE_CONF.to_owned() + &server.replace("10.0.1.3", address);
+        director_source(Some(name), name, &text)
+    });
+    let Import { report, agents, .. } = import(&sources, &NoIncludes, None, &sample_settings(None));
+    let lost = report.lines.iter().filter(|line| line.fate.is_loss());
+    let lost: Vec<&str> = lost.filter_map(|line| line.words.split(' ').next()).collect();
+    let expected = ["omega", "quorum_up", "quorum_down", "notify_up", "notify_down"].repeat(2);
+    assert_eq!(lost, expected, "{}", report.text());
+    assert_eq!(report.errors, [""; 0]);
+    for (_, file) in &agents {
+        assert!(file.notify.script.is_empty() && file.notify.down_at_stop.is_empty(), "{file:?}");
+        assert_eq!(file.track.port.len(), 1, "{file:?}");
+    }
+}

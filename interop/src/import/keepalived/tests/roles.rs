@@ -20,6 +20,8 @@ fn import_roles(adverts: &[&str], kind: &str) -> (Vec<String>, String) {
     (roles, imported.report.text())
 }
 
+const ADVICE: &str =
+    "10.0.0.11 is a director and a real server: give its agent the roles `director,realserver`";
 const SOURCES: [&str; 2] = ["unicast_src_ip 10.0.0.11", "unicast_src_ip 10.0.0.12"];
 const PEERS: [&str; 2] = ["unicast_peer {\n 10.0.0.12\n }", "unicast_peer {\n 10.0.0.11\n }"];
 
@@ -28,7 +30,7 @@ fn director_whose_address_is_in_a_pool_gets_the_real_server_role() {
     for (adverts, kind) in [(SOURCES, "DR"), (SOURCES, "TUN"), (PEERS, "DR")] {
         let (roles, report) = import_roles(&adverts, kind);
         assert_eq!(roles, ["director,realserver", "director"], "{adverts:?}, {kind}");
-        assert!(report.contains("10.0.0.11 is a director"), "{report}");
+        assert!(report.contains(&format!("{ADVICE} (`--out` writes them)\n")), "{report}");
     }
 }
 
@@ -45,5 +47,5 @@ fn role_is_not_set_with_nat_or_without_known_addresses() {
 fn report_names_the_role_of_a_peer_whose_file_is_not_imported() {
     let (roles, report) = import_roles(&PEERS[1..], "DR");
     assert_eq!(roles, ["director"]);
-    assert!(report.contains("10.0.0.11 is a director"), "{report}");
+    assert!(report.contains(&format!("{ADVICE}\n")), "{report}");
 }
