@@ -62,7 +62,7 @@ fn summarize_names(names: &[&str]) -> String {
 /// The warning and the remedy for a fleet of two voters under `no_quorum: strict`.
 pub const STRICT_TWO_VOTER_WARNING: (&str, &str) = (
     "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down (a clean stop is safe)",
-    "add a third voter, or set `no_quorum: auto`",
+    "add a third voter, or set `no_quorum: auto`, which allows two holders if the client network is partitioned",
 );
 
 /// Returns a warning if `fleet.no_quorum` does not suit the number of voters, of which `directors` are directors. Also
@@ -91,10 +91,14 @@ fn no_quorum_warnings(document: &Document) -> Vec<String> {
     }
     let without_arbiters = document.held().filter(|vip| vip.arbiters.is_empty());
     let without_arbiters: Vec<_> = without_arbiters.map(|vip| vip.name.as_str()).collect();
-    let mut lines = vec![format!(
-        "fleet.no_quorum: `{}` allows a split brain if the client network is partitioned; `strict` prevents it",
-        policy.name()
-    )];
+    let mut lines = Vec::new();
+    // `auto` is the advice for a pair. Whether it suits another fleet depends on the voters: see `advice_on_voters`.
+    if policy != NoQuorum::Auto {
+        lines.push(format!(
+            "fleet.no_quorum: `{}` allows a split brain if the client network is partitioned; `strict` prevents it",
+            policy.name()
+        ));
+    }
     if !without_arbiters.is_empty() {
         lines.push(format!(
             "vips[].arbiters: {} has no arbiters, so a director without a quorum probes its default gateway, or relies on link state if it has no gateway",
@@ -399,13 +403,15 @@ mod tests {
     fn no_quorum_policy_that_allows_split_brain_warns() {
         let mut document = Document { vips: vec![vip_with_preference(&[])], ..Document::default() };
         assert_eq!(advice(&document), [""; 0]);
-        for policy in [NoQuorum::Sticky, NoQuorum::VrrpFallback, NoQuorum::Auto] {
+        for policy in [NoQuorum::Sticky, NoQuorum::VrrpFallback] {
             document.fleet.no_quorum = policy;
             let lines = advice(&document);
             assert!(lines.len() == 2 && lines[0].contains(policy.name()), "{lines:?}");
         }
         document.vips[0].arbiters = vec!["192.0.2.1".parse().unwrap()];
         assert_eq!(advice(&document).len(), 1);
+        document.fleet.no_quorum = NoQuorum::Auto;
+        assert_eq!(advice(&document), [""; 0], "a pair is advised to use it");
     }
 
     #[test]
@@ -571,7 +577,7 @@ mod tests {
         let mut document =
             Document { vips: vec![group("web", 1), group("mail", 2)], ..Document::default() };
         document.fleet.no_quorum = NoQuorum::Auto;
-        assert_eq!(advice_on_change(&Document::default(), &document).len(), 3);
+        assert_eq!(advice_on_change(&Document::default(), &document).len(), 2);
         let again = advice_on_change(&document, &document);
         assert!(matches!(&again[..], [line] if line.contains("`mail` prefers lvs-2")), "{again:?}");
     }

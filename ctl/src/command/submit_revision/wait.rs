@@ -118,7 +118,9 @@ impl RolloutProgress {
                 })
                 .collect();
             let ready = wanted.iter().filter(|(_, real)| gets_traffic(real)).count();
-            summary += &format!(", {ready} of {} real servers get traffic", wanted.len());
+            if !wanted.is_empty() {
+                summary += &format!(", {ready} of {} real servers get traffic", wanted.len());
+            }
             unmet_conditions.extend(wanted.iter().filter(|(_, real)| !gets_traffic(real)).map(
                 |(service, real)| format!("{} of service {service}: {}", real.address, real.reason),
             ));
@@ -192,6 +194,13 @@ mod tests {
             RolloutProgress::from_status(&status, 1, WaitUntil::Ready).unmet_conditions.len()
         };
         assert_eq!([missing(Why::Silent), missing(Why::Disconnected)], [0, 1]);
+    }
+
+    #[test]
+    fn progress_omits_real_servers_if_there_are_none() {
+        let progress =
+            RolloutProgress::from_status(&StatusResponse::default(), 2, WaitUntil::Ready);
+        assert_eq!(progress.summary, "revision 2 applied on 0 of 0 nodes");
     }
 
     #[test]
