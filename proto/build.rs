@@ -6,14 +6,14 @@ use protox::prost::Message as _;
 
 /// Messages that `lvsctl` prints as JSON and YAML. Messages with passwords or private keys are excluded.
 const SERIALIZED_MESSAGES: &str = "\
-    Act ApplyResponse Authority Awaited BgpSession Concern CreateTokenResponse DirectorRoute DirectorTraffic DrainStatus Event ExamineResponse ExplainResponse \
+    Act ApplyResponse Authority Awaited BgpSession Cause Concern CreateTokenResponse DirectorRoute DirectorTraffic DrainStatus Event ExamineResponse ExplainResponse \
     ExplainedLink ExplainedPool ExplainedRealServer FailbackStatus FailoverResponse FinalizeUpgradeResponse Finding GetUpgradeResponse \
     IpvsConnection IpvsConnectionTimeouts IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
     ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator OverrideStatus \
     PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason RemoveNodeResponse \
     ProbeServiceResponse ProbedHop ProbedPath \
     RestoreIpvsResponse Revision RotateAuthorityResponse Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
-    Stall StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
+    Stall StatusResponse Summary Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse";
 
 /// Serde attributes, each with the fields that it applies to.
 const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
@@ -31,7 +31,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Option::is_none""#,
         "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut Reason.fix \
-        NodeStatus.stall ExamineResponse.stall",
+        NodeStatus.stall ExamineResponse.stall StatusResponse.summary",
     ),
     (
         r#"skip_serializing_if = "Vec::is_empty""#,

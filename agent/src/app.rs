@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_kernel::Linux;
+use lvsmesh_kernel::clock::unix_ms;
 use sd_notify::NotifyState;
 use tokio::signal::unix::Signal;
 use tokio::sync::{Mutex, watch};
@@ -241,9 +242,12 @@ impl Agent {
         let serving = ServedState::new(raft.clone(), lease.tenure.clone());
         let (report, report_rx) = watch::channel(NodeReport::default());
         let current_config = watch::Sender::new(Arc::new(config.clone()));
+        let started_unix_ms = unix_ms();
         let local = Arc::new(LocalNode {
             identity: Arc::clone(&identity),
             incarnation,
+            started_unix_ms,
+            hold_changed_unix_ms: watch::Sender::new(started_unix_ms),
             startup_config: Arc::new(config.clone()),
             current_config: current_config.subscribe(),
             config_differences: config_differences(config, member.as_ref()),
@@ -262,6 +266,7 @@ impl Agent {
             failback: FailbackHandle::default(),
             failover_readiness: watch::Sender::default(),
             tracked_results: watch::Sender::new(Tracked::initial(&config.track)),
+            tracked_details: watch::Sender::default(),
             health_view: Arc::default(),
             discovery_warnings: SourceWarnings::default(),
             notification_failures: DeliveryFailures::default(),

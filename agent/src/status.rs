@@ -3,7 +3,9 @@
 //! The [`v1::StatusResponse`] is a pure function of the replicated state, the Raft status and each member's status
 //! response. The queries are in [`crate::fleet::node_status`].
 
+mod causes;
 pub mod diagnostics;
+pub(crate) mod director_states;
 mod directors;
 mod historical_status;
 pub mod ipvs_table;
@@ -11,6 +13,7 @@ pub(crate) mod local_node;
 pub(crate) mod routed_vips;
 mod services;
 mod sole_voter;
+mod summary;
 pub(crate) mod traffic;
 mod warnings;
 pub(crate) mod watch;
@@ -40,10 +43,11 @@ use crate::fleet::node_status::{
 use crate::fleet::removal_detection::NonMember;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
+use causes::Evidence;
 pub(crate) use historical_status::past_status;
 use services::{add_service_warnings, count_unchecked_real_servers, service_status};
 use sole_voter::{demotion_warning, stop_warning};
-use warnings::Warnings;
+use warnings::{Topic, Warnings};
 
 /// Builds the status of the whole fleet.
 #[must_use]
@@ -100,12 +104,17 @@ pub fn fleet_status(
         trial: None,
         drains: state.drains().map(drain_status).collect(),
         revisions: Vec::new(),
+        summary: None,
     };
     if leader_with_quorum.is_none() {
         sole_voter::flag_node_with_restored_disk(&mut status.nodes, responses);
     }
-    (status.warnings, status.concerns) =
-        collect_warnings(state, raft, responses, &services, (&facts, &impact), &status).finish();
+    director_states::set_states(&mut status, state, responses);
+    let warnings = collect_warnings(state, raft, responses, &services, (&facts, &impact), &status);
+    let evidence = Evidence { state, raft, responses, status: &status };
+    let causes = evidence.causes(warnings.with_topics());
+    status.summary = Some(summary::summarize(&status, &facts, causes));
+    (status.warnings, status.concerns) = warnings.finish();
     status
 }
 
@@ -136,12 +145,22 @@ pub fn add_non_member_warning(
         what: line.clone(),
         command: format!("lvsctl doctor {name}"),
     };
+    let summary = status.summary.get_or_insert_default();
+    Level::Unknown.name().clone_into(&mut summary.state);
+    summary.headline = format!("{name} cannot tell whether clients are served");
+    let v1::Concern { weight, what, command } = concern.clone();
+    let cause =
+        v1::Cause { weight, what, command, nodes: vec![name.clone()], ..v1::Cause::default() };
+    summary.causes.insert(0, cause);
     status.concerns.insert(0, concern);
     status.warnings.insert(0, line);
     let id = identity.id.0;
     let listed = status.nodes.iter_mut().find(|node| node.id == id);
     match listed {
-        Some(node) => label.clone_into(&mut node.raft),
+        Some(node) => {
+            label.clone_into(&mut node.raft);
+            (node.state, node.state_since_unix_ms) = (String::new(), 0);
+        }
         None => status.nodes.push(v1::NodeStatus {
             id,
             name: name.clone(),
@@ -333,10 +352,13 @@ fn collect_warnings(
         let reachable_voters =
             raft.voters.iter().filter(|id| matches!(responses.get(id), Some(Ok(_)))).count();
         let voters = raft.voters.len();
-        let description =
-            if reachable_voters > voters / 2 { "electing a leader" } else { "no quorum" };
+        let (topic, description) = if reachable_voters > voters / 2 {
+            (Topic::Election, "electing a leader")
+        } else {
+            (Topic::NoQuorum, "no quorum")
+        };
         warnings.set_context(Severity::Trouble, "lvsctl vip status");
-        warnings.push(format!(
+        warnings.push_about(topic, format!(
             "{description}: {reachable_voters} of {voters} voters are reachable; the document cannot be changed until a leader is elected"
         ));
     }
@@ -348,20 +370,25 @@ fn collect_warnings(
             && successful_responses(responses).any(|(_, response)| response.hears_member)
             && facts.of_group(&vip.name) == Some(Reason::HolderUnknown)
         {
-            warnings.push(format!(
+            warnings.push_about(Topic::NoHolder { is_advertised: true }, format!(
                 "VIP group {} has no holder among the reachable nodes, but another one advertises",
                 vip.name
             ));
         } else if has_no_holder {
-            warnings.push(format!("VIP group {} has no holder", vip.name));
+            let line = format!("VIP group {} has no holder", vip.name);
+            warnings.push_about(Topic::NoHolder { is_advertised: false }, line);
         } else if !vip.has_lease() {
-            warnings.push(format!(
+            let line = format!(
                 "DEGRADED: {} holds VIP group {} without a lease, as allowed by `no_quorum: {}`",
-                vip.holder, vip.name, vip.authority
-            ));
+                vip.holder,
+                vip.name,
+                state.document().fleet.no_quorum.name()
+            );
+            warnings.push_about(Topic::NoLease { holder: vip.holder.clone() }, line);
         }
         for node in &vip.also_on {
-            warnings.push(format!(
+            let topic = Topic::AlsoOn { group: vip.name.clone(), node: node.clone() };
+            warnings.push_about(topic, format!(
                 "VIP group {}: one of its addresses is also configured on {node}, which is not the holder",
                 vip.name
             ));
@@ -376,18 +403,22 @@ fn collect_warnings(
         match responses.get(&member.id) {
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
-                warnings.push(format!("node {name} ({address}) is unreachable: {reason}"));
-                warnings.extend(liveness_evidence(&impact.fleet_view, responses, member.id).map(
-                    |sign| {
-                        format!(
-                            "{name} {sign}, but TCP {} is unreachable: check the firewall",
-                            address.port()
-                        )
-                    },
-                ));
-                warnings.extend(demotion_warning(state, raft, member));
+                let line = format!("node {name} ({address}) is unreachable: {reason}");
+                warnings.push_about(Topic::Unreachable(name.clone()), line);
+                if let Some(sign) = liveness_evidence(&impact.fleet_view, responses, member.id) {
+                    let port = address.port();
+                    let line =
+                        format!("{name} {sign}, but TCP {port} is unreachable: check the firewall");
+                    warnings.push_about(Topic::SignOfLife(name.clone()), line);
+                }
+                if let Some(line) = demotion_warning(state, raft, member) {
+                    warnings.push_about(Topic::Node(name.clone()), line);
+                }
             }
-            None => warnings.push(format!("node {name} ({address}) was not queried")),
+            None => {
+                let line = format!("node {name} ({address}) was not queried");
+                warnings.push_about(Topic::Unreachable(name.clone()), line);
+            }
         }
     }
     add_service_warnings(&mut warnings, services, facts);
@@ -395,7 +426,7 @@ fn collect_warnings(
     warnings.extend(impact.broken_link_warnings());
     // A strict pair gets its own warning, which includes the remedy.
     if raft.voters.len() != 2 || no_quorum_policy_warning(state.document(), state, raft).is_none() {
-        warnings.extend(impact.warnings());
+        directors::add_single_point_warnings(&mut warnings, state, impact);
     }
     warnings
         .set_context(Severity::Trouble, format!("journalctl -u lvs-agent  # on {}", status.leader));
@@ -418,18 +449,22 @@ fn collect_warnings(
     warnings.extend(blocked_rotation_warnings(state, responses));
     for node in &status.nodes {
         warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", node.name));
-        warnings.extend(node.warnings.iter().map(|warning| format!("{}: {warning}", node.name)));
+        for reason in &node.warnings {
+            let topic = Topic::Reported { node: node.name.clone(), reason: reason.clone() };
+            warnings.push_about(topic, format!("{}: {reason}", node.name));
+        }
         warnings.set_context(Severity::Note, format!("lvsctl ipvs list --node {}", node.name));
-        warnings.extend(node.foreign.iter().map(|key| {
-            format!(
+        for key in &node.foreign {
+            let line = format!(
                 "{}: IPVS service {key} is not managed by lvsmesh and is left unchanged",
                 node.name
-            )
-        }));
+            );
+            warnings.push_about(Topic::Node(node.name.clone()), line);
+        }
         if node.drift_repaired > 0 {
             let (name, count, last) = (&node.name, node.drift_repaired, &node.last_drift);
             warnings.set_context(Severity::Note, "lvsctl events");
-            warnings.push(format!(
+            warnings.push_about(Topic::Node(name.clone()), format!(
                 "{name}: {count} external kernel changes reverted since the agent started, last: {last}"
             ));
         }

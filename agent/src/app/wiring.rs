@@ -39,6 +39,7 @@ use crate::pki::{lease_key_sync, renewal, rotation};
 use crate::reconcile::exclusion_table::ExclusionTable;
 use crate::reconcile::{self, NodeReport, Reconciler, RoutedRound};
 use crate::status::diagnostics::Diagnostics;
+use crate::status::director_states::record_hold_changes;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::local_node::LocalNode;
 use crate::telemetry::Telemetry;
@@ -364,6 +365,7 @@ impl<'a> Wiring<'a> {
             self.until_shutdown(health::track::monitor_items(
                 self.local_node.current_config.clone(),
                 tracked_results.clone(),
+                self.local_node.tracked_details.clone(),
                 links,
             )),
         );
@@ -489,6 +491,9 @@ impl<'a> Wiring<'a> {
             membership: handles.fleet.membership.clone(),
         };
         spawn.spawn_task("status reports", status_reports::run_collector(self.fleet(), stop()));
+        let hold_changes =
+            record_hold_changes(lease.tenure.clone(), self.local_node.hold_changed_unix_ms.clone());
+        spawn.spawn_task("hold changes", self.until_shutdown(hold_changes));
         let consent = sole_voter_consent::run(
             self.fleet(),
             self.observer_senders.faults.awaiting_consent.clone(),

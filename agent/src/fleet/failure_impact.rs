@@ -87,11 +87,14 @@ impl<'a> FailureImpact<'a> {
 
     /// Returns the warnings about single points of failure, one for each reason.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let line = |(reason, nodes): (String, Vec<&str>)| {
-            format!("a failure of {} would cause an outage: {reason}", nodes.join(" or "))
-        };
-        self.single_points_of_failure().into_iter().map(line).collect()
+        let points = self.single_points_of_failure();
+        points.iter().map(|(reason, nodes)| single_point_warning(nodes, reason)).collect()
     }
+}
+
+/// Returns the warning that a failure of one of `nodes` would take VIPs down.
+pub(crate) fn single_point_warning(nodes: &[&str], reason: &str) -> String {
+    format!("a failure of {} would cause an outage: {reason}", nodes.join(" or "))
 }
 
 /// Returns, by node name, why clients would fail if that node stopped serving as a real server.

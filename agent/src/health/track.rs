@@ -1,5 +1,6 @@
 //! Monitors the items in the `track` section of `agent.toml`. The results affect the ranking of directors.
 
+pub(crate) mod item_status;
 mod process;
 pub mod results;
 
@@ -12,7 +13,7 @@ use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 use lvsmesh_core::health::{Check, Unhealthy};
 use lvsmesh_core::model::{self, CheckKind};
-use lvsmesh_kernel::clock::raw_now;
+use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -23,6 +24,7 @@ use super::command::{AllowedPrograms, exit_to_result};
 use super::connect::{ProbeResult, error_text};
 use super::probe::file;
 use super::tcp_self_connect;
+use super::track::item_status::{ItemDetails, result_of};
 use super::track::results::Reading;
 use super::track::results::Tracked;
 use crate::config::Config;
@@ -40,13 +42,15 @@ pub async fn run(
     links: watch::Receiver<Links>,
     shutdown: CancellationToken,
 ) {
-    shutdown.run_until_cancelled(monitor_items(watch::channel(config).1, tracked, links)).await;
+    let (configs, details) = (watch::channel(config).1, watch::Sender::default());
+    shutdown.run_until_cancelled(monitor_items(configs, tracked, details, links)).await;
 }
 
 /// Monitors the tracked items of each new configuration. A reload does not interrupt unchanged items.
 pub(crate) async fn monitor_items(
     mut configs: watch::Receiver<Arc<Config>>,
     tracked: watch::Sender<Tracked>,
+    details: watch::Sender<ItemDetails>,
     links: watch::Receiver<Links>,
 ) {
     let mut monitors = FuturesUnordered::new();
@@ -62,6 +66,7 @@ pub(crate) async fn monitor_items(
                         &config.track.programs,
                     ),
                     tracked: &tracked,
+                    details: &details,
                     links: &links,
                     name: name.clone(),
                     tracker: tracker.clone(),
@@ -80,6 +85,7 @@ pub(crate) async fn monitor_items(
             else => std::future::pending().await,
         }
         let previous = std::mem::replace(&mut config, Arc::clone(&configs.borrow_and_update()));
+        details.send_modify(|all| all.retain(|name, _| config.track.items.contains_key(name)));
         for (name, old) in &previous.track.items {
             let new = config.track.items.get(name);
             if new != Some(old)
@@ -99,6 +105,7 @@ struct ItemMonitor<'a> {
     runner: Runner,
     allowed_programs: AllowedPrograms,
     tracked: &'a watch::Sender<Tracked>,
+    details: &'a watch::Sender<ItemDetails>,
     links: &'a watch::Receiver<Links>,
     name: String,
     tracker: Tracker,
@@ -121,11 +128,13 @@ impl ItemMonitor<'_> {
         let initial_fault = if is_starting { Some(&unprobed) } else { result.as_ref().err() };
         let mut check =
             Check::new(Arc::new(settings), initial_fault.map(String::as_str), raw_now());
+        let mut last_error = None;
         loop {
+            last_error = result.clone().err().or(last_error);
             check.start();
             check.record(result, raw_now());
             if check.fault() != Some(&unprobed) {
-                self.publish_reading(check.fault());
+                self.publish_reading(check.fault(), last_error.as_deref());
             }
             sleep(interval).await;
             result = self.check_with_timeout().await;
@@ -153,11 +162,19 @@ impl ItemMonitor<'_> {
         }
     }
 
-    fn publish_reading(&self, fault: Option<&str>) {
+    fn publish_reading(&self, fault: Option<&str>, last_error: Option<&str>) {
         let (name, reading) = (&self.name, self.to_reading(fault));
         if self.tracked.borrow().0.get(name) == Some(&reading) {
             return;
         }
+        let previous_result = result_of(self.tracked.borrow().0.get(name)).0;
+        self.details.send_modify(|details| {
+            let detail = details.entry(name.clone()).or_default();
+            detail.error = fault.and(last_error).map(str::to_owned);
+            if result_of(Some(&reading)).0 != previous_result {
+                detail.since_unix_ms = unix_ms();
+            }
+        });
         if let Reading::Fails(fault)
         | Reading::Adds(_, Some(fault))
         | Reading::Excludes(Some(fault)) = &reading

@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::{HistoricalState, State};
-use lvsmesh_proto::internal::status::Severity;
+use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::v1;
 
+use super::causes::Evidence;
+use super::summary::summarize;
 use super::warnings::Warnings;
 use super::{add_service_warnings, routed_vips, service_status};
-use crate::fleet::node_status::base_node_status;
+use crate::fleet::node_status::{NodeResponses, base_node_status};
 use crate::raft::RaftStatus;
 
 /// Builds the status for `past`. The node list comes from the current `state`, not from the history.
@@ -37,9 +39,19 @@ pub(crate) fn past_status(
             }
         }
     });
-    let nodes = state.members().map(|member| v1::NodeStatus {
-        reachable: !past.silent.contains(&member.name),
-        ..base_node_status(member.id, &member.name, Some(member), &RaftStatus::default())
+    let needs_holder = document.held().next().is_some();
+    let nodes = state.members().map(|member| {
+        let reachable = !past.silent.contains(&member.name);
+        // The history does not record whether a standby was ready.
+        let known_state = (member.name == holder)
+            .then_some(DirectorState::Holder)
+            .or((!reachable).then_some(DirectorState::Unreachable))
+            .filter(|_| needs_holder && member.is_director());
+        v1::NodeStatus {
+            reachable,
+            state: known_state.map_or("", DirectorState::name).to_owned(),
+            ..base_node_status(member.id, &member.name, Some(member), &RaftStatus::default())
+        }
     });
     let mut status = v1::StatusResponse {
         fleet: state.fleet().to_owned(),
@@ -61,14 +73,19 @@ pub(crate) fn past_status(
 
     let mut warnings = Warnings::default();
     warnings.set_context(Severity::Outage, "");
-    if holder.is_empty() && document.held().next().is_some() {
+    if holder.is_empty() && needs_holder {
         warnings.push("no node held the VIPs".to_owned());
     }
     warnings.set_context(Severity::Trouble, "");
     warnings.extend(past.silent.iter().map(|name| format!("node {name} was unreachable")));
     add_service_warnings(&mut warnings, &views, &facts);
+    let (raft, responses) = (&RaftStatus::default(), &NodeResponses::new());
+    let evidence = Evidence { state: &past.state, raft, responses, status: &status };
+    let mut causes = evidence.causes(warnings.with_topics());
     (status.warnings, status.concerns) = warnings.finish();
     // Omit the suggested commands, because they show the current state.
     status.concerns.iter_mut().for_each(|concern| concern.command.clear());
+    causes.iter_mut().for_each(|cause| cause.command.clear());
+    status.summary = Some(summarize(&status, &facts, causes));
     status
 }

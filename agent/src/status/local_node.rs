@@ -30,6 +30,7 @@ use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
 use crate::fleet::served_state;
 use crate::fleet::served_state::ServedState;
+use crate::health::track::item_status::{ItemDetails, item_statuses};
 use crate::health::track::results::Tracked;
 use crate::lease::LeaseHandle;
 use crate::lease::{LeaseStatus, Tenure, Unleased};
@@ -46,6 +47,9 @@ use crate::tls::credentials::Credentials;
 pub(crate) struct LocalNode {
     pub(crate) identity: Arc<Identity>,
     pub(crate) incarnation: u64,
+    pub(crate) started_unix_ms: u64,
+    /// When this node last became the holder or stopped being it, or else when the agent started.
+    pub(crate) hold_changed_unix_ms: watch::Sender<u64>,
     pub(crate) startup_config: Arc<Config>,
     /// The configuration after the last reload.
     pub(crate) current_config: watch::Receiver<Arc<Config>>,
@@ -61,6 +65,7 @@ pub(crate) struct LocalNode {
     pub(crate) observer: Observer,
     pub(crate) failover_readiness: watch::Sender<FailoverReadiness>,
     pub(crate) tracked_results: watch::Sender<Tracked>,
+    pub(crate) tracked_details: watch::Sender<ItemDetails>,
     pub(crate) health_view: Arc<watch::Sender<HealthView>>,
     pub(crate) discovery_warnings: SourceWarnings,
     pub(crate) notification_failures: DeliveryFailures,
@@ -122,6 +127,8 @@ impl LocalStatus for LocalNode {
             .or_else(|| fitness.drained.then(|| "it is drained".to_owned()));
         let may_hold = member.is_some_and(|own| own.is_director())
             && applied.document().held().next().is_some();
+        let config = Arc::clone(&self.current_config.borrow());
+        let tracked_items = item_statuses(&config.track, &tracked, &self.tracked_details.borrow());
         let node = v1::NodeStatus {
             unready: unready_reason
                 .filter(|_| member.is_some_and(|own| own.is_director()))
@@ -133,7 +140,7 @@ impl LocalStatus for LocalNode {
             warnings: [
                 faults.clone(),
                 log_fault.iter().map(|fault| failed_log_warning(fault)).collect(),
-                local_changes_warning.into_iter().collect(),
+                local_changes_warning.iter().cloned().collect(),
                 unserved_warnings,
                 listener_errors,
                 lagging.then(|| LOG_LAG_WARNING.to_owned()).into_iter().collect(),
@@ -163,6 +170,8 @@ impl LocalStatus for LocalNode {
             last_drift: report.last_drift,
             operations: report.operations,
             stall: may_hold.then(|| self.longest_stall()),
+            tracked: tracked_items,
+            started_unix_ms: self.started_unix_ms,
             ..base_node_status(self.identity.id, &self.identity.name, member, &status)
         };
         SelfResponse {
@@ -228,6 +237,13 @@ impl LocalStatus for LocalNode {
             awaiting_first_probe,
             awaiting_first_advert: lease_status.awaiting_first_advert.into_iter().collect(),
             is_waiting_to_vote: lease_status.is_waiting_to_vote,
+            hold_changed_unix_ms: *self.hold_changed_unix_ms.borrow(),
+            tracked_warnings: tracked
+                .failures_by_item()
+                .into_iter()
+                .filter_map(|(item, warning)| Some((item, warning?)))
+                .collect(),
+            uncommitted_warning: local_changes_warning.unwrap_or_default(),
             fitness: Some(fitness.into()),
             lagging,
             reporting,

@@ -11,7 +11,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
-use super::warnings::Warnings;
+use super::warnings::{Topic, Warnings};
 use crate::fleet::node_status::{NodeResponses, format_service_key};
 use crate::fleet::route_announcement_status::{director_routes, forwarding_directors};
 
@@ -94,10 +94,11 @@ pub(super) fn add_warnings(
     }
     for ([director, announcement, reason], groups) in unready {
         warnings.set_context(Severity::Trouble, format!("lvsctl doctor {director}"));
-        warnings.push(format!(
+        let line = format!(
             "VIP group {}: the route of {director} is {announcement}: {reason}",
             groups.join(", ")
-        ));
+        );
+        warnings.push_about(Topic::Node(director.to_owned()), line);
     }
     warnings.set_context(Severity::Trouble, "lvsctl get");
     for vip in state.document().routed() {

@@ -1,5 +1,7 @@
 //! Tests of the fleet status that is built from the members' responses.
 
+mod summaries;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 

@@ -1,11 +1,90 @@
-//! Collects the fleet's problems in two forms: plain warning lines, and concerns, each with a command that shows
-//! details.
+//! Collects the fleet's problems in three forms: plain lines; concerns, each with a command that shows details; and
+//! warnings with a topic, from which causes are derived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::failover::Outage;
 use lvsmesh_core::kernel_planner::RealServerView;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
+
+/// What a warning is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Topic {
+    /// The node does not respond.
+    Unreachable(String),
+    /// The unreachable node is still running.
+    SignOfLife(String),
+    /// A problem of the node. If the node is unreachable, the problem follows from that.
+    Node(String),
+    /// The node's own warning.
+    Reported {
+        node: String,
+        reason: String,
+    },
+    /// The `effect` of a fault that the node reports as `reason`.
+    Fault {
+        node: String,
+        reason: String,
+        effect: String,
+    },
+    /// A majority of the voters is unreachable.
+    NoQuorum,
+    /// A majority of the voters is reachable, but has no leader.
+    Election,
+    /// No reachable director holds a VIP group.
+    NoHolder {
+        is_advertised: bool,
+    },
+    /// A VIP group is held without a lease.
+    NoLease {
+        holder: String,
+    },
+    /// A node other than the holder has an address of the VIP group.
+    AlsoOn {
+        group: String,
+        node: String,
+    },
+    /// A failure of one of `nodes` would take held VIPs down.
+    SinglePoint {
+        nodes: String,
+        outage: Outage,
+    },
+    Other,
+}
+
+impl Topic {
+    pub(super) fn fault(node: &str, reason: &str, effect: String) -> Self {
+        Self::Fault { node: node.to_owned(), reason: reason.to_owned(), effect }
+    }
+
+    /// Returns the name of the affected node, if there is exactly one.
+    pub(super) fn node(&self) -> Option<&str> {
+        match self {
+            Self::Unreachable(node)
+            | Self::SignOfLife(node)
+            | Self::Node(node)
+            | Self::Reported { node, .. }
+            | Self::Fault { node, .. }
+            | Self::NoLease { holder: node }
+            | Self::AlsoOn { node, .. } => Some(node),
+            Self::NoQuorum
+            | Self::Election
+            | Self::NoHolder { .. }
+            | Self::SinglePoint { .. }
+            | Self::Other => None,
+        }
+    }
+}
+
+/// A concern with its topic. Unlike concerns, warnings include those that repeat another one.
+#[derive(Clone, Debug)]
+pub(super) struct Warning {
+    pub(super) severity: Severity,
+    pub(super) line: String,
+    pub(super) command: String,
+    pub(super) topic: Topic,
+}
 
 /// Accumulates warnings. Each pushed line gets the severity and command of the last [`Self::set_context`] call.
 #[derive(Debug, Default)]
@@ -14,6 +93,7 @@ pub(super) struct Warnings {
     /// Lines already added about real servers, to avoid duplicates when several services share a pool.
     real_server_lines: BTreeSet<String>,
     concerns: Vec<(Severity, v1::Concern)>,
+    warnings: Vec<Warning>,
     current_severity: Severity,
     suggested_command: String,
 }
@@ -25,7 +105,16 @@ impl Warnings {
     }
 
     pub(super) fn push(&mut self, line: String) {
-        self.add_concern(self.current_severity, line.clone(), self.suggested_command.clone());
+        self.push_about(Topic::Other, line);
+    }
+
+    pub(super) fn push_about(&mut self, topic: Topic, line: String) {
+        self.add_concern(
+            self.current_severity,
+            topic,
+            line.clone(),
+            self.suggested_command.clone(),
+        );
         self.lines.push(line);
     }
 
@@ -64,11 +153,15 @@ impl Warnings {
                     format!("lvsctl explain {service}"),
                 ),
             };
-            self.add_concern(Severity::Trouble, message, command);
+            let node = found[0].view.node.clone().filter(|_| found.len() == 1);
+            let topic = node.map_or(Topic::Other, Topic::Node);
+            self.add_concern(Severity::Trouble, topic, message, command);
         }
     }
 
-    fn add_concern(&mut self, severity: Severity, message: String, command: String) {
+    fn add_concern(&mut self, severity: Severity, topic: Topic, message: String, command: String) {
+        let line = message.clone();
+        self.warnings.push(Warning { severity, line, command: command.clone(), topic });
         // Skip duplicates, such as a node's own report of why it cannot hold the VIPs.
         let detail = message.split_once(": ").map_or(message.as_str(), |(_, detail)| detail);
         let is_duplicate =
@@ -78,6 +171,11 @@ impl Warnings {
                 v1::Concern { weight: severity.name().to_owned(), what: message, command };
             self.concerns.push((severity, concern));
         }
+    }
+
+    /// Returns the warnings in insertion order.
+    pub(super) fn with_topics(&self) -> &[Warning] {
+        &self.warnings
     }
 
     /// Returns the lines in insertion order, and the concerns sorted by severity.

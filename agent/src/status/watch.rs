@@ -12,6 +12,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Request, Status};
 
+use super::director_states::set_unreachable_times;
 use super::{add_non_member_warning, clear_converged_if_outdated, fleet_status};
 use crate::fleet::call_error::CallError;
 use crate::fleet::drains_and_overrides::with_uncommitted_changes;
@@ -31,6 +32,8 @@ pub(crate) async fn current_status(fleet: &FleetHandle) -> StatusResponse {
     let state = with_uncommitted_changes(fleet.applied_state(), &responses);
     let mut status = fleet_status(&state, &raft, &responses, &fleet.identity.name);
     clear_converged_if_outdated(&mut status, &before_queries, &state);
+    // A holder without a quorum records events only in the state that it serves.
+    set_unreachable_times(&mut status.nodes, &fleet.serving.state());
     status.trial = change_awaiting_confirmation(&state, unix_ms());
     if let Some(non_member) = fleet.membership.non_member() {
         add_non_member_warning(&mut status, &fleet.identity, &non_member);

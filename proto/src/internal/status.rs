@@ -63,6 +63,16 @@ text_enum!(RealServerState {
     Standby = "stands-by",
 });
 
+text_enum!(DirectorState {
+    Holder = "holder",
+    Standby = "standby",
+    NotReady = "not ready",
+    Drained = "drained",
+    Unreachable = "unreachable",
+});
+
+text_enum!(TrackResult { Passing = "passing", Failing = "failing", Pending = "pending", });
+
 text_enum!(SyncState { Synced = "synced", Stale = "stale", Lost = "lost", });
 
 text_enum!(HopResult { Passed = "ok", Failed = "failed", Unknown = "unknown", });
@@ -82,6 +92,9 @@ text_enum!(RotationPhase { Trust = "trust", Sign = "sign", });
 
 /// `VipStatus.authority` of a holder with a lease. Other values name a `no_quorum` policy.
 pub const LEASE_AUTHORITY: &str = "lease";
+
+/// `Summary.state` of a fleet without VIP groups. Other values name a [`Level`].
+pub const EMPTY_FLEET_STATE: &str = "empty";
 
 fn parse_level(verdict: &str) -> Option<Level> {
     Level::ALL.into_iter().find(|level| level.name() == verdict)
@@ -103,6 +116,25 @@ impl v1::NodeStatus {
     #[must_use]
     pub fn is_director(&self) -> bool {
         self.roles.iter().any(|role| role == "director")
+    }
+
+    #[must_use]
+    pub fn director_state(&self) -> Option<DirectorState> {
+        DirectorState::from_name(&self.state)
+    }
+}
+
+impl v1::TrackedItem {
+    #[must_use]
+    pub fn outcome(&self) -> Option<TrackResult> {
+        TrackResult::from_name(&self.result)
+    }
+}
+
+impl v1::Cause {
+    #[must_use]
+    pub fn severity(&self) -> Option<Severity> {
+        Severity::from_name(&self.weight)
     }
 }
 

@@ -1,0 +1,369 @@
+//! Groups the fleet's warnings by their cause.
+//!
+//! Every warning ends up in exactly one cause: as its description, as a consequence, or as a restatement that is left
+//! out. A warning whose cause is not known becomes a cause itself.
+
+use std::collections::BTreeMap;
+
+use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failover::{Outage, policy};
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::state::State;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_proto::internal::status::{Severity, TrackResult};
+use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::v1;
+
+use super::summary::join_names;
+use super::warnings::{Topic, Warning};
+use crate::fleet::node_status::NodeResponses;
+use crate::raft::RaftStatus;
+
+/// The facts from which causes are derived.
+#[derive(Debug)]
+pub(super) struct Evidence<'a> {
+    pub(super) state: &'a State,
+    pub(super) raft: &'a RaftStatus,
+    pub(super) responses: &'a NodeResponses,
+    pub(super) status: &'a v1::StatusResponse,
+}
+
+/// Identifies a cause. Warnings with equal roots are reported together.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Root {
+    /// All unreachable voters and directors, because only together they cost the quorum; or one other node.
+    Unreachable(Vec<String>),
+    /// Several directors hold the same VIP group.
+    SeveralHolders,
+    /// A tracked item fails, on any number of nodes.
+    TrackedItem { kind: String, name: String },
+    /// Any other fault that a node reports.
+    Fault { node: String, reason: String },
+    /// A warning that stands alone.
+    Line(String),
+}
+
+/// A warning's cause, and the consequence that it adds there, if any.
+type Attribution = (Root, Option<String>);
+
+/// The warnings that share a root, each with its consequence.
+type Symptoms<'a> = Vec<(&'a Warning, Option<String>)>;
+
+impl Evidence<'_> {
+    /// Returns the causes of `warnings`, worst first.
+    pub(super) fn causes(&self, warnings: &[Warning]) -> Vec<v1::Cause> {
+        let mut by_root = BTreeMap::<Root, (usize, Symptoms<'_>)>::new();
+        for (position, warning) in warnings.iter().enumerate() {
+            let (root, consequence) =
+                self.attribute(warning).unwrap_or_else(|| (Root::Line(warning.line.clone()), None));
+            let (_, symptoms) = by_root.entry(root).or_insert((position, Vec::new()));
+            symptoms.push((warning, consequence));
+        }
+        let mut causes = Vec::new();
+        for (root, (position, mut symptoms)) in by_root {
+            symptoms.sort_by_key(|(warning, _)| self.severity(warning));
+            let severity = self.severity(symptoms[0].0);
+            let weight = severity.name().to_owned();
+            causes.push((
+                (severity, position),
+                v1::Cause { weight, ..self.describe(&root, &symptoms) },
+            ));
+        }
+        causes.sort_by_key(|(order, _)| *order);
+        causes.into_iter().map(|(_, cause)| cause).collect()
+    }
+
+    fn severity(&self, warning: &Warning) -> Severity {
+        if self.is_held_across_split(warning) { Severity::Trouble } else { warning.severity }
+    }
+
+    /// Whether `warning` is about a group that a running but unreachable director advertises. Adverts alone are no
+    /// evidence, because those of a crashed director count for some seconds.
+    fn is_held_across_split(&self, warning: &Warning) -> bool {
+        matches!(warning.topic, Topic::NoHolder { is_advertised: true })
+            && self.status.nodes.iter().any(|node| !node.sign_of_life.is_empty())
+    }
+
+    /// Returns the cause of `warning`, or `None` if it stands alone.
+    fn attribute(&self, warning: &Warning) -> Option<Attribution> {
+        let whole_line = || Some(warning.line.clone());
+        match &warning.topic {
+            Topic::Other => None,
+            Topic::Unreachable(node) | Topic::SignOfLife(node) => {
+                Some((self.unreachable(node)?, None))
+            }
+            Topic::Node(node) => Some((self.unreachable(node)?, whole_line())),
+            Topic::Election => Some((self.lost_peers()?, whole_line())),
+            Topic::NoQuorum => {
+                let voters = self.raft.voters.len();
+                let effect = format!(
+                    "the configuration is read-only, because a change needs {} of the {voters} voters",
+                    voters / 2 + 1
+                );
+                Some((self.lost_peers()?, Some(effect)))
+            }
+            Topic::NoHolder { .. } => self.attribute_missing_holder(warning),
+            Topic::NoLease { holder } => {
+                let effect = format!(
+                    "{holder} holds the VIPs without a majority, as no_quorum: {} allows",
+                    self.state.document().fleet.no_quorum.name()
+                );
+                Some((self.lost_majority()?, Some(effect)))
+            }
+            Topic::AlsoOn { group, node } => {
+                self.response(node).filter(|response| response.holding)?;
+                let effect = format!("two machines may answer for VIP group {group}");
+                Some((self.several_holders()?, Some(effect)))
+            }
+            Topic::SinglePoint { nodes, outage } => self.attribute_single_point(nodes, outage),
+            Topic::Reported { node, reason } => {
+                let is_uncommitted =
+                    self.response(node).is_some_and(|it| it.uncommitted_warning == *reason);
+                Some(match self.lost_majority().filter(|_| is_uncommitted) {
+                    // Health checks, drains and overrides affect only services.
+                    Some(root) => (root, whole_line().filter(|_| !self.status.services.is_empty())),
+                    None => (self.fault(node, reason), None),
+                })
+            }
+            Topic::Fault { node, reason, effect } => {
+                Some((self.fault(node, reason), Some(effect.clone())))
+            }
+        }
+    }
+
+    fn attribute_missing_holder(&self, warning: &Warning) -> Option<Attribution> {
+        let has_quorum = self.status.quorum;
+        let lost = if has_quorum { self.lost_directors() } else { self.lost_peers() };
+        let Some(root) = lost else {
+            return Some((self.ineligible_director()?, Some("the VIPs have no holder".to_owned())));
+        };
+        let effect = if self.is_held_across_split(warning) {
+            "a director on the other side advertises the VIPs, and probably serves them".to_owned()
+        } else if !has_quorum && policy(self.state, &self.raft.voters) == Policy::Strict {
+            format!(
+                "the VIPs have no reachable holder, because no_quorum: {} requires a majority",
+                self.state.document().fleet.no_quorum.name()
+            )
+        } else {
+            "the VIPs have no reachable holder".to_owned()
+        };
+        Some((root, Some(effect)))
+    }
+
+    fn attribute_single_point(&self, nodes: &str, outage: &Outage) -> Option<Attribution> {
+        let effect = format!("a failure of {nodes} would cause an outage");
+        let mut standbys = self.directors().filter(|(_, response)| !response.holding);
+        let root = match outage {
+            Outage::NoSuccessor => {
+                let root = self.lost_directors().or_else(|| self.ineligible_director())?;
+                return Some((root, Some(format!("there is no standby: {effect}"))));
+            }
+            Outage::NoMajority => self.lost_peers(),
+            Outage::SecondHolder => self.several_holders(),
+            Outage::Unfit(reason) => standbys
+                .find(|(node, _)| node.warnings.contains(reason))
+                .map(|(node, _)| self.fault(&node.name, reason)),
+            Outage::Unserved(group) => standbys.find_map(|(node, response)| {
+                let fitness = Fitness::from(response);
+                fitness.unclaimable.get(group).map(|reason| self.fault(&node.name, reason))
+            }),
+            Outage::Electing | Outage::Untested(_) | Outage::WaitingToVote => None,
+        };
+        Some((root?, Some(effect)))
+    }
+
+    fn node(&self, name: &str) -> Option<&v1::NodeStatus> {
+        self.status.nodes.iter().find(|node| node.name == name)
+    }
+
+    fn response(&self, name: &str) -> Option<&SelfResponse> {
+        self.responses.get(&NodeId(self.node(name)?.id))?.as_ref().ok()
+    }
+
+    /// Iterates over the reachable directors.
+    fn directors(&self) -> impl Iterator<Item = (&v1::NodeStatus, &SelfResponse)> {
+        let directors = self.status.nodes.iter().filter(|node| node.is_director());
+        directors.filter_map(move |node| Some((node, self.response(&node.name)?)))
+    }
+
+    /// Whether a failover depends on `node`.
+    fn is_peer(&self, node: &v1::NodeStatus) -> bool {
+        node.is_director() || self.raft.voters.contains(&NodeId(node.id))
+    }
+
+    fn unreachable(&self, name: &str) -> Option<Root> {
+        let node = self.node(name).filter(|node| !node.reachable)?;
+        if self.is_peer(node) {
+            self.lost_peers()
+        } else {
+            Some(Root::Unreachable(vec![node.name.clone()]))
+        }
+    }
+
+    fn lost_peers(&self) -> Option<Root> {
+        let lost = self.status.nodes.iter().filter(|node| !node.reachable && self.is_peer(node));
+        let names: Vec<String> = lost.map(|node| node.name.clone()).collect();
+        (!names.is_empty()).then_some(Root::Unreachable(names))
+    }
+
+    /// Like [`Self::lost_peers`], but only if one of them is a director.
+    fn lost_directors(&self) -> Option<Root> {
+        let is_lost_director = |node: &v1::NodeStatus| !node.reachable && node.is_director();
+        self.lost_peers().filter(|_| self.status.nodes.iter().any(is_lost_director))
+    }
+
+    /// Returns why a holder is cut off from the majority, if that is known.
+    fn lost_majority(&self) -> Option<Root> {
+        self.lost_peers().filter(|_| !self.status.quorum).or_else(|| self.several_holders())
+    }
+
+    /// Returns the directors that hold a VIP group together with another director.
+    fn competing_holders(&self) -> Vec<String> {
+        let holds = |name: &String| self.response(name).is_some_and(|response| response.holding);
+        let contested = self.status.vips.iter().filter(|vip| vip.also_on.iter().any(holds));
+        let names = contested.flat_map(|vip| vip.also_on.iter().chain([&vip.holder]));
+        let mut names: Vec<String> = names.filter(|name| holds(name)).cloned().collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    fn several_holders(&self) -> Option<Root> {
+        (!self.competing_holders().is_empty()).then_some(Root::SeveralHolders)
+    }
+
+    fn ineligible_director(&self) -> Option<Root> {
+        let (node, response) = self.directors().find(|(_, response)| !response.eligible)?;
+        Some(self.fault(&node.name, &response.ineligible_reason))
+    }
+
+    /// Returns the root of the fault that node `name` reports as `reason`.
+    fn fault(&self, name: &str, reason: &str) -> Root {
+        let response = self.response(name);
+        let is_reported = |item: &&v1::TrackedItem| {
+            let warning = response.and_then(|it| it.tracked_warnings.get(&item.name));
+            warning.is_some_and(|warning| warning == reason)
+        };
+        if let Some(item) = self.node(name).and_then(|node| node.tracked.iter().find(is_reported)) {
+            return Root::TrackedItem { kind: item.kind.clone(), name: item.name.clone() };
+        }
+        // A director that can claim no VIP group lists the fault of each in one reason.
+        let combined = response.map(|it| it.ineligible_reason.as_str());
+        let reason = combined.filter(|combined| combined.contains(reason)).unwrap_or(reason);
+        Root::Fault { node: name.to_owned(), reason: reason.to_owned() }
+    }
+
+    /// Builds a cause, except for its weight. `symptoms` is not empty, and sorted by severity.
+    fn describe(&self, root: &Root, symptoms: &Symptoms<'_>) -> v1::Cause {
+        let mut cause = match root {
+            Root::Unreachable(names) => self.describe_unreachable(names, symptoms),
+            Root::SeveralHolders => self.describe_several_holders(),
+            Root::TrackedItem { kind, name } => self.describe_tracked_item(kind, name),
+            Root::Fault { node, reason } if symptoms.len() > 1 => v1::Cause {
+                what: format!("{node}: {reason}"),
+                command: format!("lvsctl doctor {node}"),
+                nodes: vec![node.clone()],
+                ..v1::Cause::default()
+            },
+            Root::Fault { .. } | Root::Line(_) => {
+                let warning = symptoms[0].0;
+                return v1::Cause {
+                    what: warning.line.clone(),
+                    command: warning.command.clone(),
+                    nodes: warning.topic.node().map(str::to_owned).into_iter().collect(),
+                    ..v1::Cause::default()
+                };
+            }
+        };
+        for consequence in symptoms.iter().filter_map(|(_, consequence)| consequence.as_ref()) {
+            if !cause.consequences.contains(consequence) {
+                cause.consequences.push(consequence.clone());
+            }
+        }
+        cause
+    }
+
+    fn describe_unreachable(&self, names: &[String], symptoms: &Symptoms<'_>) -> v1::Cause {
+        let errors = symptoms.iter().filter(|(it, _)| matches!(it.topic, Topic::Unreachable(_)));
+        let mut errors: Vec<String> = errors.map(|(warning, _)| warning.line.clone()).collect();
+        let running =
+            names.iter().filter_map(|name| self.node(name)).find(|it| !it.sign_of_life.is_empty());
+        if let Some(v1::NodeStatus { name, sign_of_life, .. }) = running {
+            let ports = self.state.member_by_name(name).map(|member| {
+                format!(" (TCP {}, UDP {})", member.grpc.port(), member.lease.port())
+            });
+            return v1::Cause {
+                what: format!("the fleet is split: {name} is running and {sign_of_life}"),
+                consequences: errors,
+                next_step: format!(
+                    "repair the network or the firewall between the nodes{}",
+                    ports.unwrap_or_default()
+                ),
+                command: format!("lvsctl status  # on {name}"),
+                nodes: names.to_vec(),
+                ..v1::Cause::default()
+            };
+        }
+        let list = join_names(names);
+        let what = match (names.len(), errors.len()) {
+            (1, 1) => errors.remove(0),
+            (1, _) => format!("node {list} is unreachable"),
+            _ => format!("nodes {list} are unreachable"),
+        };
+        v1::Cause {
+            what,
+            consequences: errors,
+            next_step: format!(
+                "start {list} or repair the network; the fleet then recovers by itself"
+            ),
+            command: format!("lvsctl doctor --local  # on {list}"),
+            nodes: names.to_vec(),
+            ..v1::Cause::default()
+        }
+    }
+
+    fn describe_several_holders(&self) -> v1::Cause {
+        let nodes = self.competing_holders();
+        v1::Cause {
+            what: format!("the fleet is split: {} hold the same VIPs", join_names(&nodes)),
+            next_step: "repair the network between them; all but one then release the VIPs"
+                .to_owned(),
+            command: "lvsctl doctor --all".to_owned(),
+            nodes,
+            ..v1::Cause::default()
+        }
+    }
+
+    fn describe_tracked_item(&self, kind: &str, name: &str) -> v1::Cause {
+        let is_failure = |item: &&v1::TrackedItem| {
+            item.kind == kind && item.name == name && item.outcome() == Some(TrackResult::Failing)
+        };
+        let (nodes, items): (Vec<String>, Vec<&v1::TrackedItem>) = self
+            .status
+            .nodes
+            .iter()
+            .filter_map(|node| Some((node.name.clone(), node.tracked.iter().find(is_failure)?)))
+            .unzip();
+        let list = join_names(&nodes);
+        let mandatory = if items.iter().all(|item| item.mandatory) { "mandatory " } else { "" };
+        let what = format!("{mandatory}tracked {kind} {name} fails on {list}");
+        let shared = items.first().filter(|first| items.iter().all(|it| it.reason == first.reason));
+        let (what, consequences) = match shared {
+            Some(item) => (format!("{what}: {}", item.reason), Vec::new()),
+            None => {
+                let reasons = nodes.iter().zip(&items);
+                (what, reasons.map(|(node, item)| format!("on {node}: {}", item.reason)).collect())
+            }
+        };
+        v1::Cause {
+            what,
+            consequences,
+            next_step: format!("repair {name} on {list}; the fleet then recovers by itself"),
+            command: nodes
+                .first()
+                .map_or_else(String::new, |it| format!("lvsctl node describe {it}")),
+            nodes,
+            ..v1::Cause::default()
+        }
+    }
+}
