@@ -41,6 +41,25 @@ use crate::output::Outcome;
 
 pub use crate::completion_shells::Shell;
 
+/// Unstable: the text output of commands, for tests that combine it with the agent's code.
+pub mod internal {
+    use lvsmesh_proto::v1::{NodeStatus, StatusResponse};
+
+    use crate::render;
+
+    /// Returns the output of `lvsctl status`, or with `wide` that of `lvsctl status -o wide`.
+    #[must_use]
+    pub fn render_status(status: &StatusResponse, wide: bool) -> String {
+        render::status::render_status(status, wide)
+    }
+
+    /// Returns the output of `lvsctl node describe`.
+    #[must_use]
+    pub fn render_node(status: &StatusResponse, node: &NodeStatus) -> String {
+        render::node_description::render(status, node)
+    }
+}
+
 /// Returns the clap command definition, from which the manual is generated.
 #[must_use]
 pub fn usage() -> clap::Command {

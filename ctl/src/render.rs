@@ -1,14 +1,17 @@
 //! Pure functions that render gRPC responses as text.
 
 pub(crate) mod auth;
+mod causes;
 pub(crate) mod certificates;
 pub(crate) mod colour;
 pub(crate) mod context;
+mod directors;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod history;
 pub(crate) mod node;
+pub(crate) mod node_description;
 pub(crate) mod operator_certificates;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
@@ -73,6 +76,11 @@ fn format_columns<const N: usize>(
 /// Returns `text`, or `-` if it is empty, because a blank cell looks like an error.
 fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
+}
+
+/// Formats Unix milliseconds, or returns `-` for 0, which means unknown.
+fn time_or_dash(unix_ms: u64) -> String {
+    if unix_ms == 0 { "-".to_owned() } else { time(unix_ms) }
 }
 
 #[cfg(test)]

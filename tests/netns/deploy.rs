@@ -44,7 +44,7 @@ fn first_token(output: &str) -> &str {
 
 /// Returns a shell command that succeeds if `count` nodes have converged.
 fn converged_command(count: usize) -> String {
-    format!("[ $(lvsctl status | grep -c ' converged$') = {count} ]")
+    format!("[ $(lvsctl node list | grep -c ' converged$') = {count} ]")
 }
 
 /// A client that polls the VIP. Each machine responds with its name.

@@ -2,6 +2,7 @@
 
 mod exclusion;
 mod guide;
+mod on_call;
 mod provider;
 mod scripts;
 mod takeover;

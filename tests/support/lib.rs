@@ -36,6 +36,7 @@ pub mod machine;
 pub mod monitor;
 pub mod netns;
 pub mod pages;
+pub mod pair_status;
 pub mod peers;
 pub mod pki;
 pub mod probe;

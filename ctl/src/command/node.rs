@@ -10,14 +10,20 @@ use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
-use crate::render;
+use crate::render::{self, node_description};
 
-/// List or remove nodes.
+/// List, describe or remove nodes.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Node {
     /// List the nodes of the fleet.
     List(WatchOption),
 
+    /// Show a node's state, tracked items and warnings.
+    Describe {
+        /// The node.
+        #[arg(add = Names::Nodes)]
+        name: String,
+    },
     /// Check whether a node can be shut down without an outage.
     ///
     /// Exits with 0 if it can, and with 3 if it cannot or if there is an outage already.
@@ -48,6 +54,9 @@ impl Node {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
             Self::List(watch) => watch.run_or_watch(options, list_nodes).await,
+            Self::Describe { name } => {
+                describe_node(&options.client()?, options.format(), &name).await
+            }
             Self::CanStop { name } => {
                 check_can_stop(&options.client()?, options.format(), &name).await
             }
@@ -59,22 +68,28 @@ impl Node {
 }
 
 async fn list_nodes(client: &Client, format: Format) -> Result<Outcome, Failure> {
-    let request = v1::StatusRequest::default();
-    let status = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await?;
+    let status = fetch_status(client).await?;
     format_output(format, &status.nodes, || {
         render::node::render_table(&status.nodes, format.is_wide())
     })
     .map(Outcome::success)
 }
 
+async fn describe_node(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
+    let status = fetch_status(client).await?;
+    let node = find_node(&status, name)?;
+    let json = DescriptionJson {
+        node,
+        holds: node_description::held_groups(&status, node),
+        causes: node_description::causes_of(&status, node),
+    };
+    format_output(format, &json, || node_description::render(&status, node)).map(Outcome::success)
+}
+
 async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
-    let status = fetch_status_requiring_node(client, name).await?;
-    let node = status.nodes.iter().find(|node| node.name == name);
-    let outage = node.and_then(|node| node.stop_outage.clone()).ok_or_else(|| {
+    let status = fetch_status(client).await?;
+    let node = find_node(&status, name)?;
+    let outage = node.stop_outage.clone().ok_or_else(|| {
         Failure::new(
             Exit::Failed,
             format!("the agent on {} is too old for this command", status.answered_by),
@@ -92,7 +107,7 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
         reason => format!("{name} cannot be stopped without an outage: {reason}\n"),
     })?;
     let warnings = Vec::from_iter(
-        node.map(|node| node.stop_warning.clone()).filter(|it| !it.is_empty() && reason.is_empty()),
+        Some(node.stop_warning.clone()).filter(|it| !it.is_empty() && reason.is_empty()),
     );
     Ok(Outcome::success(text).with_warnings(&warnings).with_exit_code(if reason.is_empty() {
         Exit::Success
@@ -109,7 +124,7 @@ async fn remove_node(
     force: bool,
 ) -> Result<Outcome, Failure> {
     if !yes {
-        fetch_status_requiring_node(client, &name).await?;
+        find_node(&fetch_status(client).await?, &name)?;
     }
     if !yes && !confirm_removal(&name)? {
         return Err(Failure::new(Exit::Failed, format!("node `{name}` was not removed")));
@@ -151,19 +166,21 @@ async fn remove_node(
     Ok(Outcome::success(text))
 }
 
-/// Fetches the status, and fails if the fleet has no node `name`.
-async fn fetch_status_requiring_node(
-    client: &Client,
-    name: &str,
-) -> Result<v1::StatusResponse, Failure> {
+async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
     let request = v1::StatusRequest::default();
-    let status = client
+    client
         .call(RetryPolicy::Idempotent, request, async |control, request| {
             control.status(request).await
         })
-        .await?;
-    if status.nodes.iter().any(|node| node.name == name) {
-        return Ok(status);
+        .await
+}
+
+fn find_node<'a>(
+    status: &'a v1::StatusResponse,
+    name: &str,
+) -> Result<&'a v1::NodeStatus, Failure> {
+    if let Some(node) = status.nodes.iter().find(|node| node.name == name) {
+        return Ok(node);
     }
     let names: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
     Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
@@ -177,6 +194,14 @@ fn confirm_removal(name: &str) -> Result<bool, Failure> {
             "This permanently removes node `{name}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
         ),
     )
+}
+
+#[derive(Debug, Serialize)]
+struct DescriptionJson<'a> {
+    #[serde(flatten)]
+    node: &'a v1::NodeStatus,
+    holds: Vec<&'a str>,
+    causes: Vec<&'a v1::Cause>,
 }
 
 #[derive(Debug, Serialize)]

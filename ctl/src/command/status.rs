@@ -1,5 +1,6 @@
 //! `lvsctl status`.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use lvsmesh_proto::internal::status::RaftRole;
@@ -43,18 +44,26 @@ async fn show_status(client: &Client, format: Format) -> Result<Outcome, Failure
         })
         .await?;
     let text = format_status(format, &status)?;
-    let outcome = Outcome::success(text);
-    if status.quorum {
-        let degraded = render::status::degraded_reasons(&status);
-        if degraded.is_empty() {
-            return Ok(outcome);
-        }
-        let stderr = degraded.iter().map(|line| format!("degraded: {line}\n")).collect();
-        return Ok(Outcome { stderr, exit_code: Exit::Degraded, ..outcome });
+    let shows_causes = format.is_table() && status.summary.is_some();
+    let (exit_code, mut stderr) = exit_code_and_reasons(&status, shows_causes);
+    // The reasons are for scripts and logs. On a terminal they would repeat the causes.
+    if shows_causes && std::io::stdout().is_terminal() && std::io::stderr().is_terminal() {
+        stderr.clear();
     }
-    // Print the status anyway, because this node's own view is still useful.
-    let stderr = no_quorum_error(&status).render();
-    Ok(Outcome { stderr, exit_code: Exit::NoQuorum, ..outcome })
+    // The status is printed without a quorum too, because this node's own view is still useful.
+    Ok(Outcome { stderr, exit_code, ..Outcome::success(text) })
+}
+
+/// Returns the exit code, and the reasons for it. Has no hint if `shows_causes`, because each cause has a next step.
+fn exit_code_and_reasons(status: &v1::StatusResponse, shows_causes: bool) -> (Exit, String) {
+    if !status.quorum {
+        let mut failure = no_quorum_error(status);
+        failure.hint.take_if(|_| shows_causes);
+        return (Exit::NoQuorum, failure.render());
+    }
+    let degraded = render::status::degraded_reasons(status);
+    let exit_code = if degraded.is_empty() { Exit::Success } else { Exit::Degraded };
+    (exit_code, degraded.iter().map(|line| format!("degraded: {line}\n")).collect())
 }
 
 fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {
@@ -83,8 +92,14 @@ fn no_quorum_error(status: &v1::StatusResponse) -> Failure {
         return failure("no leader yet: an election is in progress")
             .with_hint("try again in a moment");
     }
-    failure("no quorum: a majority of the voters is unreachable")
-        .with_hint("start the voters that are down, or, after a network partition, use an agent on the other side: --endpoint HOST. Meanwhile, real servers keep their VIPs, and directors that are not also real servers keep their IPVS tables")
+    let mut hint = "start the voters that are down, or, after a network partition, use an agent on the other side: \
+                    --endpoint HOST"
+        .to_owned();
+    if !status.services.is_empty() {
+        hint += ". Meanwhile, real servers keep their VIPs, and directors that are not also real servers keep their \
+                 IPVS tables";
+    }
+    failure("no quorum: a majority of the voters is unreachable").with_hint(hint)
 }
 
 /// Prints each status that the agent streams, until standard output is closed. If the agent stops, reconnects to the
@@ -131,6 +146,18 @@ fn is_disconnect(status: &CallStatus) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_quorum_hint_mentions_ipvs_only_with_services_and_is_omitted_beside_causes() {
+        let nodes = vec![v1::NodeStatus::default()];
+        let mut status = v1::StatusResponse { nodes, ..v1::StatusResponse::default() };
+        let error = "error: no quorum: a majority of the voters is unreachable\n";
+        assert_eq!(exit_code_and_reasons(&status, true), (Exit::NoQuorum, error.to_owned()));
+        let (_, text) = exit_code_and_reasons(&status, false);
+        assert!(text.contains("hint: ") && !text.contains("IPVS"), "{text}");
+        status.services.push(v1::ServiceStatus::default());
+        assert!(exit_code_and_reasons(&status, false).1.contains("IPVS"));
+    }
 
     #[test]
     fn no_quorum_error_names_the_cause() {

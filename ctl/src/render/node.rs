@@ -73,7 +73,7 @@ fn node_row(node: &NodeStatus) -> [String; 8] {
     ]
 }
 
-fn convergence_state(node: &NodeStatus) -> &'static str {
+pub(super) fn convergence_state(node: &NodeStatus) -> &'static str {
     match (node.reachable, node.converged) {
         (false, _) => "unreachable",
         (true, true) => "converged",

@@ -9,11 +9,18 @@ use lvsmesh_proto::v1::{
 use super::Align::{Left, Right};
 use super::service_health::ServiceHealth;
 use super::vip_holder::{self, format_pending_failback};
-use super::{format_columns, node, or_dash, pending_change, routed_vips, service_health, time};
+use super::{
+    causes, directors, format_columns, node, or_dash, pending_change, routed_vips, service_health,
+    time,
+};
 
-/// Renders the status. `wide` adds the drains, and details that are normally omitted.
+/// Renders the status, with the summary first. `wide` adds the drains, every warning, and details that are normally
+/// omitted.
 pub(crate) fn render_status(status: &StatusResponse, wide: bool) -> String {
+    let summary = status.summary.as_ref();
     let blocks = [
+        summary.map(causes::headline).unwrap_or_default(),
+        causes::cause_list(summary.into_iter().flat_map(|summary| &summary.causes)),
         fleet_header(status),
         status.trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default(),
         vip_table(&status.vips, wide),
@@ -22,8 +29,12 @@ pub(crate) fn render_status(status: &StatusResponse, wide: bool) -> String {
         pool_table(&status.pools, wide),
         if wide { drain_table(&status.drains) } else { String::new() },
         override_table(&status.overrides),
-        node::render_table(&status.nodes, wide) + &stall_notes(&status.nodes, wide),
-        warning_list(status),
+        node_tables(&status.nodes, wide) + &stall_notes(&status.nodes, wide),
+        match summary {
+            None => warning_list(status, "WARNINGS"),
+            Some(_) if wide => warning_list(status, "ALL WARNINGS"),
+            Some(_) => String::new(),
+        },
     ];
     let blocks: Vec<String> = blocks.into_iter().filter(|block| !block.is_empty()).collect();
     blocks.join("\n")
@@ -55,7 +66,12 @@ fn vip_table(vips: &[VipStatus], wide: bool) -> String {
             vip.addresses.join(", "),
             vip_holder::format_holder(vip),
             vip.epoch.to_string(),
-            vip_holder::format_lease(vip),
+            // Without a lease, `vip status` shows the mode, which need not be the document's `no_quorum` value.
+            if vip_holder::is_leased(vip) {
+                vip_holder::format_lease(vip)
+            } else {
+                "none".to_owned()
+            },
         ]
     };
     let headings =
@@ -198,6 +214,18 @@ fn override_table(overrides: &[OverrideStatus]) -> String {
     format_columns(headings, &rows, "")
 }
 
+/// Renders the director table, and the node table unless it would list the same nodes.
+fn node_tables(nodes: &[NodeStatus], wide: bool) -> String {
+    let directors = directors::render_table(nodes);
+    if directors.is_empty() {
+        node::render_table(nodes, wide)
+    } else if wide || nodes.iter().any(|node| node.state.is_empty()) {
+        format!("{directors}\n{}", node::render_table(nodes, wide))
+    } else {
+        directors
+    }
+}
+
 /// Renders the stalls that exceed a node's tolerance, or all if `wide`.
 fn stall_notes(nodes: &[NodeStatus], wide: bool) -> String {
     let note = |it: &NodeStatus| {
@@ -207,7 +235,7 @@ fn stall_notes(nodes: &[NodeStatus], wide: bool) -> String {
     nodes.iter().filter_map(note).collect()
 }
 
-fn warning_list(status: &StatusResponse) -> String {
+fn warning_list(status: &StatusResponse, heading: &str) -> String {
     // Drop a node's own warning if a fleet warning, such as "cannot hold VIPs", already includes it.
     let is_duplicate = |line: &String| {
         let Some((node, message)) = line.split_once(": ") else { return false };
@@ -238,7 +266,7 @@ fn warning_list(status: &StatusResponse) -> String {
             text += &format!("  {}\n", super::escape_to_one_line(line));
         }
     }
-    if text.is_empty() { text } else { format!("WARNINGS\n{text}") }
+    if text.is_empty() { text } else { format!("{heading}\n{text}") }
 }
 
 fn node_warnings(node: &NodeStatus, is_reported: impl Fn(&str) -> bool) -> Vec<String> {

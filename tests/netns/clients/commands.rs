@@ -85,6 +85,8 @@ const COMMAND_LINES: &str = "
     upgrade finalize
     ! upgrade finalize 4
     ! node list all
+    ~ node describe lvs-1
+    ! node describe rs-9
     node can-stop rs-1
     ! node can-stop rs-9
     ! node remove nobody -y

@@ -127,7 +127,7 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     let before = traffic.client.requests().len();
     assert_eq!(run_and_count_unchanged(&site, &[]), 0);
     site.machine(A).retry_until_ok(&format!(
-        "[ $(lvsctl status | grep -c ' {} *converged') = 2 ]",
+        "[ $(lvsctl node list | grep -c ' {} *converged') = 2 ]",
         env!("CARGO_PKG_VERSION")
     ));
     traffic.wait_until_served_by("lvs");

@@ -56,7 +56,7 @@ fn new_and_reimaged_nodes_join_when_a_valid_token_file_appears() {
     site.machine(B)
         .run_ok("lvs-agent check-config; systemctl restart lvs-agent; systemctl reload lvs-agent");
     site.machine(B).retry_until_ok(
-        "curl -f 127.0.0.1:7402/readyz; [ $(lvsctl status | grep -c ' voter ') = 5 ]",
+        "curl -f 127.0.0.1:7402/readyz; [ $(lvsctl node list | grep -c ' voter ') = 5 ]",
     );
 
     site.reimage(A);
@@ -75,7 +75,7 @@ fn reimaged_node_of_a_pair_logs_the_command_that_lets_it_rejoin() {
     site.machine(B).run_ok(&format!(
         "dpkg -i lvsmesh_*.deb; {write_token}; cd /etc/lvsmesh; echo '{}' >agent.toml; mount --bind -o ro $PWD $PWD
          lvs-agent join 192.168.3.101 --token-file {TOKEN_PATH}; systemctl start lvs-agent", timing_config()));
-    site.machine(A).retry_until_ok("[ $(lvsctl status | grep -c ' voter ') = 2 ]");
+    site.machine(A).retry_until_ok("[ $(lvsctl node list | grep -c ' voter ') = 2 ]");
     site.reimage(B);
     provision(&site, B);
     site.machine(B).run_ok(&write_token);

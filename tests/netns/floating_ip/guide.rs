@@ -19,14 +19,14 @@ fn append_config_command(text: &str) -> String {
     format!("cat >>/etc/lvsmesh/agent.toml <<'END'\n{text}\nEND\n")
 }
 
-/// Waits until the command in `block` prints the output in `block`, ignoring numbers, spacing, and the
-/// stalls of a busy machine.
+/// Waits until the command in `block` prints the output in `block`, ignoring numbers, times, spacing, and
+/// the stalls of a busy machine.
 fn assert_output_matches_guide(site: &Site, block: &str) {
     let (command, expected) =
         block.trim_start_matches("$ ").split_once('\n').expect("a command and its output");
     let normalize = |line: &str| {
         line.split_whitespace()
-            .filter(|it| !it.chars().all(|c| c == '.' || c.is_ascii_digit()))
+            .filter(|it| !it.chars().all(|c| ".-:TZ".contains(c) || c.is_ascii_digit()))
             .collect::<String>()
     };
     let mut output = String::new();
@@ -130,7 +130,7 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
     eventually("the VIP is released", Duration::from_secs(20), || (!has_vip(A)).then_some(()));
     assert_replica_has_no_vip();
     assert_eq!(site.machine(A).run_ok("wc -l </tmp/held"), "2\n", "`fall` checks");
-    site.machine(B).retry_until_ok("lvsctl status | grep 'mandatory tracked program fails'");
+    site.machine(B).retry_until_ok("lvsctl status | grep 'mandatory tracked script primary fails'");
     postgres(A, start);
     site.machine(B).retry_until_ok(&write_query);
 

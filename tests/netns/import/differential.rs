@@ -296,9 +296,10 @@ fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
     );
     machine
         .retry_until_ok("lvsctl status | grep -q 'other users can write /usr/local/bin/promote'");
-    machine
-        .retry_until_ok("lvsctl status | grep -q '`etc`: exit status: 1: .*Read-only file system'");
-    machine.run_ok("! lvsctl status | grep '`ping`'");
+    machine.retry_until_ok(
+        "lvsctl status | grep -q 'etc fails.*exit status: 1: .*Read-only file system'",
+    );
+    machine.run_ok("! lvsctl status | grep 'ping fails'");
     assert_eq!(
         machine.run_ok("curl -s --noproxy '*' 127.0.0.1:81"),
         "up",

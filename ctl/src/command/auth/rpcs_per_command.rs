@@ -58,6 +58,7 @@ pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
     verb("ipvs save",          &["ListIpvs"]),
     verb("ipvs restore",       &["RestoreIpvs"]),
     verb("node list",          &["Status"]),
+    verb("node describe",      &["Status"]),
     verb("node can-stop",      &["Status"]),
     verb("node remove",        &["RemoveNode"]),
     verb("token create",       &["CreateToken"]),

@@ -86,6 +86,7 @@ fn healthy_status() -> StatusResponse {
         revisions: Vec::new(),
         overrides: vec![],
         trial: None,
+        summary: None,
         drains: vec![],
     }
 }
@@ -502,6 +503,10 @@ fn status_json_has_every_field_of_the_grpc_response() {
             "drift_repaired",
             "last_drift",
             "operations",
+            "state",
+            "state_since_unix_ms",
+            "tracked",
+            "started_unix_ms",
         ])
     );
     assert_eq!(value["services"][0]["real_servers"][1]["node"], "lvs-2");

@@ -1,0 +1,184 @@
+//! The status of an HAProxy pair with `no_quorum: auto` in four situations, and the limits of one screen.
+//!
+//! Only the nodes' responses are written here. The agent's code builds each status from them.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use lvsmesh_agent::fleet::node_status::{NodeError, NodeResponses};
+use lvsmesh_agent::raft::RaftStatus;
+use lvsmesh_agent::status::fleet_status;
+use lvsmesh_core::command::{Apply, Candidate, Command, Outcome};
+use lvsmesh_core::model::{Document, NoQuorum, NodeId, Role, Vip};
+use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::v1::{Links, SelfResponse};
+use lvsmesh_proto::v1::{NodeStatus, StatusResponse, TrackedItem};
+
+const LVS_1: NodeId = NodeId(1);
+const LVS_2: NodeId = NodeId(2);
+const TERM: u64 = 3;
+/// 2026-03-01T12:00:00Z.
+const STARTED_AT: u64 = 1_772_366_400_000;
+const FAILED_AT: u64 = STARTED_AT + 3_600_000;
+const TIMEOUT: NodeError = NodeError::Timeout(Duration::from_millis(1200));
+
+/// `lvs-1` holds the VIP, and HAProxy runs on both machines.
+#[must_use]
+pub fn healthy() -> StatusResponse {
+    status(LVS_1, Ok(holding(standby(LVS_1), STARTED_AT)), Ok(standby(LVS_1)))
+}
+
+/// HAProxy has stopped on `lvs-1`, and `lvs-2` has taken over.
+#[must_use]
+pub fn failed_item() -> StatusResponse {
+    status(LVS_1, Ok(without_haproxy(standby(LVS_2))), Ok(holding(standby(LVS_2), FAILED_AT)))
+}
+
+/// HAProxy has stopped on both machines.
+#[must_use]
+pub fn failed_item_on_both() -> StatusResponse {
+    let failing = || without_haproxy(standby(LVS_1));
+    status(LVS_1, Ok(holding(failing(), STARTED_AT)), Ok(failing()))
+}
+
+/// `lvs-1` was shut down, and `lvs-2` has kept the VIP. Seen from `lvs-2`.
+#[must_use]
+pub fn one_off() -> StatusResponse {
+    let warning = "it cannot commit to the Raft log, so health check results, drains and overrides apply only on \
+                   this node";
+    let mut survivor = SelfResponse {
+        unleased: "sticky".to_owned(),
+        uncommitted_warning: warning.to_owned(),
+        ..holding(cut_off_from(LVS_1), FAILED_AT)
+    };
+    survivor.status.get_or_insert_default().warnings.push(warning.to_owned());
+    status(LVS_2, Err(TIMEOUT), Ok(survivor))
+}
+
+/// The management network is broken, and `lvs-2` has kept the VIP. Seen from `lvs-1`.
+#[must_use]
+pub fn split() -> StatusResponse {
+    status(LVS_1, Ok(SelfResponse { hears_member: true, ..cut_off_from(LVS_2) }), Err(TIMEOUT))
+}
+
+/// Returns the first line of each cause in the output of `lvsctl status`.
+#[must_use]
+pub fn causes(screen: &str) -> Vec<&str> {
+    let block = screen.lines().skip_while(|line| *line != "WARNINGS").skip(1);
+    let block = block.take_while(|line| !line.is_empty());
+    block.filter(|line| !line.starts_with("    ")).map(str::trim).collect()
+}
+
+/// Returns why `screen` does not suit the person on call for a pair without services, if it does not.
+#[must_use]
+pub fn screen_fault(screen: &str) -> Option<String> {
+    let lines: Vec<&str> = screen.lines().collect();
+    let mut seen = BTreeSet::new();
+    let repeated = lines.iter().find(|line| !line.is_empty() && !seen.insert(line.trim()));
+    let wide = lines.iter().find(|line| line.chars().count() > 100);
+    let unwanted = ["service", "real server", "IPVS", "sticky", "vrrp-fallback", "`"];
+    (lines.len() > 24)
+        .then(|| format!("it has {} lines", lines.len()))
+        .or(wide.map(|line| format!("this line exceeds 100 columns: {line}")))
+        .or(repeated.map(|line| format!("this line appears twice: {line}")))
+        .or(unwanted.iter().find(|it| screen.contains(**it)).map(|it| format!("it mentions {it}")))
+}
+
+fn address(last_octet: u8) -> IpAddr {
+    IpAddr::from([192, 0, 2, last_octet])
+}
+
+fn status(
+    seen_by: NodeId,
+    first: Result<SelfResponse, NodeError>,
+    second: Result<SelfResponse, NodeError>,
+) -> StatusResponse {
+    let director = |name: &str, last_octet: u8| Candidate {
+        name: name.to_owned(),
+        roles: BTreeSet::from([Role::Director]),
+        addresses: vec![address(last_octet)],
+        grpc: SocketAddr::new(address(last_octet), 7400),
+        lease: SocketAddr::new(address(last_octet), 7401),
+    };
+    let vips = vec![Vip::new("www", "eth0", 51, vec![address(100)])];
+    let mut document = Document { vips, ..Document::default() };
+    (document.fleet.name, document.fleet.no_quorum) = ("web".to_owned(), NoQuorum::Auto);
+    let apply = Apply {
+        document,
+        expected_revision: None,
+        author: "local/lvs-1".to_owned(),
+        message: String::new(),
+        unix_ms: STARTED_AT,
+    };
+    let mut state = State::init("web", director("lvs-1", 101));
+    for command in [Command::Admit(director("lvs-2", 102)), Command::Apply(apply)] {
+        let outcome = state.apply(state.applied() + 1, command);
+        assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+    }
+    let voters = BTreeSet::from([LVS_1, LVS_2]);
+    let raft = RaftStatus { id: seen_by, term: TERM, voters, ..RaftStatus::default() };
+    let responses = NodeResponses::from([(LVS_1, first), (LVS_2, second)]);
+    fleet_status(&state, &raft, &responses, &format!("lvs-{}", seen_by.0))
+}
+
+/// Returns the response of a healthy standby that follows `leader`.
+fn standby(leader: NodeId) -> SelfResponse {
+    let haproxy = TrackedItem {
+        kind: "process".to_owned(),
+        name: "haproxy".to_owned(),
+        result: "passing".to_owned(),
+        since_unix_ms: STARTED_AT,
+        ..TrackedItem::default()
+    };
+    let node = NodeStatus {
+        reachable: true,
+        revision: 1,
+        converged: true,
+        version: "0.4.0".to_owned(),
+        tracked: vec![haproxy],
+        started_unix_ms: STARTED_AT,
+        ..NodeStatus::default()
+    };
+    SelfResponse {
+        status: Some(node),
+        raft_term: TERM,
+        raft_leader: leader.0,
+        eligible: true,
+        hold_changed_unix_ms: STARTED_AT,
+        ..SelfResponse::default()
+    }
+}
+
+/// Returns the response of a standby that has no leader and cannot reach `other`.
+fn cut_off_from(other: NodeId) -> SelfResponse {
+    let links = Links { uncalled: vec![other.0], unheard: vec![other.0] };
+    SelfResponse { links: Some(links), ..standby(NodeId(0)) }
+}
+
+fn holding(response: SelfResponse, since_unix_ms: u64) -> SelfResponse {
+    SelfResponse {
+        holding: true,
+        epoch: TERM,
+        lease_remaining_ms: 161,
+        vips_attached: vec![address(100).to_string()],
+        claimed_groups: vec!["www".to_owned()],
+        hold_changed_unix_ms: since_unix_ms,
+        ..response
+    }
+}
+
+fn without_haproxy(mut response: SelfResponse) -> SelfResponse {
+    let warning =
+        "a tracked process fails: `haproxy`: 0 `haproxy` processes are running (2 probes in a row)";
+    let node = response.status.get_or_insert_default();
+    (node.warnings, node.unready) = (vec![warning.to_owned()], warning.to_owned());
+    node.tracked[0] = TrackedItem {
+        result: "failing".to_owned(),
+        reason: "0 haproxy processes are running".to_owned(),
+        since_unix_ms: FAILED_AT,
+        ..node.tracked[0].clone()
+    };
+    response.tracked_warnings.insert("haproxy".to_owned(), warning.to_owned());
+    SelfResponse { doubt: warning.to_owned(), ..response }
+}
