@@ -72,8 +72,15 @@ impl Subscriber {
     }
 
     async fn queue_updates(&mut self) {
-        let ui = &self.ui_state.ui;
-        let status = self.ui_state.status_cache.get_or_refresh(&ui.fleet).await;
+        let UiState { ui, status_cache, traffic_cache } = &self.ui_state;
+        let is_traffic_due = Instant::now() >= self.next_traffic_at;
+        if is_traffic_due {
+            self.next_traffic_at = Instant::now() + traffic::UPDATE_INTERVAL;
+        }
+        // Both wait for an unreachable director. In sequence, that could be long enough for the page to report no data.
+        let (status, rates) = tokio::join!(status_cache.get_or_refresh(&ui.fleet), async {
+            if is_traffic_due { Some(traffic_cache.get_or_refresh(&ui.kernel).await) } else { None }
+        });
         let state = ui.fleet.applied_state();
         let comparable_status = watch::without_volatile_fields(&status);
         if self.last_status.as_ref() != Some(&comparable_status) {
@@ -82,12 +89,11 @@ impl Subscriber {
                 .push_back(("fleet", view_model::fleet_json(&status, revision, unix_ms())));
             self.last_status = Some(comparable_status);
         }
-        self.pending_events.extend(
-            view_model::timeline_json(&state, &mut self.timeline_cursor).map(|past| ("past", past)),
-        );
-        if Instant::now() >= self.next_traffic_at {
-            self.next_traffic_at = Instant::now() + traffic::UPDATE_INTERVAL;
-            let rates = self.ui_state.traffic_cache.get_or_refresh(&ui.kernel).await;
+        // Read after `state`, so that an event that is committed in between is not listed twice.
+        let uncommitted = ui.fleet.uncommitted_events();
+        let timeline = view_model::timeline_json(&state, uncommitted, &mut self.timeline_cursor);
+        self.pending_events.extend(timeline.map(|past| ("past", past)));
+        if let Some(rates) = rates {
             self.pending_events.push_back(("traffic", view_model::traffic_json(&rates)));
         }
     }

@@ -8,7 +8,8 @@ use lvsmesh_core::events::Event;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1::{
-    DirectorRoute, RealServerStatus, ServiceStatus, StatusResponse, Traffic, WatchTrafficResponse,
+    Cause, DirectorRoute, NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, Summary,
+    TrackedItem, Traffic, WatchTrafficResponse,
 };
 use serde_json::{Value, json};
 
@@ -41,15 +42,6 @@ pub(super) fn fleet_json(
         }
         vip
     });
-    let nodes = status.nodes.iter().map(|it| {
-        let is_director = it.is_director();
-        let mut node =
-            json!({ "name": it.name, "director": is_director, "reachable": it.reachable });
-        if !it.unready.is_empty() {
-            node["unready"] = it.unready.clone().into();
-        }
-        node
-    });
     let revision = revision.map_or_else(
         || json!({ "number": 0 }),
         |it| json!({ "number": it.revision, "author": it.author, "at": it.unix_ms, "message": it.message }),
@@ -59,11 +51,67 @@ pub(super) fn fleet_json(
         "node": status.answered_by,
         "now": now,
         "revision": revision,
+        "leader": status.leader,
+        "summary": status.summary.as_ref().map(summary_json),
         "concerns": concerns.collect::<Vec<_>>(),
         "vips": vips.collect::<Vec<_>>(),
-        "nodes": nodes.collect::<Vec<_>>(),
+        "nodes": status.nodes.iter().map(node_json).collect::<Vec<_>>(),
         "services": status.services.iter().map(service_json).collect::<Vec<_>>(),
     })
+}
+
+fn summary_json(summary: &Summary) -> Value {
+    let cause_json = |it: &Cause| {
+        json!({
+            "weight": it.weight,
+            "what": it.what,
+            "consequences": it.consequences,
+            "next_step": it.next_step,
+            "command": it.command,
+            "nodes": it.nodes,
+        })
+    };
+    let causes: Vec<_> = summary.causes.iter().map(cause_json).collect();
+    json!({ "state": summary.state, "headline": summary.headline, "causes": causes })
+}
+
+fn node_json(it: &NodeStatus) -> Value {
+    let item_json = |item: &TrackedItem| {
+        json!({
+            "kind": item.kind,
+            "name": item.name,
+            "result": item.result,
+            "reason": item.reason,
+            "since": item.since_unix_ms,
+            "mandatory": item.mandatory,
+            "weight": item.weight,
+        })
+    };
+    let tracked: Vec<_> = it.tracked.iter().map(item_json).collect();
+    let mut node = json!({
+        "name": it.name,
+        "director": it.is_director(),
+        "reachable": it.reachable,
+        "state": it.state,
+        "since": it.state_since_unix_ms,
+        "tracked": tracked,
+        "addresses": it.addresses,
+        "roles": it.roles,
+        "raft": it.raft,
+        "version": it.version,
+        "started": it.started_unix_ms,
+        "revision": it.revision,
+        "converged": it.converged,
+        "stop_outage": it.stop_outage,
+        "stop_warning": it.stop_warning,
+        "failure_outage": it.failure_outage,
+        "sign_of_life": it.sign_of_life,
+        "warnings": it.warnings,
+    });
+    if !it.unready.is_empty() {
+        node["unready"] = it.unready.clone().into();
+    }
+    node
 }
 
 fn service_json(it: &ServiceStatus) -> Value {
@@ -128,18 +176,25 @@ const fn bytes_per_second(it: &Traffic) -> u64 {
 }
 
 /// The newest entries that a browser has received.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TimelineCursor {
     last_event: u64,
     last_revision: u64,
     /// Time of the last audit log entry, in Unix milliseconds.
     last_audit_ms: u64,
+    uncommitted: Vec<Event>,
 }
 
 /// Returns the timeline entries after `cursor` as `[time, kind, text]`, and advances the cursor. Returns `None` if
-/// nothing is new, except on the first call.
-pub(super) fn timeline_json(state: &State, cursor: &mut TimelineCursor) -> Option<Value> {
-    let before = *cursor;
+/// nothing has changed, except on the first call.
+///
+/// Every result has all `uncommitted` events, which replace those that the browser has.
+pub(super) fn timeline_json(
+    state: &State,
+    uncommitted: Vec<Event>,
+    cursor: &mut TimelineCursor,
+) -> Option<Value> {
+    let before = std::mem::take(cursor);
     let event = |it: &Event| json!([it.unix_ms, it.kind.name(), it.to_string()]);
     let events = state.events().after(before.last_event).map(event);
     let revision = |it: &RevisionSummary| {
@@ -173,16 +228,20 @@ pub(super) fn timeline_json(state: &State, cursor: &mut TimelineCursor) -> Optio
         last_event: state.events().reported_state().last,
         last_revision: state.revision(),
         last_audit_ms: state.audit_log().all().next_back().map_or(0, |(_, entry)| entry.unix_ms),
+        uncommitted,
     };
     let is_initial = before == TimelineCursor::default();
     let since = state.history_start_ms();
-    (is_initial || !events.is_empty())
-        .then(|| json!({ "events": events, "since": since, "all": is_initial }))
+    (is_initial || !events.is_empty() || cursor.uncommitted != before.uncommitted).then(|| {
+        let uncommitted: Vec<_> = cursor.uncommitted.iter().map(event).collect();
+        json!({ "events": events, "uncommitted": uncommitted, "since": since, "all": is_initial })
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::{Command, Drain, Place};
+    use lvsmesh_core::events::Kind;
     use lvsmesh_proto::v1::{DirectorTraffic, RealServerTraffic, ServiceTraffic};
 
     use super::*;
@@ -193,9 +252,9 @@ mod tests {
         let mut fleet = TestFleet::new();
         fleet.apply_command(Command::Seen(vec![]));
         let mut cursor = TimelineCursor::default();
-        let first = timeline_json(&fleet.state, &mut cursor).expect("there is a revision");
+        let first = timeline_json(&fleet.state, vec![], &mut cursor).expect("there is a revision");
         assert_eq!((&first["all"], &first["events"][0][1]), (&json!(true), &json!("change")));
-        assert_eq!(timeline_json(&fleet.state, &mut cursor), None);
+        assert_eq!(timeline_json(&fleet.state, vec![], &mut cursor), None);
         let drain = Drain {
             author: "operator/<b>ann</b>".into(),
             unix_ms: 1,
@@ -204,10 +263,38 @@ mod tests {
         };
         let places = vec![Place::all_ports(ip(3))];
         fleet.apply_command(Command::Drain { places, drain: Some(drain) });
-        let next = timeline_json(&fleet.state, &mut cursor).expect("a real server was drained");
+        let next =
+            timeline_json(&fleet.state, vec![], &mut cursor).expect("a real server was drained");
         let text = "real server 192.168.3.3 is drained by operator/<b>ann</b>";
         assert_eq!(next["events"], json!([[0, "drained", text]]), "as it was written");
         assert_eq!(next["all"], json!(false));
+    }
+
+    #[test]
+    fn uncommitted_events_are_sent_whenever_they_change() {
+        let fleet = TestFleet::new();
+        let mut cursor = TimelineCursor::default();
+        let mut poll = |uncommitted: &[Event]| {
+            let update = timeline_json(&fleet.state, uncommitted.to_vec(), &mut cursor)?;
+            Some((update["uncommitted"].clone(), update["all"] == true))
+        };
+        let failover = [Event { unix_ms: 7, node: "lvs-2".into(), ..Event::new(Kind::VipsMoved) }];
+        let listed = json!([[7, "vips-moved", failover[0].to_string()]]);
+        assert_eq!(poll(&[]), Some((json!([]), true)));
+        assert_eq!(poll(&failover), Some((listed, false)));
+        assert_eq!(poll(&failover), None);
+        assert_eq!(poll(&[]), Some((json!([]), false)));
+        assert_eq!(poll(&[]), None);
+    }
+
+    #[test]
+    fn missing_summary_and_unknown_stop_outage_are_null() {
+        let node = |stop_outage| NodeStatus { stop_outage, ..NodeStatus::default() };
+        let nodes = vec![node(None), node(Some(String::new()))];
+        let fleet = fleet_json(&StatusResponse { nodes, ..StatusResponse::default() }, None, 0);
+        assert_eq!(fleet.get("summary"), Some(&Value::Null));
+        assert_eq!(fleet["nodes"][0].get("stop_outage"), Some(&Value::Null));
+        assert_eq!(fleet["nodes"][1]["stop_outage"], "");
     }
 
     #[test]

@@ -72,11 +72,15 @@ fn web_ui_shows_a_drain_and_a_failover_and_can_replay_history() {
     fleet.wait_until_held_by(LVS_2.0);
     browser.wait_for_text("the VIPs moved from lvs-1 to lvs-2");
     browser.wait_for_text("warning");
-    let holder_script = "return document.querySelector('.holds h3')?.textContent";
+    let holder_script = "return document.querySelector('.holds')?.dataset.director";
     eventually("the page shows the new holder", Duration::from_secs(10), || {
         (browser.run_script(holder_script) == LVS_2.0).then_some(())
     });
-    browser.wait_for_text("lvsctl doctor --local");
+    let cause_script = "return [...document.querySelectorAll('#causes > li')]
+        .some((it) => it.innerText.includes('lvs-1') && it.querySelector('.next'))";
+    eventually("a cause names the dead node and a next step", Duration::from_secs(30), || {
+        (browser.run_script(cause_script) == true).then_some(())
+    });
     browser.save_screenshot("failover-1280");
     assert_eq!(browser.accessibility_violations(), [""; 0]);
 

@@ -1,5 +1,16 @@
 // The topology view: directors, services, real servers, and the traffic between them.
-import { STATE_STYLES, formatNumber, pluralize, formatByteRate, element, mutedText } from "./words.js";
+import { directorCard, directorTable, otherNodes } from "./directors.js";
+import {
+  STATE_STYLES,
+  formatNumber,
+  pluralize,
+  formatByteRate,
+  element,
+  focusNodeButton,
+  mutedText,
+  nodeButton,
+  withCodeSpans,
+} from "./words.js";
 
 const MAX_SERVER_ROWS = 10; // Larger pools are drawn as squares.
 const MAX_DOWN_ROWS = 5; // Servers that are down and still get a row in such a pool.
@@ -16,19 +27,18 @@ let currentFleet = null,
 
 export function renderTopology(fleet) {
   currentFleet = fleet;
-  directors.replaceChildren(...fleet.nodes.filter((node) => node.director).map(directorCard));
+  const focusedNode = document.activeElement.dataset.node;
+  const hasServices = fleet.services.length > 0,
+    nodes = fleet.nodes.filter((node) => node.director);
+  document.getElementById("flow").classList.toggle("with-services", hasServices);
+  document.getElementById("services").hidden = !hasServices;
+  directors.replaceChildren(
+    ...(hasServices ? nodes.map((node) => directorCard(fleet, node)) : [directorTable(fleet, nodes)]),
+    otherNodes(fleet),
+  );
   const sorted = [...fleet.services].sort((a, b) => verdictRank(a) - verdictRank(b));
   services.replaceChildren(...sorted.map(serviceRow));
-  if (!sorted.length)
-    services.append(
-      element(
-        "p",
-        { class: "soft" },
-        "There is no service yet. ",
-        element("code", {}, "lvsctl apply -f FILE"),
-        " makes some.",
-      ),
-    );
+  if (focusedNode) focusNodeButton(focusedNode);
   renderTraffic();
 }
 
@@ -45,35 +55,6 @@ export function setTraffic(traffic) {
 
 const verdictRank = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1;
 
-function directorCard(node) {
-  // A router uses the directors whose route is as good as that of the group's `holder`.
-  const carriesTraffic = ({ holder, routes }) =>
-    routes ? holder && routes[node.name]?.[0] === routes[holder][0] : holder === node.name;
-  const groups = currentFleet.vips.filter(carriesTraffic);
-  const vipRows = groups.flatMap((vip) =>
-    vip.addresses.map((address) => element("div", { class: "number" }, address, " ", mutedText(vip.name))),
-  );
-  const unready = currentFleet.vips
-    .map((vip) => vip.routes?.[node.name])
-    .find((route) => route && route[0] !== "ready");
-  const [symbol, color, label] = !node.reachable
-    ? ["✕", "bad", "unreachable"]
-    : unready
-      ? ["◐", "odd", unready.filter(Boolean).join(": ")]
-      : node.unready
-        ? ["◐", "odd", node.unready]
-        : vipRows.length
-          ? ["▲", "", groups.every((vip) => vip.routes) ? "announces" : "answers for"]
-          : ["●", "good", "ready to take over"];
-  const state = element("p", {}, element("span", { class: color }, symbol), ` ${label}`);
-  const card = element("article", {
-    class: `card ${vipRows.length ? "holds" : ""} ${node.reachable ? "" : "lost"}`,
-    data: { director: node.name },
-  });
-  card.append(element("h3", {}, node.name), state, ...vipRows, element("p", { class: "soft number load" }));
-  return card;
-}
-
 function serviceRow(service) {
   const head = element("div", { class: "card", data: { service: service.name } });
   const [symbol, color] = [
@@ -88,9 +69,9 @@ function serviceRow(service) {
   const rate = element("div", { class: "rate" }, element("span", {}, element("b", {}), mutedText("")), sparkline);
   const status = element("p", { class: color }, `${symbol} ${service.ready} of ${service.total} serving`);
   if (service.stands_in) status.append(`, sorry pool ${service.stands_in} serves`);
-  else if (service.path && service.verdict !== "down") status.append(`, but ${service.path}`);
+  else if (service.path && service.verdict !== "down") status.append(...withCodeSpans(`, but ${service.path}`));
   else if (service.verdict === "unknown" || (service.verdict === "down" && service.ready))
-    status.append(`, but ${service.reason}`);
+    status.append(...withCodeSpans(`, but ${service.reason}`));
   head.append(
     element("h3", {}, service.name),
     mutedText(`${service.listens.join(", ")} · ${service.scheduler}`),
@@ -183,7 +164,7 @@ function realServerRow(server, hasLink) {
   const name = element(
     "span",
     {},
-    element("b", {}, server.node || server.address),
+    server.node ? nodeButton(server.node) : element("b", {}, server.address),
     " ",
     mutedText(`${server.node ? `${server.address} · ` : ""}weight ${server.weight}`),
   );
@@ -197,14 +178,14 @@ function realServerRow(server, hasLink) {
     name,
     element("span", { class: `number load ${color === "good" ? "" : color}` }, server.state === "serves" ? "" : label),
   );
-  if (server.reason) row.append(element("span", { class: "why soft" }, server.reason));
+  if (server.reason) row.append(element("span", { class: "why soft" }, ...withCodeSpans(server.reason)));
   if (server.state === "serves") row.append(element("div", { class: "bar" }, element("i")));
   return row;
 }
 
 function renderTraffic() {
   const noTraffic = [0, 0, 0, 0];
-  for (const card of directors.children) {
+  for (const card of directors.querySelectorAll(".card")) {
     const [rate, , bytes] = currentTraffic?.directors[card.dataset.director] ?? noTraffic;
     card.querySelector(".load").textContent =
       rate || bytes ? `${formatNumber(rate)} new/s · ${formatByteRate(bytes)}` : "";

@@ -1,5 +1,5 @@
 // The event timeline, and the slider that selects a past time.
-import { formatExactTime, formatHourMinute, element, formatEventTime } from "./words.js";
+import { formatExactTime, formatHourMinute, element, formatEventTime, withCodeSpans } from "./words.js";
 
 const HOUR = 3600e3;
 const TIME_RANGES = [
@@ -23,6 +23,8 @@ const EVENT_STYLES = {
   "pool-back": ["●", "good", "Servers"],
   "node-lost": ["✕", "bad", "Nodes"],
   "node-back": ["●", "good", "Nodes"],
+  "tracking-failed": ["✕", "bad", "Nodes"],
+  "tracking-recovered": ["✓", "good", "Nodes"],
   change: ["■", "", "Changes"],
   act: ["□", "", "Changes"],
 };
@@ -66,21 +68,35 @@ export function initTimeline(onSelect) {
   byId("earlier").addEventListener("click", () => selectAdjacentEvent(-1));
   byId("later").addEventListener("click", () => selectAdjacentEvent(1));
   addEventListener("keydown", (event) => {
-    if (event.key === "Escape" && selectedTime !== null) selectTime(null);
+    // In a dialog, Escape only closes the dialog.
+    if (event.key === "Escape" && selectedTime !== null && !document.querySelector("dialog[open]")) selectTime(null);
   });
   new ResizeObserver(renderTimeline).observe(byId("lanes"));
 }
 
-// Each event is [time, kind, text]. `earliest` is the earliest time that can be selected.
-export function addEvents(events, earliest) {
+// Each event is [time, kind, text]. `uncommitted` replaces all earlier uncommitted events. `earliest` is the earliest
+// time that can be selected.
+export function addEvents(committed, uncommitted, earliest) {
   const isFirstBatch = allEvents.length === 0;
-  allEvents = [...allEvents, ...events.map(([at, kind, text]) => ({ at, kind, text, fresh: !isFirstBatch }))].sort(
-    (a, b) => a.at - b.at,
-  );
+  const wasListed = (at, text) =>
+    allEvents.some((event) => event.uncommitted && event.at === at && event.text === text);
+  allEvents = [
+    ...allEvents.filter((event) => !event.uncommitted),
+    ...committed.map(([at, kind, text]) => ({ at, kind, text, fresh: !isFirstBatch })),
+    ...uncommitted.map(([at, kind, text]) => ({
+      at,
+      kind,
+      text,
+      fresh: !isFirstBatch && !wasListed(at, text),
+      uncommitted: true,
+    })),
+  ].sort((a, b) => a.at - b.at);
   historyStart = earliest;
   byId("time").hidden = allEvents.length === 0;
   renderTimeline();
 }
+
+export const hasUncommittedEventsUntil = (time) => allEvents.some(({ at, uncommitted }) => uncommitted && at <= time);
 
 export const clearEvents = () => {
   allEvents = [];
@@ -173,7 +189,7 @@ function createMarks(events, toFraction, width) {
       {
         class: `mark ${color}`,
         title: group
-          .map(({ text }) => text)
+          .map(({ text, uncommitted }) => `${text.replaceAll("`", "")}${uncommitted ? " (uncommitted)" : ""}`)
           .slice(0, 12)
           .join("\n"),
         onclick: () => selectTime(Math.max(historyStart, group.at(-1).at)),
@@ -184,9 +200,17 @@ function createMarks(events, toFraction, width) {
   });
 }
 
+const uncommittedTag = () =>
+  element(
+    "span",
+    { class: "uncommitted", title: "Not in the fleet's log yet, so other nodes may not show it" },
+    "uncommitted",
+  );
+
 function eventRow(event) {
   const [symbol, color] = EVENT_STYLES[event.kind] ?? ["·", ""];
-  const isSelectable = event.at >= historyStart;
+  // Past states are reconstructed from committed events only.
+  const isSelectable = event.at >= historyStart && !event.uncommitted;
   const when = isSelectable
     ? element(
         "button",
@@ -201,10 +225,10 @@ function eventRow(event) {
     : element("span", { class: "number soft" }, formatEventTime(event.at, now));
   const item = element(
     "li",
-    { class: event.fresh ? "new" : "" },
+    { class: event.fresh ? "new" : "", data: { kind: event.kind } },
     when,
     element("span", { class: color, ariaHidden: "true" }, symbol),
-    element("span", {}, event.text),
+    element("span", {}, ...withCodeSpans(event.text), " ", event.uncommitted ? uncommittedTag() : ""),
   );
   event.fresh = false;
   return item;

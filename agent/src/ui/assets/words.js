@@ -22,6 +22,19 @@ export function element(tag, properties, ...children) {
 
 export const mutedText = (text) => element("span", { class: "soft number" }, text);
 
+// Returns the text as strings and elements, with a `code` element for each part between backticks.
+export const withCodeSpans = (text) =>
+  text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? element("code", {}, part) : part));
+
+// Returns a button that opens the node's details.
+export const nodeButton = (name) =>
+  element("button", { type: "button", class: "node", ariaHasPopup: "dialog", data: { node: name } }, name);
+
+export const focusNodeButton = (name) =>
+  [...document.querySelectorAll("button.node")]
+    .find((button) => button.dataset.node === name)
+    ?.focus({ preventScroll: true });
+
 export const pluralize = (number, singular, plural) =>
   `${number.toLocaleString("en")} ${number === 1 ? singular : plural}`;
 
@@ -52,10 +65,31 @@ export const formatEventTime = (at, now) => (now - at < 3600e3 ? secondFormat.fo
 export const formatExactTime = (at, now) =>
   isToday(at, now) ? secondFormat.format(at) : `${dayFormat.format(at)}, ${secondFormat.format(at)}`;
 
-export function formatAge(at, now) {
-  const seconds = Math.max(0, now - at) / 1000;
-  if (seconds < 90) return "just now";
-  if (seconds < 5400) return `${Math.round(seconds / 60)} min ago`;
-  if (seconds < 129600) return `${Math.round(seconds / 3600)} h ago`;
-  return `${Math.round(seconds / 86400)} days ago`;
+function formatDuration(milliseconds) {
+  const seconds = Math.floor(Math.max(0, milliseconds) / 1000);
+  if (seconds < 90) return `${seconds} s`;
+  if (seconds < 5400) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 129600) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86400)} days`;
 }
+
+let clock = 0; // The agent's time, or the selected past time.
+
+// Returns an element with the time that has passed since `at`. `setClock` keeps it current.
+export const elapsedSince = (at) =>
+  element("span", { class: "elapsed number", data: { since: at } }, formatDuration(clock - at));
+
+export function setClock(now) {
+  clock = now;
+  for (const node of document.querySelectorAll(".elapsed")) {
+    const text = formatDuration(clock - node.dataset.since);
+    if (node.textContent !== text) node.textContent = text;
+  }
+}
+
+// Returns the nodes for a time and its age, such as `14:02:11 (3 min ago)`.
+export const sinceText = (at, now) => [
+  element("span", { class: "number" }, formatExactTime(at, now)),
+  " ",
+  element("span", { class: "soft age" }, "(", elapsedSince(at), " ago)"),
+];

@@ -1,0 +1,161 @@
+// The directors with their states, VIPs and tracked items: cards beside the services, or a table if there are none.
+import { causesOfNode } from "./summary.js";
+import { element, elapsedSince, mutedText, nodeButton, sinceText, withCodeSpans } from "./words.js";
+
+const MAX_LISTED_ADDRESSES = 4; // The node's details list all.
+const MAX_LISTED_ITEMS = 6; // Likewise.
+// Symbol and CSS class of each director state.
+const DIRECTOR_STYLES = {
+  holder: ["▲", "active"],
+  announcing: ["▲", "active"],
+  standby: ["●", "good"],
+  ready: ["●", "good"],
+  unreachable: ["✕", "bad"],
+};
+// Symbol and CSS class of each tracked item result, worst first.
+const RESULT_STYLES = { failing: ["✕", "bad"], pending: ["○", "soft"], passing: ["✓", "good"] };
+
+// Returns the VIP groups whose traffic the node gets. A router uses the directors whose route is as good as that of the
+// group's `holder`.
+export const groupsOf = (fleet, { name }) =>
+  fleet.vips.filter(({ holder, routes }) =>
+    routes ? holder && routes[name]?.[0] === routes[holder][0] : holder === name,
+  );
+
+// Returns `STATE: REASON` of the node's first route that is not ready, or an empty string.
+const routeProblem = (fleet, { name }) =>
+  fleet.vips
+    .map(({ routes }) => routes?.[name])
+    .find((route) => route && route[0] !== "ready")
+    ?.filter(Boolean)
+    .join(": ") ?? "";
+
+// The agent reports no state for a past time, or for a director that has only routed VIP groups.
+function stateOf(fleet, node) {
+  if (node.state) return node.state;
+  if (!node.reachable) return "unreachable";
+  const groups = groupsOf(fleet, node);
+  if (groups.length) return groups.every(({ routes }) => routes) ? "announcing" : "holder";
+  if (node.unready || routeProblem(fleet, node)) return "not ready";
+  return fleet.vips.some(({ routes }) => !routes) ? "standby" : "ready";
+}
+
+// Returns when the node's state began, or 0 if that is unknown. `since` is the last change of holder, which does not
+// tell when a standby was drained or stopped being ready.
+export function stateSince({ state, since, tracked }) {
+  if (state === "drained") return 0;
+  if (state !== "not ready") return since;
+  const failures = tracked.filter(({ result }) => result === "failing").map((item) => item.since);
+  return failures.length ? Math.min(...failures) : 0;
+}
+
+export function stateLabel(fleet, node) {
+  const state = stateOf(fleet, node),
+    [symbol, color] = DIRECTOR_STYLES[state] ?? ["◐", "odd"];
+  return element("span", { class: `state ${color}` }, element("span", { ariaHidden: "true" }, symbol), ` ${state}`);
+}
+
+// Returns why the director is not ready. A reason that is listed as a cause is not repeated.
+function reasonLine(fleet, node) {
+  const reason = routeProblem(fleet, node) || (causesOfNode(fleet, node.name).length ? "" : node.unready);
+  return reason && node.reachable ? element("p", { class: "soft" }, ...withCodeSpans(reason)) : "";
+}
+
+function truncated(rows, limit) {
+  if (rows.length <= limit) return rows;
+  return [...rows.slice(0, limit - 1), element("li", { class: "soft" }, `and ${rows.length - limit + 1} more`)];
+}
+
+export function addressList(groups, limit = Infinity) {
+  const rows = groups.flatMap(({ name, addresses }) =>
+    addresses.length
+      ? addresses.map((address) => element("li", { class: "number" }, address, " ", mutedText(name)))
+      : [element("li", {}, name)],
+  );
+  return rows.length ? element("ul", { class: "addresses" }, ...truncated(rows, limit)) : "";
+}
+
+export function trackedItem({ kind, name, result }) {
+  const [symbol, color] = RESULT_STYLES[result] ?? RESULT_STYLES.pending;
+  return element(
+    "li",
+    { data: { item: name, result } },
+    element("span", { class: color, ariaHidden: "true" }, symbol),
+    element("span", {}, name, " ", mutedText(kind)),
+    element("span", { class: color }, result),
+  );
+}
+
+function trackedList({ tracked }) {
+  if (!tracked.length) return "";
+  const rank = ({ result }) => Object.keys(RESULT_STYLES).indexOf(result);
+  const rows = [...tracked].sort((a, b) => rank(a) - rank(b)).map(trackedItem);
+  return element("ul", { class: "tracked" }, ...truncated(rows, MAX_LISTED_ITEMS));
+}
+
+function directorElement(tag, className, fleet, node, ...children) {
+  const classes = [className, groupsOf(fleet, node).length && "holds", !node.reachable && "lost"];
+  const data = { director: node.name, node: node.name, state: stateOf(fleet, node) };
+  return element(tag, { class: classes.filter(Boolean).join(" "), data }, ...children);
+}
+
+export const directorCard = (fleet, node) =>
+  directorElement(
+    "article",
+    "card",
+    fleet,
+    node,
+    element("h3", {}, nodeButton(node.name)),
+    element(
+      "p",
+      {},
+      stateLabel(fleet, node),
+      stateSince(node) ? element("span", { class: "soft" }, " for ", elapsedSince(stateSince(node))) : "",
+    ),
+    reasonLine(fleet, node),
+    addressList(groupsOf(fleet, node), MAX_LISTED_ADDRESSES),
+    element("p", { class: "soft number load" }),
+    trackedList(node),
+  );
+
+export function directorTable(fleet, directors) {
+  const trackedCell = (node) => trackedList(node) || mutedText(node.reachable ? "none" : "unknown");
+  const columns = [
+    ["State", (node) => [stateLabel(fleet, node), reasonLine(fleet, node)]],
+    !fleet.isPast && ["Since", (node) => (stateSince(node) ? sinceText(stateSince(node), fleet.now) : [])],
+    ["VIPs", (node) => [addressList(groupsOf(fleet, node), MAX_LISTED_ADDRESSES)]],
+    !fleet.isPast && ["Tracked items", (node) => [trackedCell(node)]],
+  ].filter(Boolean);
+  const row = (node) =>
+    directorElement(
+      "tr",
+      "",
+      fleet,
+      node,
+      element(
+        "th",
+        { scope: "row" },
+        nodeButton(node.name),
+        element("p", { class: "soft number" }, node.addresses[0] ?? ""),
+      ),
+      ...columns.map(([title, cell]) => element("td", { data: { title } }, ...cell(node))),
+    );
+  const titles = ["Director", ...columns.map(([title]) => title)];
+  return element(
+    "table",
+    {},
+    element("thead", {}, element("tr", {}, ...titles.map((title) => element("th", { scope: "col" }, title)))),
+    element("tbody", {}, ...directors.map(row)),
+  );
+}
+
+// Lists the nodes that appear neither as a director nor as a service's real server, such as a witness.
+export function otherNodes(fleet) {
+  const realServers = new Set(fleet.services.flatMap(({ servers }) => servers.map(([, node]) => node)));
+  const nodes = fleet.nodes.filter(({ name, director }) => !director && !realServers.has(name));
+  const item = ({ name, reachable }) =>
+    element("li", {}, nodeButton(name), reachable ? "" : element("span", { class: "bad" }, " unreachable"));
+  return nodes.length
+    ? element("ul", { class: "others" }, element("li", { class: "soft" }, "Other nodes:"), ...nodes.map(item))
+    : "";
+}
