@@ -6,4 +6,5 @@ mod stalls;
 mod trace;
 mod watching;
 mod web_ui;
+mod web_ui_pair;
 mod web_ui_traffic;

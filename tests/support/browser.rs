@@ -17,6 +17,13 @@ use crate::timing::eventually;
 const CHROMEDRIVER_PORT: u16 = 9515;
 const CHROMIUM_DEBUG_PORT: u16 = 9222;
 
+/// A key for [`Browser::press`].
+#[derive(Clone, Copy, Debug)]
+pub enum Key {
+    Enter,
+    Escape,
+}
+
 /// Chromium on a machine of a lab, with one tab.
 #[derive(Debug)]
 pub struct Browser {
@@ -83,6 +90,26 @@ impl Browser {
     pub fn resize(&self, width: u32, height: u32) {
         let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600 });
         drop(self.devtools_command("Emulation.setDeviceMetricsOverride", size));
+    }
+
+    /// Makes the page see a preference for dark or light colours.
+    pub fn set_dark_mode(&self, is_dark: bool) {
+        let scheme = if is_dark { "dark" } else { "light" };
+        let media = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
+        drop(self.devtools_command("Emulation.setEmulatedMedia", media));
+    }
+
+    /// Presses and releases a key on the focused element.
+    pub fn press(&self, key: Key) {
+        // WebDriver's code points for these keys.
+        let code = match key {
+            Key::Enter => "\u{e007}",
+            Key::Escape => "\u{e00c}",
+        };
+        let strokes = ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": code }));
+        let actions =
+            json!({ "actions": [{ "type": "key", "id": "keyboard", "actions": strokes }] });
+        drop(self.request("POST", &format!("{}/actions", self.session), actions));
     }
 
     /// Runs JavaScript and returns its result. A returned promise is awaited.
