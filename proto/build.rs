@@ -21,7 +21,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         "skip",
         "\
         ApplyResponse.confirms FailoverResponse.only_leadership PlannedNode.routed_connections_cut RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
-        StatusResponse.revisions WhoAmIResponse.permissions",
+        PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions",
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,

@@ -30,6 +30,7 @@ mod real_server_readiness;
 mod reflection;
 mod rejoin;
 mod remove_node;
+mod simulate;
 mod tokens;
 mod upgrade;
 mod vip_interface_check;

@@ -19,6 +19,11 @@ use crate::plan::{
 };
 use crate::state::State;
 
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::simulation::simulate_failures;
+}
+
 /// The replicated state as it would be after a command.
 #[derive(Clone, Debug)]
 pub struct ProjectedState {

@@ -8,6 +8,7 @@ mod doctor_finding;
 mod document;
 mod ipvs;
 mod raft_log;
+mod simulation;
 mod status;
 
 pub use document::Refused;

@@ -18,6 +18,7 @@ use super::apply::{
     document_warnings, feature_needed_by_apply, preview_apply, restore_hidden_keys_and_validate,
 };
 use super::dry_run;
+use super::simulate::simulate_on_live_fleet;
 use super::vip_interface_check;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
@@ -34,7 +35,14 @@ pub(super) async fn plan_change(
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
-    let v1::PlanRequest { document, expected_revision, node } = request;
+    let v1::PlanRequest { document, expected_revision, node, simulate } = request;
+    if let Some(failures) = simulate {
+        if document.is_some() || expected_revision.is_some() || !node.is_empty() {
+            let reason = "cannot be combined with other fields".to_owned();
+            return Err(CallError::Field { field: "simulate", reason });
+        }
+        return simulate_on_live_fleet(&kernel.fleet, failures).await;
+    }
     let state = kernel.fleet.applied_state();
     let members = state.members().filter(|member| node.is_empty() || member.name == node);
     let members: Vec<Member> = members.cloned().collect();

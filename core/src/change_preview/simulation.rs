@@ -1,15 +1,15 @@
 //! Simulates a fleet with failed machines to predict the holder and which real servers get traffic.
 //!
-//! The inputs are a document, the machines and the names of the dead ones. The result is the steady state after all
-//! failures are detected. All other machines are assumed healthy.
+//! The inputs are a live fleet or a document with its machines, and the names of the dead machines. The result is the
+//! steady state after all failures are detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
-use crate::failover::{FleetView, Hold, NodeView};
+use crate::failover::{FleetView, Hold, Loss, NodeView, Outage};
 use crate::kernel_planner::{ServiceView, explain, plan_node};
 use crate::membership::voters;
-use crate::model::{Document, Member, Unserved, Vip};
+use crate::model::{Document, Member, NodeId, Unserved, Vip};
 use crate::state::State;
 
 /// The health check failure reported for a dead machine.
@@ -33,10 +33,12 @@ pub struct Simulation {
     pub routed: BTreeMap<String, Vec<String>>,
     /// Whether the document has VIP groups and all are routed, so that no holder is needed.
     pub all_routed: bool,
+    /// Why the failures would take down VIPs that need a holder, if they would.
+    pub outage: Option<Outage>,
 }
 
-/// Simulates a fleet in which the machines named in `dead` have failed. `first` creates the fleet, and `others` join in
-/// order.
+/// Simulates a healthy fleet in which the machines named in `dead` fail. `first` creates the fleet, and `others` join
+/// in order.
 #[must_use]
 pub fn simulate(
     document: Document,
@@ -60,6 +62,21 @@ pub fn simulate(
     let reports = state.members().filter(|member| member.is_real_server()).map(report).collect();
     run(&mut state, Command::Reports(reports));
 
+    let nodes = state.members().map(|member| (member.id, NodeView::default()));
+    let mut view = FleetView::new(&state, &voters(state.members()), nodes.collect());
+    if let Some(preferred) = view.directors.first().and_then(|id| view.nodes.get_mut(id)) {
+        preferred.hold = Hold::Leased;
+    }
+    simulate_failures(state, view, dead)
+}
+
+/// Simulates the failure of the machines named in `dead`, in the fleet that `state` and `view` describe.
+#[must_use]
+pub fn simulate_failures(
+    mut state: State,
+    mut view: FleetView,
+    dead: &BTreeSet<String>,
+) -> Simulation {
     let lost = |member: &&Member| dead.contains(&member.name);
     let dead_addresses: BTreeSet<_> =
         state.members().filter(lost).flat_map(|member| member.addresses.clone()).collect();
@@ -67,26 +84,22 @@ pub fn simulate(
     for pool in &state.document().pools {
         let lost =
             state.real_servers(pool).iter().filter(|real| dead_addresses.contains(&real.address));
-        for real_server in lost.map(|real| real.socket_addr()) {
-            if pool.checks.is_empty() {
-                unnoticed.push(format!("{real_server} of pool {}", pool.name));
-            } else {
+        for real in lost {
+            let real_server = real.socket_addr();
+            if !pool.checks.is_empty() {
                 let (pool, fault) = (pool.name.clone(), Some(DEAD_MACHINE_FAULT.into()));
                 down.push(HealthChange { pool, real_server, fault });
+            } else if state.drained(real, None).is_none() {
+                unnoticed.push(format!("{real_server} of pool {}", pool.name));
             }
         }
     }
-    run(&mut state, Command::Health(down));
+    state.apply_locally(0, Command::Health(down));
 
-    let voters = voters(state.members());
+    let crashed = state.members().filter(lost).map(|member| member.id).collect();
+    let outage = remove_nodes(&mut view, crashed);
     let is_alive = |member: &&Member| !dead.contains(&member.name);
-    let living =
-        state.members().filter(is_alive).filter(|member| voters.contains(&member.id)).count();
-    let nodes = state.members().filter(is_alive).map(|member| (member.id, NodeView::default()));
-    let mut view = FleetView::new(&state, &voters, nodes.collect());
-    if let Some(preferred) = view.directors.first().and_then(|id| view.nodes.get_mut(id)) {
-        preferred.hold = Hold::Leased;
-    }
+    let living = view.voters.iter().filter(|id| view.nodes.contains_key(id)).count();
     let holder =
         view.next_holder().and_then(|id| state.member(id)).map(|member| member.name.clone());
     let services = explain(&state);
@@ -103,23 +116,76 @@ pub fn simulate(
         state.document().routed().map(announcing_directors).collect(),
         state.document().is_all_routed(),
     );
-    Simulation { holder, voters: voters.len(), living, services, unnoticed, routed, all_routed }
+    let voters = view.voters.len();
+    Simulation { holder, voters, living, services, unnoticed, routed, all_routed, outage }
+}
+
+/// Removes crashed nodes from `view`, and returns the first outage that this causes.
+fn remove_nodes(view: &mut FleetView, mut crashed: Vec<NodeId>) -> Option<Outage> {
+    // The holder goes last, so that no other crashed node counts as its successor.
+    crashed.sort_by_key(|id| view.nodes.get(id).map(|node| node.hold));
+    let mut outage = None;
+    for id in crashed {
+        outage = outage.or_else(|| view.outage(id, Loss::Crash));
+        view.nodes.remove(&id);
+    }
+    outage
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Check, CheckKind, Fleet, Pool, RealServer, Role, Service, Vip};
+    use crate::director_ranking::Programs;
+    use crate::model::{Check, CheckKind, Fleet, NoQuorum, Pool, RealServer, Role, Service, Vip};
 
-    #[test]
-    fn dead_machine_loses_vips_and_is_removed_from_health_checked_pools() {
-        let candidate = |name: &str, last: u8, role| Candidate {
+    fn candidate(name: &str, last: u8, role: Role) -> Candidate {
+        Candidate {
             name: name.into(),
             roles: [role].into(),
             addresses: vec![[192, 0, 2, last].into()],
             grpc: ([192, 0, 2, last], 7400).into(),
             lease: ([192, 0, 2, last], 7401).into(),
+        }
+    }
+
+    #[test]
+    fn live_simulation_starts_from_the_current_holder_and_faults() {
+        let mut state = State::init("blue", candidate("lvs-1", 1, Role::Director));
+        state.apply(1, Command::Admit(candidate("lvs-2", 2, Role::Director)));
+        let document = Document {
+            fleet: Fleet { name: "blue".into(), no_quorum: NoQuorum::Auto, ..Fleet::default() },
+            vips: vec![Vip::new("web", "eth0", 51, vec![[192, 0, 2, 100].into()])],
+            pools: Vec::new(),
+            services: Vec::new(),
         };
+        let (author, message) = (String::new(), String::new());
+        let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+        state.apply(2, Command::Apply(apply));
+        // lvs-2 holds, although lvs-1 is preferred. `standby` is the report of lvs-1.
+        let run = |standby: Option<NodeView>, dead: &[&str]| {
+            let mut nodes = BTreeMap::new();
+            nodes.insert(NodeId(2), NodeView { hold: Hold::Leased, ..NodeView::default() });
+            nodes.extend(standby.map(|node| (NodeId(1), node)));
+            let view = FleetView::new(&state, &voters(state.members()), nodes);
+            let dead = dead.iter().map(|&name| name.to_owned()).collect();
+            let simulation = simulate_failures(state.clone(), view, &dead);
+            (simulation.holder, simulation.living, simulation.outage)
+        };
+        let held_by = |name: &str| Some(name.to_owned());
+        let healthy = || Some(NodeView::default());
+        assert_eq!(run(healthy(), &[]), (held_by("lvs-2"), 2, None));
+        assert_eq!(run(healthy(), &["lvs-2"]), (held_by("lvs-1"), 1, None));
+        assert_eq!(run(healthy(), &["lvs-1", "lvs-2"]), (None, 0, Some(Outage::NoSuccessor)));
+        assert_eq!(run(None, &["lvs-2"]), (None, 0, Some(Outage::NoSuccessor)));
+        assert_eq!(run(None, &["lvs-1"]), (held_by("lvs-2"), 1, None));
+        let mut failing = NodeView::default();
+        failing.fitness.programs = Programs::Fail("haproxy is not running".into());
+        let unfit = Outage::Unfit("haproxy is not running".into());
+        assert_eq!(run(Some(failing), &["lvs-2"]), (held_by("lvs-1"), 1, Some(unfit)));
+    }
+
+    #[test]
+    fn dead_machine_loses_vips_and_is_removed_from_health_checked_pools() {
         let real_server = |last: u8| RealServer::new([192, 0, 2, last].into(), 80, 1);
         let checked = Pool {
             checks: vec![Check::new(CheckKind::Tcp)],

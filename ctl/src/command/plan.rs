@@ -37,7 +37,7 @@ impl Plan {
         let document = manifest::read(&file)?;
         let (required_level, document) =
             (RequiredLevel::for_document(&document), Some(v1::Document::from(&document)));
-        let request = v1::PlanRequest { document, expected_revision, node: String::new() };
+        let request = v1::PlanRequest { document, expected_revision, ..Default::default() };
         let response = options
             .client()?
             .call(RetryPolicy::Idempotent, request, async |control, request| {

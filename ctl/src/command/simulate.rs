@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use lvsmesh_core::change_preview::simulate;
@@ -20,24 +20,27 @@ use crate::render::simulation;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl simulate -f lvs.yaml --kill lvs-1
+  lvsctl simulate --kill lvs-1                  the fleet as it is now
+  lvsctl simulate -f lvs.yaml --kill lvs-1      a healthy fleet with this document
   lvsctl simulate -f lvs.yaml --node lvs-1=192.168.3.101,director --node lvs-2=192.168.3.102,director
-      --node rs-1=192.168.3.3 --kill rs-1                             without any agent";
+      --node rs-1=192.168.3.3 --kill rs-1       without any agent";
 
 /// Simulate node failures: show the holder and the real servers that would get traffic.
+///
+/// Nothing is changed. Without --file, it starts from the live fleet, including its faults and drains.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Simulate {
-    /// The document; `-` reads it from standard input.
+    /// Simulate a healthy fleet with this document; `-` reads it from standard input.
     #[arg(short, long, value_name = "FILE")]
-    file: PathBuf,
+    file: Option<PathBuf>,
 
     /// Simulate the failure of this node.
     #[arg(long, value_name = "NODE", num_args = 1.., add = Names::Nodes)]
     kill: Vec<String>,
 
     /// Simulate a fleet with this node; the default role is realserver. Without this option, the fleet's own nodes are used.
-    #[arg(long, value_name = "NAME=ADDRESS[,ROLE]")]
+    #[arg(long, value_name = "NAME=ADDRESS[,ROLE]", requires = "file")]
     node: Vec<NodeSpec>,
 }
 
@@ -91,25 +94,54 @@ impl NodeSpec {
 
 impl Simulate {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let document = manifest::read(&self.file)?;
-        let nodes =
-            if self.node.is_empty() { fetch_fleet_nodes(options).await? } else { self.node };
-        let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
-        let known: BTreeSet<&String> = names.iter().collect();
-        if known.len() < names.len() {
-            return Err(Failure::usage("two nodes have the same name"));
-        }
-        if let Some(unknown) = self.kill.iter().find(|name| !known.contains(name)) {
-            return Err(Failure::new(Exit::NotFound, format!("node `{unknown}` not found"))
-                .with_hint(format!("available nodes: {}", names.join(", "))));
-        }
-        let dead: BTreeSet<String> = self.kill.into_iter().collect();
-        let mut candidates = nodes.into_iter().filter_map(NodeSpec::into_candidate);
-        let first = candidates.next().ok_or_else(|| Failure::usage("the fleet has no nodes"))?;
-        let result = simulate(document, first, candidates.collect(), &dead);
+        let result = match &self.file {
+            Some(file) => simulate_document(options, file, self.node, self.kill).await?,
+            None => simulate_live_fleet(options, self.kill).await?,
+        };
         let table = || simulation::render_simulation(&result);
         format_output(options.format(), &simulation::json(&result), table).map(Outcome::success)
     }
+}
+
+async fn simulate_live_fleet(
+    options: &Options,
+    kill: Vec<String>,
+) -> Result<v1::Simulation, Failure> {
+    let failures = v1::NodeFailures { nodes: kill };
+    let request = v1::PlanRequest { simulate: Some(failures), ..Default::default() };
+    let response = options
+        .client()?
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.plan(request).await
+        })
+        .await?;
+    response.simulation.ok_or_else(|| {
+        Failure::new(Exit::Failed, "the agent is too old to simulate the live fleet")
+            .with_hint("use an upgraded agent with --endpoint HOST, or pass a document with -f")
+    })
+}
+
+async fn simulate_document(
+    options: &Options,
+    file: &Path,
+    nodes: Vec<NodeSpec>,
+    kill: Vec<String>,
+) -> Result<v1::Simulation, Failure> {
+    let document = manifest::read(file)?;
+    let nodes = if nodes.is_empty() { fetch_fleet_nodes(options).await? } else { nodes };
+    let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
+    let known: BTreeSet<&String> = names.iter().collect();
+    if known.len() < names.len() {
+        return Err(Failure::usage("two nodes have the same name"));
+    }
+    if let Some(unknown) = kill.iter().find(|name| !known.contains(name)) {
+        return Err(Failure::new(Exit::NotFound, format!("node `{unknown}` not found"))
+            .with_hint(format!("available nodes: {}", names.join(", "))));
+    }
+    let dead: BTreeSet<String> = kill.into_iter().collect();
+    let mut candidates = nodes.into_iter().filter_map(NodeSpec::into_candidate);
+    let first = candidates.next().ok_or_else(|| Failure::usage("the fleet has no nodes"))?;
+    Ok(simulate(document, first, candidates.collect(), &dead).into())
 }
 
 async fn fetch_fleet_nodes(options: &Options) -> Result<Vec<NodeSpec>, Failure> {

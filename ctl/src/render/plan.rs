@@ -16,8 +16,16 @@ pub(crate) fn render_plan(
     apply_command: &str,
     painter: Painter,
 ) -> String {
-    let PlanResponse { revision, unchanged, changes, warnings, nodes, outages, connections_cut } =
-        response;
+    let PlanResponse {
+        revision,
+        unchanged,
+        changes,
+        warnings,
+        nodes,
+        outages,
+        connections_cut,
+        ..
+    } = response;
     if *unchanged {
         return format!("revision {revision} already matches; there is nothing to change\n");
     }
@@ -160,6 +168,7 @@ mod tests {
         let unreachable =
             PlannedNode { fault: "request timed out".into(), ..planned_node("web-2", vec![]) };
         PlanResponse {
+            simulation: None,
             revision: 7,
             unchanged: false,
             changes: vec!["services/web: scheduler wlc -> rr".into(), "pools/old: removed".into()],

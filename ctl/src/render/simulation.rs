@@ -2,38 +2,50 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::change_preview::Simulation;
-use lvsmesh_core::kernel_planner::RealServerView;
+use lvsmesh_proto::v1::{RealServerStatus, SimulatedRoutes, Simulation};
 use serde::Serialize;
 
 use super::Align::Left;
-use super::format_columns;
+use super::{escape_to_one_line, format_columns};
 
 pub(crate) fn render_simulation(simulation: &Simulation) -> String {
-    let Simulation { holder, voters, living, services, unnoticed, routed, all_routed } = simulation;
-    let holder = match holder {
-        Some(name) if *living <= voters / 2 => format!("{name}, without a lease"),
-        Some(name) => name.clone(),
-        None => "none".to_owned(),
+    let Simulation {
+        holder,
+        voters,
+        living_voters,
+        services,
+        unnoticed,
+        routed,
+        all_routed,
+        outage,
+    } = simulation;
+    let has_quorum = *living_voters > voters / 2;
+    let holder = match holder.as_str() {
+        "" => "none".to_owned(),
+        name if has_quorum => name.to_owned(),
+        name => format!("{name}, without a lease"),
     };
     let mut text = if *all_routed { String::new() } else { format!("holder  {holder}\n") };
-    text += &format!("voters  {living} of {voters} alive\n");
-    for (group, directors) in routed {
-        let spare = if *living > voters / 2 {
-            ""
-        } else {
-            ", with a lower preference (spare): there is no quorum"
-        };
+    text += &format!("voters  {living_voters} of {voters} alive\n");
+    if !outage.is_empty() {
+        text += &format!("outage  {}\n", escape_to_one_line(outage));
+    }
+    for SimulatedRoutes { vip, directors } in routed {
+        let spare =
+            if has_quorum { "" } else { ", with a lower preference (spare): there is no quorum" };
         text += &match directors.as_slice() {
-            [] => format!("routed  {group}: no director announces it\n"),
-            directors => format!("routed  {group}: announced by {}{spare}\n", directors.join(", ")),
+            [] => format!("routed  {vip}: no director announces it\n"),
+            directors => format!("routed  {vip}: announced by {}{spare}\n", directors.join(", ")),
         };
     }
     let mut rows: Vec<[String; 3]> = Vec::new();
     for service in services {
-        let sorry_note = service.active_sorry_pool().map(|it| format!("on sorry pool {}", it.pool));
-        let ready = format!("{}/{} ready", service.ready(), service.real_servers.len());
-        rows.push([service.name.clone(), ready, sorry_note.unwrap_or_default()]);
+        let sorry_note = match service.sorry_pool.as_str() {
+            "" => String::new(),
+            pool => format!("on sorry pool {pool}"),
+        };
+        let ready = format!("{}/{} ready", service.ready, service.real_servers.len());
+        rows.push([service.name.clone(), ready, sorry_note]);
         rows.extend(service.real_servers.iter().map(|real| {
             let state = real_server_state(real);
             [format!("  {}", real.address), format!("weight {}", real.weight), state]
@@ -53,37 +65,39 @@ pub(crate) fn render_simulation(simulation: &Simulation) -> String {
     text
 }
 
-fn real_server_state(real: &RealServerView) -> String {
+fn real_server_state(real: &RealServerStatus) -> String {
     let state = if real.serving { "serving" } else { "out" };
-    match &real.reason {
-        Some(reason) => format!("{state}: {reason}"),
-        None => state.to_owned(),
+    match real.reason.as_str() {
+        "" => state.to_owned(),
+        reason => format!("{state}: {reason}"),
     }
 }
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Json<'a> {
     holder: &'a str,
-    voters: usize,
-    living_voters: usize,
+    voters: u32,
+    living_voters: u32,
+    /// Why VIPs would go down; empty if they would not.
+    outage: &'a str,
     services: Vec<ServiceJson<'a>>,
     /// Dead real servers that go undetected because their pool has no health check.
     unnoticed: &'a [String],
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    routed: &'a BTreeMap<String, Vec<String>>,
+    routed: BTreeMap<&'a str, &'a [String]>,
 }
 
 #[derive(Debug, Serialize)]
 pub(crate) struct ServiceJson<'a> {
     name: &'a str,
-    ready: usize,
+    ready: u32,
     total: usize,
     real_servers: Vec<RealServerJson<'a>>,
 }
 
 #[derive(Debug, Serialize)]
 pub(crate) struct RealServerJson<'a> {
-    address: String,
+    address: &'a str,
     weight: u32,
     serving: bool,
     reason: &'a str,
@@ -92,24 +106,26 @@ pub(crate) struct RealServerJson<'a> {
 pub(crate) fn json(simulation: &Simulation) -> Json<'_> {
     let services = simulation.services.iter().map(|service| {
         let real_servers = service.real_servers.iter().map(|real| RealServerJson {
-            address: real.address.to_string(),
+            address: &real.address,
             weight: real.weight,
             serving: real.serving,
-            reason: real.reason.as_deref().unwrap_or_default(),
+            reason: &real.reason,
         });
         ServiceJson {
             name: &service.name,
-            ready: service.ready(),
+            ready: service.ready,
             total: service.real_servers.len(),
             real_servers: real_servers.collect(),
         }
     });
+    let routed = simulation.routed.iter().map(|it| (it.vip.as_str(), it.directors.as_slice()));
     Json {
-        holder: simulation.holder.as_deref().unwrap_or_default(),
+        holder: &simulation.holder,
         voters: simulation.voters,
-        living_voters: simulation.living,
+        living_voters: simulation.living_voters,
+        outage: &simulation.outage,
         services: services.collect(),
         unnoticed: &simulation.unnoticed,
-        routed: &simulation.routed,
+        routed: routed.collect(),
     }
 }

@@ -21,14 +21,14 @@ const fn verb(name: &'static str, rpcs: &'static [&'static str]) -> CommandRpcs 
 #[rustfmt::skip]
 pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
     verb("lint",               &[]),
-    verb("simulate",           &[]),
+    verb("simulate",           &["Plan"]),
     verb("plan",               &["Plan"]),
     verb("apply",              &["Apply"]),
     verb("confirm",            &["Confirm"]),
     verb("get",                &["Get"]),
     verb("edit",               &["Get", "Apply"]),
     verb("diff",               &["Get"]),
-    verb("rollback",           &["Get", "Apply"]),
+    verb("rollback",           &["History", "Get", "Apply"]),
     verb("pool add",           &["Get", "Apply"]),
     verb("pool set",           &["Get", "Apply"]),
     verb("pool remove",        &["Get", "Apply"]),

@@ -1,0 +1,45 @@
+//! Converts the result of a failure simulation to its form in the public API.
+
+use lvsmesh_core::change_preview::Simulation;
+use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
+
+use crate::v1;
+
+impl From<Simulation> for v1::Simulation {
+    fn from(simulation: Simulation) -> Self {
+        let Simulation { holder, voters, living, services, unnoticed, routed, all_routed, outage } =
+            simulation;
+        let routed =
+            routed.into_iter().map(|(vip, directors)| v1::SimulatedRoutes { vip, directors });
+        Self {
+            holder: holder.unwrap_or_default(),
+            voters: saturating_u32(voters),
+            living_voters: saturating_u32(living),
+            services: services.iter().map(simulated_service).collect(),
+            unnoticed,
+            routed: routed.collect(),
+            all_routed,
+            outage: outage.map(|outage| outage.to_string()).unwrap_or_default(),
+        }
+    }
+}
+
+fn simulated_service(service: &ServiceView) -> v1::SimulatedService {
+    let real_server = |real: &RealServerView| v1::RealServerStatus {
+        address: real.address.to_string(),
+        weight: real.weight,
+        serving: real.serving,
+        reason: real.reason.clone().unwrap_or_default(),
+        ..v1::RealServerStatus::default()
+    };
+    v1::SimulatedService {
+        name: service.name.clone(),
+        ready: saturating_u32(service.ready()),
+        real_servers: service.real_servers.iter().map(real_server).collect(),
+        sorry_pool: service.active_sorry_pool().map(|it| it.pool.clone()).unwrap_or_default(),
+    }
+}
+
+fn saturating_u32(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
