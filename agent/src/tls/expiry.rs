@@ -22,6 +22,8 @@ pub struct Expiry {
     lifetime_secs: u64,
     /// Start of validity of the node's own certificate, in Unix seconds.
     valid_from: u64,
+    /// Expiry of the CA alone, in Unix seconds.
+    ca_expires_at: u64,
 }
 
 impl Expiry {
@@ -30,18 +32,21 @@ impl Expiry {
     pub(crate) fn earliest(chain: &[impl AsRef<[u8]>], authorities: &[impl AsRef<[u8]>]) -> Self {
         let own = chain.iter().filter_map(|der| Self::from_der("cert", der.as_ref()));
         let valid_from = own.clone().next().map_or(0, |leaf| leaf.valid_from);
+        let issuers = own.clone().skip(1);
         let own = own.min_by_key(|expiry| expiry.at);
         let authority = authorities.iter().filter_map(|der| Self::from_der("ca", der.as_ref()));
         let authority = authority.max_by_key(|expiry| expiry.at);
+        let ca_expires_at = issuers.chain(authority).map(|it| it.at).min().unwrap_or(u64::MAX);
         let never = Self {
             file: "cert",
             at: u64::MAX,
             warning_period_secs: 0,
             lifetime_secs: 0,
             valid_from,
+            ca_expires_at,
         };
         let first = own.into_iter().chain(authority).min_by_key(|expiry| expiry.at);
-        Self { valid_from, ..first.unwrap_or(never) }
+        Self { valid_from, ca_expires_at, ..first.unwrap_or(never) }
     }
 
     fn from_der(file: &'static str, der: &[u8]) -> Option<Self> {
@@ -57,23 +62,15 @@ impl Expiry {
             warning_period_secs: WARNING_PERIOD_SECS.min(lifetime_secs / 3),
             lifetime_secs,
             valid_from: not_before,
+            ca_expires_at: u64::MAX,
         })
     }
 
     /// Returns a doctor finding if the certificate expires soon, has expired or is not valid yet. With
-    /// `is_built_in_ca`, the certificate should already have been renewed automatically.
+    /// `is_built_in_ca`, the certificate should already have been renewed automatically, but the CA needs a rotation.
     #[must_use]
     pub fn finding(&self, now: SystemTime, is_built_in_ca: bool) -> Option<Finding> {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
-        let (message, remedy) = match is_built_in_ca {
-            false => {
-                (format!("tls.{}", self.file), "replace the file; it is reloaded automatically")
-            }
-            true => (
-                "this node's certificate".to_owned(),
-                "automatic renewal has failed; see the agent's log",
-            ),
-        };
         let affected_peers = if is_built_in_ca { "clients" } else { "other agents and clients" };
         if now < self.valid_from {
             let message = format!(
@@ -83,21 +80,29 @@ impl Expiry {
             let remedy = "check the clock here and where the certificate was issued";
             return Some(Finding::fault(Check::Certificate, message, remedy));
         }
-        if now >= self.at {
-            let ago = format_rough_duration(now - self.at);
-            let message = format!("{message} expired {ago} ago: {affected_peers} reject this node");
-            return Some(Finding::fault(Check::Certificate, message, remedy));
-        }
-        let remaining = self.at - now;
-        let message = || format!("{message} expires in {}", format_rough_duration(remaining));
-        // The built-in CA renews a certificate while at least a quarter of its lifetime remains.
-        let warning_period = if is_built_in_ca {
-            self.warning_period_secs.min(self.lifetime_secs / 5)
-        } else {
-            self.warning_period_secs
+        let check = |subject: &str, at: u64, warning_period_secs: u64, remedy: &'static str| {
+            if now >= at {
+                let ago = format_rough_duration(now - at);
+                let message =
+                    format!("{subject} expired {ago} ago: {affected_peers} reject this node");
+                return Some(Finding::fault(Check::Certificate, message, remedy));
+            }
+            let message = || format!("{subject} expires in {}", format_rough_duration(at - now));
+            (at - now <= warning_period_secs)
+                .then(|| Finding::warning(Check::Certificate, message(), remedy))
         };
-        (remaining <= warning_period)
-            .then(|| Finding::warning(Check::Certificate, message(), remedy))
+        if !is_built_in_ca {
+            let remedy = "replace the file; it is reloaded automatically";
+            return check(&format!("tls.{}", self.file), self.at, self.warning_period_secs, remedy);
+        }
+        // The built-in CA renews a certificate while at least a quarter of its lifetime remains.
+        let warning_period_secs = self.warning_period_secs.min(self.lifetime_secs / 5);
+        let remedy = "automatic renewal has failed; see the agent's log";
+        let own = check("this node's certificate", self.at, warning_period_secs, remedy);
+        own.filter(|_| self.at < self.ca_expires_at).or_else(|| {
+            let remedy = "run `lvsctl ca rotate` as root on a director";
+            check("the fleet's CA", self.ca_expires_at, WARNING_PERIOD_SECS, remedy)
+        })
     }
 
     /// Whether the certificate is not valid yet, because this clock or its issuer's was wrong.
@@ -146,6 +151,7 @@ mod tests {
             warning_period_secs: 30 * DAY_SECS,
             lifetime_secs: 90 * DAY_SECS,
             valid_from: 0,
+            ca_expires_at: u64::MAX,
         };
         let day = Expiry {
             file: "ca",
@@ -153,6 +159,7 @@ mod tests {
             warning_period_secs: DAY_SECS / 3,
             lifetime_secs: DAY_SECS,
             valid_from: 0,
+            ca_expires_at: u64::MAX,
         };
         #[rustfmt::skip]
         let cases = [
@@ -176,6 +183,33 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn expiring_built_in_ca_is_named_with_its_remedy() {
+        let day = |number: u64| UNIX_EPOCH + Duration::from_secs(number * DAY_SECS);
+        let certificate = |from: u64, until: u64| {
+            let mut params = rcgen::CertificateParams::default();
+            (params.not_before, params.not_after) = (day(from).into(), day(until).into());
+            params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der().to_vec()
+        };
+        let ca = certificate(1, 3650);
+        let finding = |from: u64, until: u64, today: u64| {
+            let expiry = Expiry::earliest(&[&certificate(from, until), &ca], &[&ca]);
+            expiry.finding(day(today), true).map(|it| it.to_string()).unwrap_or_default()
+        };
+        assert_eq!(finding(3600, 3630, 3601), "");
+        // The node's certificate outlives the CA, or is renewed every few days.
+        for until in [3660, 3634] {
+            let text = finding(3630, until, 3631);
+            assert!(text.starts_with("the fleet's CA expires in 19 days"), "{text}");
+            assert!(text.contains("lvsctl ca rotate"), "{text}");
+        }
+        let expired = finding(3640, 3670, 3652);
+        assert!(expired.starts_with("the fleet's CA expired 2 days ago"), "{expired}");
+        let overdue = finding(3610, 3640, 3638);
+        assert!(overdue.starts_with("this node's certificate expires in 2 days"), "{overdue}");
+    }
+
     #[test]
     fn renewal_is_between_half_and_three_quarters_of_the_lifetime() {
         let expiry = Expiry {
@@ -184,6 +218,7 @@ mod tests {
             warning_period_secs: 0,
             lifetime_secs: 40 * DAY_SECS,
             valid_from: 0,
+            ca_expires_at: u64::MAX,
         };
         let renewal_day = |jitter| {
             expiry.renewal(jitter).duration_since(UNIX_EPOCH).unwrap().as_secs() / DAY_SECS
