@@ -3,14 +3,14 @@
 
 pub(crate) mod contexts;
 pub(crate) mod file;
+pub(crate) mod local_agent;
 
-use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use contexts::Contexts;
 use file::ConfigFile;
+use local_agent::LocalAgent;
 
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
@@ -19,10 +19,10 @@ use crate::tls::Pem;
 const DEFAULT_PORT: u16 = 7400;
 
 /// The local agent's control socket for root, with the default `run_dir`.
-pub(crate) const DEFAULT_SOCKET_PATH: &str = "/run/lvsmesh/control.sock";
+const DEFAULT_SOCKET_PATH: &str = "/run/lvsmesh/control.sock";
 
 /// Prefix of an endpoint that is a Unix socket path.
-pub(crate) const UNIX_PREFIX: &str = "unix:";
+const UNIX_PREFIX: &str = "unix:";
 
 const HTTPS_PREFIX: &str = "https://";
 const HTTP_PREFIX: &str = "http://";
@@ -90,11 +90,11 @@ pub(crate) enum Authentication {
 }
 
 /// Builds the connection configuration from flags, environment variables and the file under `home`. If none of them
-/// configures anything, uses the local agent's `socket`, provided that it is accessible.
+/// configures anything, uses `local_agent`.
 pub(crate) fn load(
     connection: &ConnectionArgs,
     home: Option<&Path>,
-    socket: &Path,
+    local_agent: &LocalAgent,
 ) -> Result<Config, Failure> {
     let contexts = home.map(Contexts::in_home);
     let requested_context = connection.context.as_ref().filter(|name| !name.is_empty());
@@ -109,13 +109,9 @@ pub(crate) fn load(
         None => return Err(Failure::usage("contexts are unavailable: HOME is not set")),
     };
     let path = contexts.map(|contexts| contexts.config_path(&context));
-    if is_unconfigured(connection, &file) && is_socket_accessible(socket) {
-        let endpoints = vec![format!("{UNIX_PREFIX}{}", socket.display())];
+    if is_unconfigured(connection, &file) {
+        let endpoints = vec![local_agent.endpoint()?];
         return Ok(Config { endpoints, authentication: Authentication::Local });
-    }
-    if is_unconfigured(connection, &file) && is_agent_stopped(socket) {
-        let hint = "start it with `systemctl start lvs-agent`; `lvsctl doctor --local` diagnoses the machine without it";
-        return Err(Failure::usage("lvs-agent is not running on this machine").with_hint(hint));
     }
     let configured = configured_endpoints(connection, &file);
     let endpoints =
@@ -141,18 +137,6 @@ fn is_unconfigured(connection: &ConnectionArgs, file: &ConfigFile) -> bool {
     let has_flags =
         !endpoint.is_empty() || !endpoints.is_empty() || *insecure || has_tls_flags(tls);
     !has_flags && *file == ConfigFile::default()
-}
-
-/// Whether the socket exists and this user may use it. Opening a socket as a file always fails, but the kernel checks
-/// permissions first.
-fn is_socket_accessible(socket: &Path) -> bool {
-    let error_kind = fs::File::open(socket).err().map(|error| error.kind());
-    !matches!(error_kind, Some(ErrorKind::NotFound | ErrorKind::PermissionDenied))
-}
-
-/// Whether the local agent has stopped: its socket is gone, but its runtime directory, which systemd preserves, exists.
-fn is_agent_stopped(socket: &Path) -> bool {
-    socket.try_exists().is_ok_and(|exists| !exists) && socket.parent().is_some_and(Path::is_dir)
 }
 
 /// Returns the unparsed endpoints from the source with the highest precedence, split at commas.

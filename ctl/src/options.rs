@@ -1,11 +1,12 @@
 //! Global options: endpoints, credentials and output format.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
+use crate::config::local_agent::LocalAgent;
 use crate::config::{self, Authentication, Config, ConnectionArgs};
-use crate::error::Failure;
+use crate::error::{Exit, Failure};
 use crate::output::{Format, Outcome, OutputSpec, parse_output_spec};
 
 /// Global command-line options.
@@ -65,11 +66,7 @@ impl Options {
     /// Builds a client from the configuration file and the certificates. Does not connect.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let home = std::env::var_os("HOME").map(PathBuf::from);
-        let config = config::load(
-            &self.connection,
-            home.as_deref(),
-            Path::new(config::DEFAULT_SOCKET_PATH),
-        )?;
+        let config = config::load(&self.connection, home.as_deref(), &LocalAgent::default())?;
         Client::new(config, self.connection.timeout)
     }
 
@@ -86,7 +83,10 @@ impl Options {
     /// Builds a client for the local agent's socket: the default one, or those given with `--endpoint`.
     pub(crate) fn local_client(&self) -> Result<Client, Failure> {
         let endpoints = match &self.connection.endpoint[..] {
-            [] => vec![format!("{}{}", config::UNIX_PREFIX, config::DEFAULT_SOCKET_PATH)],
+            [] => {
+                let endpoint = LocalAgent::default().endpoint();
+                vec![endpoint.map_err(|failure| Failure { exit_code: Exit::Failed, ..failure })?]
+            }
             sockets if sockets.iter().all(|endpoint| config::is_local_socket(endpoint)) => {
                 sockets.to_vec()
             }

@@ -1,3 +1,4 @@
+use std::fs;
 use std::os::unix::net::UnixListener;
 
 use super::*;
@@ -5,7 +6,11 @@ use crate::error::Exit;
 
 /// Loads the configuration as on a machine without an agent.
 fn load(connection: &ConnectionArgs, home: Option<&Path>) -> Result<Config, Failure> {
-    super::load(connection, home, Path::new("/nonexistent"))
+    super::load(
+        connection,
+        home,
+        &LocalAgent { socket: "/nonexistent".into(), ..LocalAgent::default() },
+    )
 }
 
 fn insecure_connection(endpoints: &[&str], environment: &[&str]) -> ConnectionArgs {
@@ -195,16 +200,16 @@ fn local_socket_is_used_when_nothing_is_configured() {
         ..ConnectionArgs::default()
     };
     let unconfigured = ConnectionArgs::default();
+    let agent = LocalAgent { socket: path.clone(), agent_toml: empty.path().join("agent.toml") };
+    fs::write(&agent.agent_toml, format!("data_dir = '{}'", empty.path().display())).unwrap();
     let load_config = |connection: &ConnectionArgs, home: &tempfile::TempDir| {
-        super::load(connection, Some(home.path()), &path)
+        super::load(connection, Some(home.path()), &agent)
     };
-    let stopped = load_config(&unconfigured, &empty).unwrap_err();
+    let no_fleet = load_config(&unconfigured, &empty).unwrap_err();
     assert_eq!(
-        (stopped.exit_code, &*stopped.message),
-        (Exit::Usage, "lvs-agent is not running on this machine")
+        (no_fleet.exit_code, &*no_fleet.message),
+        (Exit::Usage, "this machine is not in a fleet yet")
     );
-    let no_agent = super::load(&unconfigured, Some(empty.path()), &path.join("none")).unwrap_err();
-    assert!(no_agent.message.starts_with("no client certificate"), "{}", no_agent.message);
 
     let _listener = UnixListener::bind(&path).unwrap();
     let found = load_config(&unconfigured, &empty).unwrap();

@@ -615,7 +615,7 @@ async fn closed_stdout_is_not_an_error() {
 async fn wrong_usage_exits_with_2_and_help_with_0() {
     assert_eq!(run_lvsctl(&["aply"]).await.code, 2);
     assert_eq!(run_lvsctl(&["--insecure", "--endpoint", "ftp://x", "status"]).await.code, 2);
-    let missing = run_lvsctl(&["status"]).await;
+    let missing = run_lvsctl(&["--endpoint", "127.0.0.1", "status"]).await;
     assert_eq!(missing.code, 2);
     assert!(missing.stderr.contains("--ca, --cert, --key missing"), "{}", missing.stderr);
     let help = run_lvsctl(&["--help"]).await;
