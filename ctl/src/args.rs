@@ -1,5 +1,7 @@
 //! Command-line parsing: the global options and the subcommand.
 
+mod help;
+
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -9,13 +11,12 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use crate::command::Command;
 use crate::options::Options;
 
-const EXIT_CODES: &str = "\
-Exit codes: 0 done or nothing to do, 1 failed, 2 wrong usage, 3 changes pending, 4 not found,
-5 conflict (the revision has changed), 6 no quorum, 8 timed out, 9 denied";
+const MAX_HELP_WIDTH: usize = 100;
 
 /// Manages a fleet of Linux Virtual Server machines through any of its agents.
 #[derive(Debug, Parser)]
-#[command(name = "lvsctl", version = lvsmesh_proto::version::build(), after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "lvsctl", version = lvsmesh_proto::version::build())]
+#[command(after_help = help::FOOTER, max_term_width = MAX_HELP_WIDTH)]
 pub(crate) struct Args {
     #[command(flatten, next_help_heading = "Global options")]
     pub(crate) options: Options,
@@ -28,9 +29,20 @@ impl Args {
     /// Parses a command line that starts with the program name. Also returns the full subcommand name, such as
     /// `ipvs list`.
     pub(crate) fn parse_with_subcommand_name(
-        argv: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+        argv: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<(Self, String), clap::Error> {
-        let mut matches = Self::command().try_get_matches_from(argv).map_err(add_file_tip)?;
+        let argv: Vec<OsString> = argv.into_iter().map(Into::into).collect();
+        let mut matches = Self::command().try_get_matches_from(&argv).map_err(|error| {
+            let shows_help = matches!(
+                error.kind(),
+                ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+            );
+            if !shows_help {
+                return add_file_tip(error);
+            }
+            let grouped = help::with_grouped_commands(Self::command());
+            grouped.try_get_matches_from(&argv).err().unwrap_or(error)
+        })?;
         let name = subcommand_name(&matches);
         let args = Self::from_arg_matches_mut(&mut matches)
             .map_err(|error| error.format(&mut Self::command()))?;
@@ -71,7 +83,8 @@ pub(crate) fn translate_kubectl_command(
         ("service", "list") => Some("get services"),
         ("pool" | "realserver", "list") => Some("get pools"),
         ("vip", "list") => Some("vip status"),
-        ("node", "drain") => Some("drain NODE"),
+        ("node", "drain" | "cordon") => Some("drain NODE"),
+        ("node", "undrain" | "uncordon") => Some("undrain NODE"),
         _ => None,
     })
 }

@@ -1,7 +1,7 @@
 //! The subcommands of `lvsctl`. Each has a module with its arguments and implementation.
 //!
 //! To add a command, create a module such as `hello.rs`, and add `mod hello;` and `Hello(hello::Hello)` below. Then
-//! list its RPCs in `auth/rpcs_per_command.rs`, and regenerate the reference.
+//! list its RPCs in `auth/rpcs_per_command.rs` and its group in `args/help.rs`, and regenerate the reference.
 //!
 //! ```text
 //! /// Description for `lvsctl --help`.
@@ -84,7 +84,7 @@ mod version;
 mod vip;
 mod watch;
 
-// In the order in which `lvsctl --help` lists them.
+// In the order of the reference.
 commands! {
     Command {
         Lint(lint::Lint),

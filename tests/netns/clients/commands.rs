@@ -203,8 +203,9 @@ impl Shell<'_> {
     /// Adds to `found` every leaf command that the help lists under `parent`.
     fn collect_commands(&self, parent: &str, found: &mut BTreeSet<String>) {
         let (_, help) = self.run(&format!("{parent} --help"));
-        let listed = help.split_once("\nCommands:\n").map_or("", |(_, listed)| listed);
-        let names = listed.lines().take_while(|line| !line.is_empty());
+        // The lists follow `Commands:`, or headings such as `Everyday commands:`.
+        let lists = help.split("ommands:\n").skip(1);
+        let names = lists.flat_map(|list| list.lines().take_while(|line| !line.is_empty()));
         let names = names.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
         let names: Vec<&str> = names.filter_map(|line| line.split_whitespace().next()).collect();
         if names.is_empty() {

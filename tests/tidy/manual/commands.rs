@@ -48,7 +48,10 @@ fn collect_commands(command_path: &[&str], found: &mut Commands) {
         .filter(|option| !["-h, --help", "-V, --version"].contains(&option.as_str()))
         .collect();
     assert!(options.iter().all(|option| option.starts_with('-')), "{command_path:?}: {options:?}");
-    let commands = help_entries(&help, "Commands");
+    // `Commands`, or groups such as `Everyday commands`.
+    let headings = help.lines().filter_map(|line| line.strip_suffix(':'));
+    let headings = headings.filter(|heading| heading.to_lowercase().ends_with("commands"));
+    let commands: Vec<String> = headings.flat_map(|heading| help_entries(&help, heading)).collect();
     let name: Vec<String> = command_path
         .iter()
         .map(ToString::to_string)
