@@ -10,12 +10,15 @@ pub(crate) enum Names {
     Services,
     Pools,
     Vips,
+    ServicesAndVips,
     /// Names of services, pools or VIP groups, depending on the subcommand or on the section given to `lvsctl get`.
     Objects,
     /// Document keys of the subcommand's object, such as `scheduler=` for `lvsctl service`.
     DocumentKeys,
     /// Node names and `ADDRESS:PORT`, limited to the given service, if any. For `undrain`, only drained real servers.
     RealServers,
+    /// Real servers and directors. For `undrain`, only drained ones.
+    DrainTargets,
     Revisions,
     Tokens,
     Operators,

@@ -7,7 +7,7 @@ use lvsmesh_core::command::{Command, Drain, Place};
 use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::RealServer;
-use lvsmesh_core::model::{Connections, Scheduler};
+use lvsmesh_core::model::{Connections, Member, Scheduler};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
@@ -56,6 +56,8 @@ async fn execute_drain(
     let selected = select_real_servers(&state, &places, request)?;
     let mut response = v1::DrainResponse {
         warnings: Vec::new(),
+        changed: Some(begins_or_ends_drain(&state, &places, &selected, request)),
+        director: named_director(&state, &request.what, &places),
         real_servers: selected.iter().map(ToString::to_string).collect(),
         services: kernel_planner::service_keys_by_name(&state, &request.service)
             .iter()
@@ -113,6 +115,39 @@ async fn execute_drain(
         "drain"
     );
     Ok(response)
+}
+
+/// Whether the request begins or ends a drain. Making a drain for a reboot permanent counts as a new drain.
+fn begins_or_ends_drain(
+    state: &State,
+    places: &[Place],
+    selected: &BTreeSet<SocketAddr>,
+    request: &v1::DrainRequest,
+) -> bool {
+    if request.undo {
+        return state.drains().any(|(place, drain)| ends_drain(request, places, place, drain));
+    }
+    let is_drained = |target: &Place| {
+        let mut drains = state.drains();
+        drains.any(|(place, drain)| place == target && (request.for_reboot || !drain.for_reboot))
+    };
+    !selected.is_empty() && !places.iter().all(is_drained)
+}
+
+/// Whether an undrain of `targets` ends the `drain` of `place`.
+fn ends_drain(request: &v1::DrainRequest, targets: &[Place], place: &Place, drain: &Drain) -> bool {
+    match request.for_reboot {
+        true => drain.for_reboot && targets.contains(place),
+        false => targets.iter().any(|target| target.covers(place)),
+    }
+}
+
+/// Describes the director `name`, whose addresses are `places`. Returns `None` if there is no such director.
+fn named_director(state: &State, name: &str, places: &[Place]) -> Option<v1::NamedDirector> {
+    state.member_by_name(name).is_some_and(Member::is_director).then(|| v1::NamedDirector {
+        in_pool: !matching_real_servers(state, places, |_| true).is_empty(),
+        drained: state.routes().drains.contains_key(name),
+    })
 }
 
 /// Returns warnings about the effect on clients of draining these real servers. An empty `only_service` covers
@@ -266,10 +301,7 @@ fn select_real_servers(
             false => Ok(selected),
         };
     }
-    let is_ended = |place: &Place, drain: &Drain| match for_reboot {
-        true => drain.for_reboot && places.contains(place),
-        false => places.iter().any(|target| target.covers(place)),
-    };
+    let is_ended = |place: &Place, drain: &Drain| ends_drain(request, places, place, drain);
     let applies_to_service = |place: &Place| {
         service.is_empty() || place.service.as_ref().is_none_or(|other| other == service)
     };
@@ -361,6 +393,41 @@ mod tests {
         select_real_servers(state, &places, request)
             .map(|selected| selected.len())
             .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn repeated_drain_or_undrain_is_not_a_change() {
+        let mut fleet = TestFleet::new();
+        let places = resolve_target(&fleet.state, "web-1").unwrap();
+        // The results for drain, undrain, and both with --for-reboot.
+        let changes = |state: &State| {
+            let (plain, reboot) = (drain_request("web-1"), reboot_request("web-1"));
+            [plain.clone(), undo(plain), reboot.clone(), undo(reboot)].map(|request| {
+                let selected = select_real_servers(state, &places, &request).unwrap();
+                begins_or_ends_drain(state, &places, &selected, &request)
+            })
+        };
+        assert_eq!(changes(&fleet.state), [true, false, true, false]);
+        let drain = Some(Drain { for_reboot: true, ..sample_drain("web-1") });
+        fleet.apply_command(Command::Drain { places: places.clone(), drain });
+        assert_eq!(changes(&fleet.state), [true, true, false, true]);
+        let drain = Some(sample_drain("ann"));
+        fleet.apply_command(Command::Drain { places: places.clone(), drain });
+        assert_eq!(changes(&fleet.state), [false, true, false, false]);
+    }
+
+    #[test]
+    fn named_director_is_described_with_its_pool_membership_and_drain() {
+        let mut fleet = TestFleet::new();
+        let drain = Some(sample_drain("ann"));
+        fleet.apply_command(Command::DrainDirector { name: "lvs-1".into(), drain });
+        let describe = |name: &str| {
+            let places = resolve_target(&fleet.state, name).unwrap();
+            named_director(&fleet.state, name, &places).map(|it| (it.in_pool, it.drained))
+        };
+        assert_eq!(describe("lvs-1"), Some((false, true)));
+        assert_eq!(describe("lvs-2"), Some((true, false)));
+        assert_eq!(describe("web-1"), None);
     }
 
     #[test]

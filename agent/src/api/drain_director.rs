@@ -49,12 +49,14 @@ async fn drain_on_leader(
         state.document().routed().filter(|vip| vip.routed.includes(member)).collect();
     let can_drain_held_groups = member.is_director() && state.allows(Feature::FitnessReports);
     let held_groups = || state.document().held().filter(|_| can_drain_held_groups);
+    let was_drained = state.routes().drains.contains_key(name);
     let mut response = v1::DrainDirectorResponse {
+        changed: Some(was_drained == *undo),
         vips: groups.iter().copied().chain(held_groups()).map(|vip| vip.name.clone()).collect(),
         warnings: Vec::new(),
     };
     if *undo {
-        if state.routes().drains.contains_key(name) {
+        if was_drained {
             let command = Command::DrainDirector { name: name.clone(), drain: None };
             fleet.propose_audited(context, format!("undrain --director {name}"), command).await?;
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Override, Place, Verdict};
 use lvsmesh_core::document::limits::WEIGHT;
-use lvsmesh_core::model::text;
+use lvsmesh_core::model::{RealServer, text};
+use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -54,7 +55,7 @@ async fn execute_override(
     let what = &request.what;
     let places = resolve_target(&state, what)?;
     let is_affected =
-        |real_server: &_| verdict.is_some() || state.overridden(real_server).is_some();
+        |real_server: &RealServer| verdict.is_some() || is_cleared(&state, &places, real_server);
     let selected = matching_real_servers(&state, &places, is_affected);
     if selected.is_empty() && verdict.is_some() {
         return Err(CallError::UnknownRealServer { what: what.clone() });
@@ -89,6 +90,7 @@ async fn execute_override(
         end_ms,
     });
     let description = audit_description(request, verdict);
+    let remaining_warning = wider_override_warning(&state, &places).filter(|_| verdict.is_none());
     let local_warning = fleet
         .submit_drain_or_override(
             context,
@@ -100,8 +102,27 @@ async fn execute_override(
     Ok(v1::SetOverrideResponse {
         real_servers: selected.iter().map(SocketAddr::to_string).collect(),
         end_unix_ms: end_ms.unwrap_or_default(),
-        warnings: version_warning.into_iter().chain(local_warning).collect(),
+        warnings: version_warning
+            .into_iter()
+            .chain(remaining_warning)
+            .chain(local_warning)
+            .collect(),
     })
+}
+
+/// Whether clearing `targets` removes the override that applies to `real_server`.
+fn is_cleared(state: &State, targets: &[Place], real_server: &RealServer) -> bool {
+    let place = state.overridden_at(real_server);
+    place.is_some_and(|place| targets.iter().any(|target| target.covers(place)))
+}
+
+/// Returns a warning if `targets` names one port of an address that is overridden on all ports.
+fn wider_override_warning(state: &State, targets: &[Place]) -> Option<String> {
+    let is_wider = |place: &Place| targets.iter().any(|it| place != it && place.covers(it));
+    let (place, _) = state.overrides().find(|(place, _)| is_wider(place))?;
+    Some(format!(
+        "the override of {place} still applies; clear it with `lvsctl override {place} --clear`"
+    ))
 }
 
 /// Validates the request and returns the weight or health state to force, or `None` to clear the override.
@@ -153,6 +174,23 @@ fn audit_description(request: &v1::SetOverrideRequest, verdict: Option<Verdict>)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::{TestFleet, ip};
+
+    #[test]
+    fn clearing_one_port_does_not_claim_to_clear_the_whole_address() {
+        let mut fleet = TestFleet::new();
+        let real_server = RealServer::new(ip(3), 80, 3);
+        let (address, port) = ([Place::all_ports(ip(3))], [Place::at(real_server.socket_addr())]);
+        let (author, message) = (String::new(), String::new());
+        let said =
+            Some(Override { verdict: Verdict::Down, author, unix_ms: 1, message, end_ms: None });
+        fleet.apply_command(Command::Override { places: address.to_vec(), said });
+        assert!(is_cleared(&fleet.state, &address, &real_server));
+        assert_eq!(wider_override_warning(&fleet.state, &address), None);
+        assert!(!is_cleared(&fleet.state, &port, &real_server));
+        let warning = wider_override_warning(&fleet.state, &port).unwrap();
+        assert!(warning.ends_with("`lvsctl override 192.168.3.3 --clear`"), "{warning}");
+    }
 
     #[test]
     fn override_request_is_validated_and_formatted_for_audit_log() {

@@ -14,7 +14,7 @@ use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Format, Outcome, format_output};
+use crate::output::{Outcome, format_output};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,7 +22,8 @@ Examples:
   lvsctl drain --self --wait                    this machine, as root
   lvsctl drain 192.168.3.3:80                   one real server, in all its pools
   lvsctl drain rs-1 --service web               for one service only
-  lvsctl drain --director lvs-2 --wait          a director, for maintenance
+  lvsctl drain lvs-2 --wait                     a director that is in no pool
+  lvsctl drain --director lvs-2 --wait          a director, even if it is a real server too
   lvsctl undrain rs-1";
 
 /// Interval between readiness polls of a rebooted node.
@@ -35,8 +36,8 @@ const REBOOT_MESSAGE: &str = "the machine is shutting down";
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct DrainTarget {
-    /// A node's name, ADDRESS or ADDRESS:PORT.
-    #[arg(value_name = "REAL SERVER", add = Names::RealServers)]
+    /// A node's name, or a real server's ADDRESS or ADDRESS:PORT. A name means a director only if it is in no pool.
+    #[arg(value_name = "TARGET", add = Names::DrainTargets)]
     what: Option<String>,
 
     /// This machine. Needs root, and always uses the local agent.
@@ -62,7 +63,7 @@ struct ServiceFilter {
     service: String,
 }
 
-/// Give real servers no new connections; with --wait, wait until the old ones have ended.
+/// Give real servers no new connections, or move the VIPs off a director.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Drain {
@@ -143,32 +144,45 @@ impl DrainTarget {
 impl Drain {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         check_message_len(&self.message)?;
+        let (format, wait_timeout) = (options.format(), self.wait.then_some(self.deadline));
         if let Some(name) = self.target.director {
-            return director::drain(
-                options,
-                name,
-                self.message,
-                self.wait.then_some(self.deadline),
-            )
-            .await;
+            let client = options.client()?;
+            return director::drain(&client, format, &name, self.message, wait_timeout).await;
         }
-        let format = options.format();
         let (client, target) = self.target.resolve(options).await?;
-        let message = match self.for_reboot && self.message.is_empty() {
+        let (filter, for_reboot) = (self.service_filter, self.for_reboot);
+        let message = match for_reboot && self.message.is_empty() {
             true => REBOOT_MESSAGE.to_owned(),
             false => self.message,
         };
-        let (undo, for_reboot) = (false, self.for_reboot);
         let request = v1::DrainRequest {
             what: target.clone(),
-            undo,
-            message,
+            undo: false,
+            message: message.clone(),
             unverified_author: local_author(),
             for_reboot,
-            service: self.service_filter.service.clone(),
+            service: filter.service.clone(),
         };
-        let v1::DrainResponse { real_servers: drained, services, warnings } =
-            call_drain(&client, request).await?;
+        let may_mean_director = filter.service.is_empty() && !for_reboot;
+        let response = match call_drain(&client, request).await {
+            Ok(response) => response,
+            Err(failure) => {
+                if may_mean_director
+                    && failure.exit_code == Exit::NotFound
+                    && director::exists(&client, &target).await
+                {
+                    return director::drain(&client, format, &target, message, wait_timeout).await;
+                }
+                return Err(failure);
+            }
+        };
+        let v1::DrainResponse { real_servers: drained, services, mut warnings, changed, director } =
+            response;
+        if may_mean_director && director.is_some_and(|director| !director.drained) {
+            warnings.push(format!(
+                "{target} is drained only as a real server; to move VIPs off it, run `lvsctl drain --director {target}`"
+            ));
+        }
         if self.wait && !drained.is_empty() {
             let remaining =
                 wait::wait_until_drained(&client, &drained, &services, self.deadline).await?;
@@ -185,31 +199,33 @@ impl Drain {
                 );
             }
         }
-        let waited = self.wait;
-        let service_filter = self.service_filter;
-        render_drain_result(format, &drained, || {
+        let suffix = if self.wait { ", and has no open connections left" } else { "" };
+        let table = || {
             if drained.is_empty() {
-                return format!("{target} is not in any pool\n");
+                return format!("nothing changed: {target} is not in any pool\n");
             }
-            let suffix = if waited { ", and has no open connections left" } else { "" };
+            let state = if changed == Some(false) { "was already" } else { "is now" };
             format!(
-                "{} gets no new connections{}{suffix}; undo with `lvsctl undrain {target}{}`\n",
+                "{} {state} drained: it gets no new connections{}{suffix}; undo with `lvsctl undrain {target}{}`\n",
                 drained.join(", "),
-                service_filter.message_suffix(),
-                service_filter.command_suffix()
+                filter.message_suffix(),
+                filter.command_suffix()
             )
-        })
-        .map(|outcome| outcome.with_warnings(&warnings))
+        };
+        let text = format_output(format, &Json { real_servers: &drained, changed }, table)?;
+        Ok(Outcome::success(text).with_warnings(&warnings))
     }
 }
 
 impl Undrain {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let format = options.format();
         if let Some(name) = self.target.director {
-            return director::undrain(options, name).await;
+            return director::undrain(&options.client()?, format, &name).await;
         }
         let (client, target) = self.target.resolve(options).await?;
-        if self.for_reboot {
+        let (filter, for_reboot) = (self.service_filter, self.for_reboot);
+        if for_reboot {
             wait_until_converged(&client, &target, options.connection.timeout).await?;
         }
         let request = v1::DrainRequest {
@@ -217,19 +233,33 @@ impl Undrain {
             undo: true,
             message: String::new(),
             unverified_author: local_author(),
-            for_reboot: self.for_reboot,
-            service: self.service_filter.service.clone(),
+            for_reboot,
+            service: filter.service.clone(),
         };
-        let v1::DrainResponse { real_servers: undrained, warnings, .. } =
+        let v1::DrainResponse { real_servers: undrained, mut warnings, changed, director, .. } =
             call_drain(&client, request).await?;
-        let service_suffix = self.service_filter.message_suffix();
-        render_drain_result(options.format(), &undrained, || match undrained.as_slice() {
-            [] => format!("{target} was not drained\n"),
-            undrained => {
-                format!("{} gets new connections{service_suffix} again\n", undrained.join(", "))
+        if let Some(named) = director.filter(|director| director.drained) {
+            if !named.in_pool && filter.service.is_empty() && !for_reboot {
+                return director::undrain(&client, format, &target).await;
             }
-        })
-        .map(|outcome| outcome.with_warnings(&warnings))
+            warnings.push(format!(
+                "{target} is still drained as a director; to end that, run `lvsctl undrain --director {target}`"
+            ));
+        }
+        let service = filter.message_suffix();
+        let table = || match undrained.as_slice() {
+            [] if changed == Some(true) => {
+                format!("ended a drain of {target}, but no real server returns to service\n")
+            }
+            [] if for_reboot => format!("nothing changed: {target} is not drained for a reboot\n"),
+            [] if director.is_some_and(|director| !director.in_pool && !director.drained) => {
+                director::not_drained_message(&target)
+            }
+            [] => format!("nothing changed: {target} is not drained as a real server{service}\n"),
+            undrained => format!("{} gets new connections{service} again\n", undrained.join(", ")),
+        };
+        let text = format_output(format, &Json { real_servers: &undrained, changed }, table)?;
+        Ok(Outcome::success(text).with_warnings(&warnings))
     }
 }
 
@@ -276,17 +306,11 @@ async fn call_drain(
         .await
 }
 
-fn render_drain_result(
-    format: Format,
-    real_servers: &[String],
-    table: impl FnOnce() -> String,
-) -> Result<Outcome, Failure> {
-    format_output(format, &Json { real_servers }, table).map(Outcome::success)
-}
-
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     real_servers: &'a [String],
+    /// Whether a drain began or ended; `None` if the agent is too old to tell.
+    changed: Option<bool>,
 }
 
 #[cfg(test)]

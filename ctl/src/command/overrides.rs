@@ -81,7 +81,7 @@ impl Override {
         let real_servers = response.real_servers.join(", ");
         let effect = match (self.weight, self.up) {
             _ if self.clear && real_servers.is_empty() => {
-                return format!("{target} had no override\n");
+                return format!("nothing changed: no override is set on {target}\n");
             }
             _ if self.clear => return format!("{real_servers}: override cleared\n"),
             (Some(weight), _) => format!("weight {weight}"),

@@ -59,11 +59,14 @@ impl CommandLine {
         self.query_or_default(call)
     }
 
-    /// Fetches the real servers, limited to the service on the command line, if any. For `undrain`, returns only
+    /// Returns the real servers, limited to the service on the command line, if any. For `undrain`, returns only
     /// drained ones.
-    pub(super) fn fetch_real_servers(&self) -> Vec<v1::RealServerStatus> {
+    pub(super) fn real_servers(
+        &self,
+        services: Vec<v1::ServiceStatus>,
+    ) -> Vec<v1::RealServerStatus> {
         let service = self.argument_values("service").pop();
-        let services = self.fetch_status().services.into_iter();
+        let services = services.into_iter();
         let services = services.filter(|it| service.as_ref().is_none_or(|name| it.name == *name));
         let all = services.flat_map(|service| {
             let sorry_servers = service.sorry.into_iter().flat_map(|sorry| sorry.real_servers);

@@ -52,6 +52,14 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
             let describe = |it: &v1::VipStatus| candidate(&it.name, &it.addresses.join(", "));
             line.fetch_status().vips.iter().map(describe).collect()
         }
+        Names::ServicesAndVips => {
+            let status = line.fetch_status();
+            let services =
+                status.services.iter().map(|it| (it.name.clone(), it.listens.join(", ")));
+            let vips = status.vips.iter().map(|it| (it.name.clone(), it.addresses.join(", ")));
+            let all: Vec<(String, String)> = services.chain(vips).collect();
+            unique_candidates(all.iter().map(|pair| (&pair.0, &pair.1)))
+        }
         Names::Objects => match line.argument_values("part").first().map(String::as_str) {
             Some("fleet") => vec![],
             Some("pools") => candidates(Names::Pools, line),
@@ -75,10 +83,18 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
             let keys = keys.filter(|key| *key != "name");
             keys.map(|key| candidate(&format!("{key}="), "")).collect()
         }
-        Names::RealServers => {
-            let all = line.fetch_real_servers();
+        Names::RealServers | Names::DrainTargets => {
+            let status = line.fetch_status();
+            let all = line.real_servers(status.services);
+            let wants_directors =
+                names == Names::DrainTargets && line.argument_values("service").is_empty();
+            let role = "director".to_owned();
+            let directors = status.nodes.iter().filter(|it| wants_directors && it.is_director());
+            let directors =
+                directors.filter(|it| !line.has_subcommand("undrain") || it.state == "drained");
             let nodes = all.iter().filter(|it| !it.node.is_empty());
             let nodes = nodes.map(|it| (&it.node, &it.address));
+            let nodes = nodes.chain(directors.map(|it| (&it.name, &role)));
             unique_candidates(nodes.chain(all.iter().map(|it| (&it.address, &it.node))))
         }
         Names::Revisions => {

@@ -205,7 +205,7 @@ fn a_drained_director_holds_only_while_no_other_can_serve() {
         cluster.set_tracked_app_health(STANDBY, is_healthy);
         clients.wait_until_served_by(holder);
     }
-    cluster.wait_for_output(HOLDER, "undrain --director lvs-1", 0, "is not drained");
+    cluster.wait_for_output(HOLDER, "undrain --director lvs-1", 0, "is back in service");
     cluster.converge_on_first_director();
 }
 

@@ -1,4 +1,4 @@
-//! `lvsctl drain --director` and `undrain --director`.
+//! `lvsctl drain` and `undrain` for a director.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +10,7 @@ use serde::Serialize;
 use crate::client::{Client, RetryPolicy};
 use crate::command::submit_revision::local_author;
 use crate::error::{Exit, Failure};
-use crate::options::Options;
-use crate::output::{Outcome, format_output, print_stderr};
+use crate::output::{Format, Outcome, format_output, print_stderr};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -19,40 +18,72 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 struct Json<'a> {
     director: &'a str,
     vips: &'a [String],
+    /// Always empty. The output has this field whenever the command lacks `--director`.
+    real_servers: &'a [String],
+    /// Whether a drain began or ended; `None` if the agent is too old to tell.
+    changed: Option<bool>,
+}
+
+/// Whether the fleet is known to have a director `name`.
+pub(super) async fn exists(client: &Client, name: &str) -> bool {
+    let request = v1::StatusRequest::default();
+    let status = client
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
+        .await;
+    status.is_ok_and(|status| status.nodes.iter().any(|it| it.name == name && it.is_director()))
 }
 
 /// Drains a director. With `wait_timeout`, also waits up to that long until the director receives no packets.
 pub(super) async fn drain(
-    options: &Options,
-    name: String,
+    client: &Client,
+    format: Format,
+    name: &str,
     message: String,
     wait_timeout: Option<Duration>,
 ) -> Result<Outcome, Failure> {
-    let client = options.client()?;
-    let v1::DrainDirectorResponse { vips, warnings } =
-        call_drain_director(&client, &name, DrainAction::Drain { message }).await?;
+    let v1::DrainDirectorResponse { vips, warnings, changed } =
+        call_drain_director(client, name, DrainAction::Drain { message }).await?;
     if let Some(timeout) = wait_timeout {
-        wait_until_idle(&client, &name, &vips, timeout)
+        wait_until_idle(client, name, &vips, timeout)
             .await
             .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
     }
-    let text = format_output(options.format(), &Json { director: &name, vips: &vips }, || {
-        let verb =
-            if wait_timeout.is_some() { "gets no more packets for" } else { "is being drained of" };
+    let json = Json { director: name, vips: &vips, real_servers: &[], changed };
+    let text = format_output(format, &json, || {
+        let state = if changed == Some(false) { "was already" } else { "is now" };
+        let effect = match wait_timeout {
+            Some(_) => "it gets no more packets for",
+            None => "the other directors are preferred for",
+        };
         format!(
-            "{name} {verb} VIP group {}; undo with `lvsctl undrain --director {name}`\n",
+            "director {name} {state} drained: {effect} VIP group {}; undo with `lvsctl undrain --director {name}`\n",
             vips.join(", ")
         )
     })?;
     Ok(Outcome::success(text).with_warnings(&warnings))
 }
 
-pub(super) async fn undrain(options: &Options, name: String) -> Result<Outcome, Failure> {
-    let vips = call_drain_director(&options.client()?, &name, DrainAction::Undrain).await?.vips;
-    format_output(options.format(), &Json { director: &name, vips: &vips }, || {
-        format!("{name} is not drained\n")
-    })
-    .map(Outcome::success)
+pub(super) async fn undrain(
+    client: &Client,
+    format: Format,
+    name: &str,
+) -> Result<Outcome, Failure> {
+    let v1::DrainDirectorResponse { vips, warnings, changed } =
+        call_drain_director(client, name, DrainAction::Undrain).await?;
+    let json = Json { director: name, vips: &vips, real_servers: &[], changed };
+    let text = format_output(format, &json, || match changed {
+        Some(false) => not_drained_message(name),
+        Some(true) | None => {
+            format!("director {name} is back in service, and may take VIPs again\n")
+        }
+    })?;
+    Ok(Outcome::success(text).with_warnings(&warnings))
+}
+
+pub(super) fn not_drained_message(name: &str) -> String {
+    format!("nothing changed: {name} is not drained as a director\n")
 }
 
 enum DrainAction {
