@@ -19,6 +19,7 @@ pub(super) use apply_request::{
     ChangeOptions, ChangeRequest, check_message_len, check_request_len, local_author,
     new_request_id,
 };
+pub(super) use drain_before_removal::is_drain_revision;
 use removals::{DEFAULT_MAX_DELETE, RemovalCounts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

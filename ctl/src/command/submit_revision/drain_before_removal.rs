@@ -63,10 +63,7 @@ pub(super) async fn drain_removed_real_servers(
         return Ok(None);
     };
     let count: usize = pools.iter().map(|pool| pool.real_servers.len()).sum();
-    let message = match count {
-        1 => "draining 1 real server before its removal".to_owned(),
-        count => format!("draining {count} real servers before their removal"),
-    };
+    let message = drain_message(count);
     // Do not require confirmation if a pool is emptied on purpose, because the fleet would roll back at once when a
     // service has no real servers. With --confirm-within, both revisions await confirmation and are rolled back
     // together.
@@ -111,6 +108,19 @@ pub(super) async fn drain_removed_real_servers(
         }
     }
     Ok(Some(response.revision))
+}
+
+fn drain_message(real_server_count: usize) -> String {
+    match real_server_count {
+        1 => "draining 1 real server before its removal".to_owned(),
+        count => format!("draining {count} real servers before their removal"),
+    }
+}
+
+/// Whether a revision with this history message is the intermediate step of a change with `--drain`.
+pub(in crate::command) fn is_drain_revision(message: &str) -> bool {
+    let count = message.split(' ').nth(1).and_then(|word| word.parse().ok());
+    count.is_some_and(|count| message == drain_message(count))
 }
 
 /// Plans the drain. Returns `None` if no pool that remains in use loses a real server.
