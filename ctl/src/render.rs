@@ -9,6 +9,7 @@ mod directors;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod explain;
+pub(crate) mod explain_vip;
 pub(crate) mod history;
 pub(crate) mod node;
 pub(crate) mod node_description;

@@ -51,7 +51,8 @@ impl LocalAgent {
         match fs::metadata(data_dir.join(IDENTITY_FILE)).err().map(|error| error.kind()) {
             Some(ErrorKind::PermissionDenied) => root_required_error(),
             Some(ErrorKind::NotFound) => Failure::usage("this machine is not in a fleet yet").with_hint(
-                "create one with `lvs-agent init`, or join one with `lvs-agent join`. To manage a fleet from here, run `lvsctl login FILE` with a file from `lvsctl operator create`, or pass --endpoint",
+                "create one with `lvs-agent init`, or join one with `lvs-agent join`. To manage a fleet from \
+                 here, run `lvsctl login FILE` with a file from `lvsctl operator create`, or pass --endpoint",
             ),
             Some(_) | None => Failure::usage("lvs-agent is not running on this machine").with_hint(
                 "start it with `systemctl start lvs-agent`; `lvsctl doctor --local` diagnoses the machine without it",

@@ -1,0 +1,248 @@
+//! Output of `lvsctl explain` for a VIP group: each director's standing, and the effect of the holder's failure.
+
+use lvsmesh_core::model::{Document, Failback};
+use lvsmesh_proto::internal::status::RaftRole;
+use lvsmesh_proto::v1::{
+    DirectorRoute, NodeStatus, Reason, StatusResponse, TrackedItem, VipStatus,
+};
+use serde::Serialize;
+
+use super::routed_vips::route_state;
+use super::service_health::ServiceHealth;
+use super::vip_holder::{format_pending_failback, is_leased};
+use super::{escape_to_one_line, time};
+
+const HOLDER: &str = "holder";
+const STANDBY: &str = "standby";
+const NOT_READY: &str = "not ready";
+const UNREACHABLE: &str = "unreachable";
+
+#[derive(Debug, Serialize)]
+pub(crate) struct VipExplanation<'a> {
+    vip: &'a str,
+    addresses: &'a [String],
+    verdict: &'a str,
+    reasons: &'a [Reason],
+    holder: &'a str,
+    /// The holder comes first.
+    directors: Vec<Standing<'a>>,
+    /// One line on what a crash of the holder would do or, without a holder, on what is missing. Empty for a routed
+    /// group.
+    outlook: String,
+    services: Vec<ServiceVerdict<'a>>,
+}
+
+/// One director's part in the group.
+#[derive(Debug, Serialize)]
+struct Standing<'a> {
+    name: &'a str,
+    /// As in `NodeStatus.state`. For a routed group, the state of the director's route.
+    state: &'a str,
+    state_since_unix_ms: u64,
+    reasons: Vec<String>,
+    tracked: &'a [TrackedItem],
+    failure_outage: &'a str,
+}
+
+#[derive(Debug, Serialize)]
+struct ServiceVerdict<'a> {
+    name: &'a str,
+    verdict: &'static str,
+}
+
+impl<'a> VipExplanation<'a> {
+    pub(crate) fn new(document: &Document, status: &'a StatusResponse, vip: &'a VipStatus) -> Self {
+        let (directors, outlook) = match &vip.routed {
+            Some(routed) => {
+                let standing = |route: &DirectorRoute| {
+                    let node = status.nodes.iter().find(|node| node.name == route.director)?;
+                    Some(Standing::of_route(node, route))
+                };
+                (routed.directors.iter().filter_map(standing).collect(), String::new())
+            }
+            None => {
+                let directors = held_group_standings(document, status, vip);
+                let outlook = describe_outlook(document, status, vip, &directors);
+                (directors, outlook)
+            }
+        };
+        let is_on_group =
+            |name: &str| document.services.iter().any(|it| it.name == name && it.vip == vip.name);
+        let services = status.services.iter().filter(|it| is_on_group(&it.name)).map(|it| {
+            let verdict = ServiceHealth::for_service(it, &status.vips).severity.name();
+            ServiceVerdict { name: &it.name, verdict }
+        });
+        Self {
+            vip: &vip.name,
+            addresses: &vip.addresses,
+            verdict: &vip.verdict,
+            reasons: &vip.reasons,
+            holder: &vip.holder,
+            directors,
+            outlook,
+            services: services.collect(),
+        }
+    }
+
+    pub(crate) fn render(&self) -> String {
+        let mut lines = vec![format!(
+            "VIP group {}  {}  {}",
+            self.vip,
+            self.addresses.join(", "),
+            self.verdict
+        )];
+        lines.extend(self.reasons.iter().map(|reason| format!("  {}", reason.message)));
+        lines.extend(self.services.iter().map(|ServiceVerdict { name, verdict }| {
+            format!("  service {name}: {verdict}; see `lvsctl explain {name}`")
+        }));
+        lines.push(String::new());
+        lines.extend(self.directors.iter().flat_map(Standing::lines));
+        if !self.outlook.is_empty() {
+            lines.extend([String::new(), self.outlook.clone()]);
+        }
+        lines.iter().map(|line| escape_to_one_line(line.trim_end()) + "\n").collect()
+    }
+}
+
+impl<'a> Standing<'a> {
+    fn new(node: &'a NodeStatus, state: &'a str, mut reasons: Vec<String>) -> Self {
+        reasons.retain(|reason| !reason.is_empty());
+        Self {
+            name: &node.name,
+            state,
+            state_since_unix_ms: if node.state == state { node.state_since_unix_ms } else { 0 },
+            reasons,
+            tracked: &node.tracked,
+            failure_outage: &node.failure_outage,
+        }
+    }
+
+    fn of_route(node: &'a NodeStatus, route: &DirectorRoute) -> Self {
+        let mut reasons = vec![route.reason.clone()];
+        if !node.failure_outage.is_empty() {
+            reasons.push(format!("its failure would cause an outage: {}", node.failure_outage));
+        }
+        Self::new(node, route_state(route), reasons)
+    }
+
+    fn of_non_holder(node: &'a NodeStatus, vip: &VipStatus) -> Self {
+        let (state, reason) = match node.state.as_str() {
+            _ if !node.reachable && node.sign_of_life.is_empty() => {
+                (UNREACHABLE, "its agent does not answer".to_owned())
+            }
+            _ if !node.reachable => {
+                (UNREACHABLE, format!("its agent does not answer, but it {}", node.sign_of_life))
+            }
+            _ if !is_voter(node) => (NOT_READY, "only a voter can hold VIPs".to_owned()),
+            // An older agent reports no state, and a holder may hold other groups.
+            "" | HOLDER if node.unready.is_empty() => (STANDBY, String::new()),
+            "" | HOLDER => (NOT_READY, node.unready.clone()),
+            state => (state, node.unready.clone()),
+        };
+        let mut reasons = vec![reason];
+        if vip.also_on.contains(&node.name) {
+            reasons.push("it also has an address of the group".to_owned());
+        }
+        Self::new(node, state, reasons)
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let since = match (self.state, self.state_since_unix_ms) {
+            (HOLDER, since @ 1..) => format!(" since {}", time(since)),
+            (UNREACHABLE, since @ 1..) => format!(", last seen {}", time(since)),
+            _ => String::new(),
+        };
+        let mut lines = vec![format!("{}  {}{since}", self.name, self.state)];
+        lines.extend(self.reasons.iter().map(|reason| format!("  {reason}")));
+        for TrackedItem { kind, name, result, reason, .. } in self.tracked {
+            let is_known =
+                reason.is_empty() || self.reasons.iter().any(|it| it.contains(reason.as_str()));
+            let detail = if is_known { String::new() } else { format!(": {reason}") };
+            lines.push(format!("  tracked {kind} {name} is {result}{detail}"));
+        }
+        lines
+    }
+}
+
+fn is_voter(node: &NodeStatus) -> bool {
+    node.raft_role() != Some(RaftRole::Learner)
+}
+
+fn held_group_standings<'a>(
+    document: &Document,
+    status: &'a StatusResponse,
+    vip: &VipStatus,
+) -> Vec<Standing<'a>> {
+    let others = status.nodes.iter().filter(|node| node.is_director() && node.name != vip.holder);
+    let mut standings: Vec<_> = others.map(|node| Standing::of_non_holder(node, vip)).collect();
+    if let Some(holder) = status.nodes.iter().find(|node| node.name == vip.holder) {
+        let reasons = holder_reasons(document, vip, holder, &standings);
+        standings.insert(0, Standing::new(holder, HOLDER, reasons));
+    }
+    standings
+}
+
+/// Returns by what right `holder` has the group, and why none of the `others` has it instead.
+fn holder_reasons(
+    document: &Document,
+    vip: &VipStatus,
+    holder: &NodeStatus,
+    others: &[Standing<'_>],
+) -> Vec<String> {
+    let authority = match is_leased(vip) {
+        true => "a majority of the voters has elected it, and renews its lease".to_owned(),
+        false => format!(
+            "it has no lease from a majority of the voters, which `no_quorum: {}` allows",
+            document.fleet.no_quorum.name()
+        ),
+    };
+    let group = document.vips.iter().find(|group| group.name == vip.name);
+    let preferred = group.and_then(|group| group.preference.first());
+    let is_standby = |name: &str| others.iter().any(|it| it.name == name && it.state == STANDBY);
+    let choice = match (&vip.failback, preferred) {
+        _ if others.is_empty() => "it is the only director".to_owned(),
+        (Some(failback), _) => format_pending_failback(failback),
+        _ if others.iter().all(|it| it.state != STANDBY) => "no other director is ready".to_owned(),
+        (None, Some(name)) if *name == holder.name => "it is first in `preference`".to_owned(),
+        (None, Some(name)) if is_standby(name) && document.fleet.failback == Failback::Never => {
+            format!(
+                "{name} is first in `preference`, but `failback` is `never`; \
+                 `lvsctl failover --to {name}` moves the VIPs"
+            )
+        }
+        (None, _) => "it keeps the VIPs until it fails or another director is better".to_owned(),
+    };
+    let mut reasons = vec![authority, choice];
+    if !holder.unready.is_empty() {
+        reasons.push(format!("it is not ready itself: {}", holder.unready));
+    }
+    reasons
+}
+
+fn describe_outlook(
+    document: &Document,
+    status: &StatusResponse,
+    vip: &VipStatus,
+    directors: &[Standing<'_>],
+) -> String {
+    let Some(holder) = status.nodes.iter().find(|node| node.name == vip.holder) else {
+        return match status.quorum {
+            true => "no reachable director holds the group".to_owned(),
+            false => format!(
+                "no reachable director holds the group: there is no quorum, and `no_quorum` is `{}`",
+                document.fleet.no_quorum.name()
+            ),
+        };
+    };
+    let name = &holder.name;
+    let successors: Vec<&Standing<'_>> =
+        directors.iter().filter(|it| ![HOLDER, UNREACHABLE].contains(&it.state)).collect();
+    let effect = match successors.as_slice() {
+        _ if holder.stop_outage.is_none() => "unknown, because the agent is too old".to_owned(),
+        _ if !holder.failure_outage.is_empty() => format!("an outage: {}", holder.failure_outage),
+        [only] if only.state == STANDBY => format!("{} takes over", only.name),
+        [only] => format!("{} takes over, although it is {}", only.name, only.state),
+        _ => format!("another director takes over; `lvsctl simulate --kill {name}` shows which"),
+    };
+    format!("if {name} fails: {effect}")
+}
