@@ -9,6 +9,7 @@ mod false_alarms;
 mod fault_sequences;
 pub(crate) mod holder;
 mod many_groups;
+mod on_call_commands;
 pub(crate) mod partial_faults;
 mod reach;
 mod stop_evidence;

@@ -13,6 +13,7 @@ use tonic::transport::{Server, ServerTlsConfig};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::released;
+use crate::script::Script;
 
 /// How the mock agent responds.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +34,7 @@ pub(super) enum Behaviour {
 pub(super) struct MockAgent {
     pub(super) behaviour: Behaviour,
     pub(super) recorded: Arc<Mutex<RecordedRequests>>,
+    pub(super) script: Script,
 }
 
 #[derive(Debug, Default)]
@@ -60,12 +62,19 @@ impl MockAgent {
         (recorded.last_apply, recorded.confirm_within_ms) = (applied, confirm_within_ms);
     }
 
-    async fn respond<Q, A>(&self, request: Request<Q>, response: A) -> Result<Response<A>, Status> {
+    async fn respond<Q, A: 'static>(
+        &self,
+        request: Request<Q>,
+        response: A,
+    ) -> Result<Response<A>, Status> {
         {
             let mut recorded = self.recorded.lock().unwrap();
             recorded.call_count += 1;
             let header = request.metadata().get("traceparent");
             recorded.traceparent = header.map(|value| value.to_str().unwrap().to_owned());
+        }
+        if let Some(result) = self.script.take::<A>() {
+            return result.map(Response::new);
         }
         match &self.behaviour {
             Behaviour::Healthy

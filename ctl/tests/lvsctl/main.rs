@@ -5,8 +5,10 @@
 mod agent;
 mod changes;
 mod contexts;
+mod habits;
 mod import;
 mod released;
+mod script;
 mod tls;
 
 use std::path::{Path, PathBuf};

@@ -1,0 +1,265 @@
+//! Tests of the help, and of the commands that operators try first.
+
+use lvsmesh_proto::v1;
+use tonic::Status;
+
+use crate::agent::{Behaviour, MockAgent, serve};
+use crate::{DOCUMENT, RunOutput, run_lvsctl, write_temp_file};
+
+/// A mock agent with the director `lvs-1`.
+struct Fleet {
+    agent: MockAgent,
+    endpoint: String,
+}
+
+impl Fleet {
+    async fn start() -> Self {
+        let agent = MockAgent { behaviour: Behaviour::AllFields, ..MockAgent::default() };
+        let endpoint = serve(agent.clone(), None).await.to_string();
+        Self { agent, endpoint }
+    }
+
+    async fn with_document(document: &str) -> Self {
+        let (fleet, (_directory, path)) = (Self::start().await, write_temp_file(document));
+        fleet.succeed(&format!("apply -f {path}")).await;
+        fleet
+    }
+
+    async fn run(&self, line: &str) -> RunOutput {
+        let connection = ["--insecure", "--endpoint", &self.endpoint];
+        let arguments: Vec<&str> = connection.into_iter().chain(line.split(' ')).collect();
+        run_lvsctl(&arguments).await
+    }
+
+    /// Asserts that the command exits with 0, and returns its standard output followed by its standard error.
+    async fn succeed(&self, line: &str) -> String {
+        let output = self.run(line).await;
+        assert_eq!(output.code, 0, "{line}: {}", output.stderr);
+        format!("{}{}", output.stdout, output.stderr)
+    }
+}
+
+#[tokio::test]
+async fn every_way_to_ask_for_help_lists_everyday_commands_first() {
+    let help = run_lvsctl(&["--help"]).await.stdout;
+    let start = "Usage: lvsctl [OPTIONS] <COMMAND>\n\nEveryday commands:\n  status ";
+    assert!(help.contains(start) && !help.contains('\x1b'), "{help}");
+    for command in lvsmesh_ctl::usage().get_subcommands() {
+        let entry = format!("\n  {} ", command.get_name());
+        assert_eq!(help.matches(entry.as_str()).count(), 1, "{entry} in {help}");
+    }
+    assert!(help.contains("\nGlobal options:\n") && help.contains("(status, doctor,"), "{help}");
+    for argument in ["-h", "help"] {
+        let output = run_lvsctl(&[argument]).await;
+        assert!(output.code == 0 && output.stdout.contains(start), "{}", output.stdout);
+    }
+    let bare = run_lvsctl(&[]).await;
+    assert!(bare.code == 2 && bare.stderr.contains(start), "{}", bare.stderr);
+    let nested = run_lvsctl(&["help", "node"]).await.stdout;
+    assert!(nested.contains("Usage: lvsctl node") && nested.contains("\n  can-stop "), "{nested}");
+    let guessed = run_lvsctl(&["node", "uncordon", "lvs-1"]).await.stderr;
+    assert!(guessed.ends_with("hint: use `lvsctl undrain NODE`\n"), "{guessed}");
+}
+
+fn director_response(changed: bool) -> v1::DrainDirectorResponse {
+    v1::DrainDirectorResponse {
+        vips: vec!["web".into()],
+        changed: Some(changed),
+        ..Default::default()
+    }
+}
+
+/// Returns the response to a request that names a director, and affects no real server.
+fn unchanged_response(in_pool: bool, drained: bool) -> v1::DrainResponse {
+    let director = Some(v1::NamedDirector { in_pool, drained });
+    v1::DrainResponse { changed: Some(false), director, ..Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_and_undrain_accept_a_director_that_is_in_no_pool() {
+    let fleet = Fleet::start().await;
+    let script = &fleet.agent.script;
+    let not_in_pool = || script.fail::<v1::DrainResponse>(Status::not_found("not in any pool"));
+    for (changed, state) in [(true, "is now"), (false, "was already")] {
+        not_in_pool();
+        script.respond(director_response(changed));
+        let output = fleet.succeed("drain lvs-1").await;
+        assert!(output.starts_with(&format!("director lvs-1 {state} drained: ")), "{output}");
+    }
+    for line in ["drain rs-1", "drain lvs-1 --service web"] {
+        not_in_pool();
+        assert_eq!(fleet.run(line).await.code, 4, "{line}");
+    }
+
+    script.respond(unchanged_response(false, true));
+    script.respond(director_response(true));
+    assert!(fleet.succeed("undrain lvs-1").await.starts_with("director lvs-1 is back in service"));
+    let nothing = "nothing changed: lvs-1 is not drained as a director\n";
+    script.respond(unchanged_response(false, false));
+    assert_eq!(fleet.succeed("undrain lvs-1").await, nothing);
+    script.respond(director_response(false));
+    assert_eq!(fleet.succeed("undrain --director lvs-1").await, nothing);
+
+    script.respond(unchanged_response(false, true));
+    script.respond(director_response(true));
+    let json = fleet.succeed("undrain lvs-1 -o json").await;
+    let expected = serde_json::json!(
+        {"director": "lvs-1", "vips": ["web"], "real_servers": [], "changed": true}
+    );
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap(), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn director_in_a_pool_is_drained_only_as_a_real_server_and_the_output_says_so() {
+    let fleet = Fleet::start().await;
+    fleet.agent.script.respond(v1::DrainResponse {
+        real_servers: vec!["192.168.3.101:80".into()],
+        changed: Some(true),
+        ..unchanged_response(true, false)
+    });
+    let drained = fleet.succeed("drain lvs-1").await;
+    assert!(drained.starts_with("192.168.3.101:80 is now drained: "), "{drained}");
+    assert!(drained.ends_with("run `lvsctl drain --director lvs-1`\n"), "{drained}");
+    fleet.agent.script.respond(unchanged_response(true, true));
+    let undrained = fleet.succeed("undrain lvs-1").await;
+    insta::assert_snapshot!(undrained, @r"
+    nothing changed: lvs-1 is not drained as a real server
+    warning: lvs-1 is still drained as a director; to end that, run `lvsctl undrain --director lvs-1`
+    ");
+    assert_eq!(fleet.agent.recorded.lock().unwrap().call_count, 2, "DrainDirector was called");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollback_without_a_number_undoes_the_last_change_only() {
+    let fleet = Fleet::with_document(DOCUMENT).await;
+    let history = |revisions: &[(u64, &str)]| {
+        let revisions = revisions.iter().map(|&(revision, message)| v1::Revision {
+            revision,
+            author: "operator/ann".into(),
+            message: message.into(),
+            ..Default::default()
+        });
+        let response = v1::HistoryResponse { revisions: revisions.collect(), ..Default::default() };
+        fleet.agent.script.respond(response);
+    };
+    let applied = || {
+        let request = fleet.agent.recorded.lock().unwrap().last_apply.clone().unwrap();
+        (request.message, request.expected_revision)
+    };
+    history(&[(3, "new port"), (2, ""), (1, "")]);
+    let output = fleet.succeed("rollback").await;
+    let announced = "rolling back to revision 2, undoing revision 3 by operator/ann: new port\n";
+    assert!(output.contains(announced), "{output}");
+    assert!(output.contains("another `lvsctl rollback` restores revision 3"), "{output}");
+    assert_eq!(applied(), ("rollback to revision 2".to_owned(), Some(3)));
+
+    history(&[(3, ""), (2, "draining 2 real servers before their removal"), (1, "")]);
+    fleet.agent.script.fail::<v1::ApplyResponse>(Status::aborted("at revision 4, not 3"));
+    let conflict = fleet.run("rollback").await;
+    assert_eq!((conflict.code, applied().0.as_str()), (5, "rollback to revision 1"));
+    assert!(conflict.stderr.contains("run `lvsctl rollback 1`"), "{}", conflict.stderr);
+
+    history(&[(1, "")]);
+    assert_eq!(fleet.run("rollback").await.code, 4);
+}
+
+/// Returns the status of a pair in which `lvs-2` holds the VIP group `www`, as an agent without director states does.
+fn pair_status() -> v1::StatusResponse {
+    let director = |name: &str| v1::NodeStatus {
+        name: name.into(),
+        roles: vec!["director".into()],
+        raft: "voter".into(),
+        reachable: true,
+        stop_outage: Some(String::new()),
+        ..Default::default()
+    };
+    let vip = v1::VipStatus {
+        name: "www".into(),
+        addresses: vec!["192.0.2.100".into(), "2001:db8::1".into()],
+        holder: "lvs-2".into(),
+        authority: "lease".into(),
+        verdict: "serving".into(),
+        ..Default::default()
+    };
+    let nodes = vec![director("lvs-1"), director("lvs-2")];
+    v1::StatusResponse { quorum: true, vips: vec![vip], nodes, ..Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn explain_of_a_vip_group_gives_each_directors_standing() {
+    let document = "fleet: {name: blue, no_quorum: auto}\nvips:\n\
+        - {name: www, addresses: [192.0.2.100], interface: eth0, preference: [lvs-1], vrrp: {vrid: 51}}\n";
+    let fleet = Fleet::with_document(document).await;
+    let explain = async |arguments: &str, status: v1::StatusResponse| {
+        fleet.agent.script.fail::<v1::ExplainResponse>(Status::not_found("no such service"));
+        fleet.agent.script.respond(status);
+        fleet.run(&format!("explain {arguments}")).await
+    };
+    let healthy = explain("www", pair_status()).await.stdout;
+    insta::assert_snapshot!(healthy, @r"
+    VIP group www  192.0.2.100, 2001:db8::1  serving
+
+    lvs-2  holder
+      a majority of the voters has elected it, and renews its lease
+      lvs-1 is first in `preference`, but `failback` is `never`; `lvsctl failover --to lvs-1` moves the VIPs
+    lvs-1  standby
+
+    if lvs-2 fails: lvs-1 takes over
+    ");
+
+    let mut status = pair_status();
+    status.nodes[0].state = "not ready".into();
+    status.nodes[0].unready = "a tracked process fails: not running".into();
+    status.nodes[0].tracked = vec![v1::TrackedItem {
+        kind: "process".into(),
+        name: "haproxy".into(),
+        result: "failing".into(),
+        reason: "not running".into(),
+        ..Default::default()
+    }];
+    status.nodes[1].state = "holder".into();
+    status.nodes[1].state_since_unix_ms = 60_000;
+    status.nodes[1].failure_outage = "the standby is not ready".into();
+    let failing = explain("2001:DB8:0::1", status.clone()).await.stdout;
+    insta::assert_snapshot!(failing, @r"
+    VIP group www  192.0.2.100, 2001:db8::1  serving
+
+    lvs-2  holder since 1970-01-01T00:01:00Z
+      a majority of the voters has elected it, and renews its lease
+      no other director is ready
+    lvs-1  not ready
+      a tracked process fails: not running
+      tracked process haproxy is failing
+
+    if lvs-2 fails: an outage: the standby is not ready
+    ");
+    let fields = explain("www -o jsonpath={.directors[*].state}", status).await.stdout;
+    assert_eq!(fields, "holder not ready\n");
+
+    let mut alone = pair_status();
+    alone.nodes[0].reachable = false;
+    alone.vips[0].authority = "sticky".into();
+    let alone = explain("www", alone).await.stdout;
+    assert!(alone.contains("which `no_quorum: auto` allows"), "{alone}");
+    assert!(alone.contains("lvs-1  unreachable\n"), "{alone}");
+
+    let unknown = explain("wwww", pair_status()).await;
+    assert_eq!(unknown.code, 4);
+    assert!(unknown.stderr.contains("did you mean `www`?"), "{}", unknown.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn simulate_without_a_file_asks_the_agent() {
+    let fleet = Fleet::start().await;
+    let outage = "no other director can hold the VIPs".to_owned();
+    let simulation = Some(v1::Simulation { voters: 2, outage, ..Default::default() });
+    fleet.agent.script.respond(v1::PlanResponse { simulation, ..Default::default() });
+    assert_eq!(
+        fleet.succeed("simulate --kill lvs-1").await,
+        "holder  none\nvoters  0 of 2 alive\noutage  no other director can hold the VIPs\n"
+    );
+    // An older agent ignores the request's new field.
+    let ignored = fleet.run("simulate --kill lvs-1").await;
+    assert!(ignored.code == 1 && ignored.stderr.contains("too old"), "{}", ignored.stderr);
+    assert_eq!(fleet.run("simulate --node lvs-1=192.0.2.1").await.code, 2);
+}
