@@ -37,7 +37,10 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         r#"skip_serializing_if = "Vec::is_empty""#,
         "GetUpgradeResponse.warnings RemoveNodeResponse.still_announced VipStatus.reasons",
     ),
-    (r#"skip_serializing_if = "std::ops::Not::not""#, "ExplainResponse.source_nat"),
+    (
+        r#"skip_serializing_if = "std::ops::Not::not""#,
+        "Event.uncommitted ExplainResponse.source_nat",
+    ),
     (
         r#"serialize_with = "crate::or_default""#,
         "NodeStatus.stop_outage DirectorTraffic.traffic RealServerTraffic.traffic ServiceTraffic.traffic",

@@ -16,7 +16,7 @@ pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 /// An entry in the fleet's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// Sequence number, starting at 1.
+    /// Sequence number, starting at 1. An event that is not in the log has 0.
     pub number: u64,
     /// Time of the event by the leader's wall clock, in Unix milliseconds.
     pub unix_ms: u64,

@@ -118,13 +118,13 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
-        let limit = request.get_ref().limit;
+        let message = *request.get_ref();
         let (response, stale) = read_desired_state::read_from_leader_or_local(
             &self.handles.fleet,
             CallContext::for_idempotent_call(&request),
-            |state| Ok(events::list_events(state, limit)),
+            |state| Ok(events::list_events(&self.handles.fleet, state, message)),
             async |channels, address, context| {
-                let request = context.request(v1::ListEventsRequest { limit });
+                let request = context.request(message);
                 channels
                     .control_client(address)
                     .list_events(request)
@@ -143,7 +143,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::WatchEventsRequest>,
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
-        let stream = events::watch_events(&self.handles.fleet, request.get_ref().after)
+        let stream = events::watch_events(&self.handles.fleet, *request.get_ref())
             .take_until(self.handles.shutdown.clone().cancelled_owned())
             .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))

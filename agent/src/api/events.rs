@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::{Stream, stream};
+use lvsmesh_core::events::Event;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
@@ -13,31 +14,51 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::{Applied, RaftStatus};
 
-pub(super) fn list_events(state: &State, limit: u32) -> v1::ListEventsResponse {
+pub(super) fn list_events(
+    fleet: &FleetHandle,
+    state: &State,
+    request: v1::ListEventsRequest,
+) -> v1::ListEventsResponse {
     let all = state.events().all();
-    let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
+    let limit = match request.limit {
+        0 => usize::MAX,
+        limit => usize::try_from(limit).unwrap_or(usize::MAX),
+    };
     let skipped = all.len().saturating_sub(limit);
-    v1::ListEventsResponse { events: all.skip(skipped).map(Into::into).collect(), stale: false }
+    let mut events: Vec<v1::Event> = all.skip(skipped).map(Into::into).collect();
+    if request.include_uncommitted {
+        events.extend(fleet.uncommitted_events().iter().map(v1::Event::from));
+    }
+    v1::ListEventsResponse { events, stale: false }
 }
 
-/// Streams the events after event number `last_event_number`. Fails if this node has no leader, because it could then
-/// miss events.
+/// Streams the events after the requested event number. Fails if this node has no leader, because it could then miss
+/// events.
 pub(super) fn watch_events(
     fleet: &FleetHandle,
-    last_event_number: u64,
+    request: v1::WatchEventsRequest,
 ) -> impl Stream<Item = Result<v1::WatchEventsResponse, Status>> + use<> {
-    let (state, status) = (fleet.raft.state.clone(), fleet.raft.status.clone());
-    let watcher =
-        Watcher { state, status, leader_timeout: fleet.timeouts.leader, last_event_number };
+    let watcher = Watcher {
+        fleet: fleet.clone(),
+        changes: match request.include_uncommitted {
+            true => fleet.serving.subscribe(),
+            false => fleet.raft.state.clone(),
+        },
+        status: fleet.raft.status.clone(),
+        last_event_number: request.after,
+        sent_uncommitted: request.include_uncommitted.then(Vec::new),
+    };
     stream::unfold(Some(watcher), async |watcher| watcher?.next_batch().await)
 }
 
 struct Watcher {
-    state: watch::Receiver<Applied>,
+    fleet: FleetHandle,
+    /// Changes whenever there may be new events.
+    changes: watch::Receiver<Applied>,
     status: watch::Receiver<RaftStatus>,
-    /// Maximum time without a leader before the stream fails.
-    leader_timeout: Duration,
     last_event_number: u64,
+    /// The uncommitted events that the client already has; `None` if it did not ask for them.
+    sent_uncommitted: Option<Vec<Event>>,
 }
 
 impl Watcher {
@@ -46,22 +67,35 @@ impl Watcher {
         mut self,
     ) -> Option<(Result<v1::WatchEventsResponse, Status>, Option<Self>)> {
         loop {
-            let state = self.state.borrow_and_update().state.clone();
-            let events: Vec<v1::Event> =
-                state.events().after(self.last_event_number).map(Into::into).collect();
-            if let Some(last) = events.last() {
-                self.last_event_number = last.number;
+            self.changes.mark_unchanged();
+            let events = self.take_new_events();
+            if !events.is_empty() {
                 return Some((Ok(v1::WatchEventsResponse { events }), Some(self)));
             }
             let started = Instant::now();
             tokio::select! {
-                changed = self.state.changed() => changed.ok()?,
-                () = wait_for_leader_loss(&mut self.status, self.leader_timeout) => {
+                changed = self.changes.changed() => changed.ok()?,
+                () = wait_for_leader_loss(&mut self.status, self.fleet.timeouts.leader) => {
                     let waited_ms = started.elapsed().as_millis();
                     return Some((Err(CallError::NoQuorum { waited_ms }.into()), None));
                 }
             }
         }
+    }
+
+    fn take_new_events(&mut self) -> Vec<v1::Event> {
+        let state = self.fleet.applied_state();
+        let mut events: Vec<v1::Event> =
+            state.events().after(self.last_event_number).map(Into::into).collect();
+        if let Some(last) = events.last() {
+            self.last_event_number = last.number;
+        }
+        if let Some(sent) = &mut self.sent_uncommitted {
+            let current = self.fleet.uncommitted_events();
+            events.extend(current.iter().filter(|it| !sent.contains(it)).map(v1::Event::from));
+            *sent = current;
+        }
+        events
     }
 }
 
@@ -69,7 +103,7 @@ impl Watcher {
 async fn wait_for_leader_loss(status: &mut watch::Receiver<RaftStatus>, leader_timeout: Duration) {
     loop {
         if status.wait_for(|status| !status.has_working_leader()).await.is_err() {
-            // Raft has stopped, so the state channel closes too and ends the stream.
+            // Raft has stopped, so the agent is stopping, which ends the stream.
             return std::future::pending().await;
         }
         if timeout(leader_timeout, status.wait_for(RaftStatus::has_working_leader)).await.is_err() {

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::events::Event;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;
@@ -55,6 +56,12 @@ impl FleetHandle {
     /// Returns the newest replicated state that this node has applied.
     pub(crate) fn applied_state(&self) -> Arc<State> {
         Arc::clone(&self.raft.state.borrow().state)
+    }
+
+    /// Returns this node's events that are not in the log yet, oldest first, with the number 0. Call it after reading
+    /// the committed events, so that an event that is committed meanwhile does not appear twice.
+    pub(crate) fn uncommitted_events(&self) -> Vec<Event> {
+        self.serving.uncommitted_events()
     }
 
     /// Returns an authenticator that identifies peers from this node's applied state.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, HealthChange, Merge};
+use lvsmesh_core::events::Event;
 use lvsmesh_core::state::{Journal, Pending, State};
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
@@ -231,6 +232,17 @@ impl ServedState {
                 .net_effect_commands(&local.base_state.state, &self.served_state_tx.borrow().state),
             None => Vec::new(),
         }
+    }
+
+    /// Returns the events that only the served state has, oldest first, with the number 0.
+    pub(super) fn uncommitted_events(&self) -> Vec<Event> {
+        self.refresh();
+        let local = self.lock();
+        let last_committed = local.replicated_state.events().reported_state().last;
+        let served = Arc::clone(&self.served_state_tx.borrow().state);
+        drop(local);
+        let events = served.events().after(last_committed);
+        events.map(|event| Event { number: 0, ..event.clone() }).collect()
     }
 
     /// Modifies the journal and rebuilds the served state.

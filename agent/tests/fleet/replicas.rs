@@ -17,13 +17,7 @@ async fn state_finding(agent: &Agent) -> Option<String> {
 
 async fn await_event(agent: &Agent, kind: &str) {
     let events = async || {
-        agent
-            .control()
-            .list_events(ListEventsRequest { limit: 0 })
-            .await
-            .unwrap()
-            .into_inner()
-            .events
+        agent.control().list_events(ListEventsRequest::default()).await.unwrap().into_inner().events
     };
     let found = async {
         while !events().await.iter().any(|event| event.kind == kind && event.node == "n3") {

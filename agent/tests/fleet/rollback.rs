@@ -117,7 +117,7 @@ async fn unconfirmed_change_rolls_back_after_leader_kill_or_client_disconnect() 
     n2.wait_for_status("it is taken back", |status| status.revision == 6 && status.trial.is_none())
         .await;
     assert_eq!(current_weight(&n2).await, 2);
-    let events = n2.control().list_events(ListEventsRequest { limit: 0 }).await.unwrap();
+    let events = n2.control().list_events(ListEventsRequest::default()).await.unwrap();
     let events = events.into_inner().events;
     let kinds: Vec<&str> = events.iter().map(|event| event.kind.as_str()).collect();
     let confirmation_kinds = ["on-trial", "confirmed", "taken-back"];

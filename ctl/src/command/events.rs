@@ -1,7 +1,11 @@
 //! `lvsctl events`.
 
+mod cursor;
+mod since;
+
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use lvsmesh_proto::v1;
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
@@ -12,6 +16,7 @@ use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
 use crate::render;
+use cursor::Cursor;
 
 /// Delay before reconnecting after the event stream ends or fails.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
@@ -19,9 +24,18 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// List events: failovers, health changes, unreachable nodes.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Events {
-    /// Show only the last N events; 0 shows all.
+    /// Show only the last N events; 0 shows all, and is the default with --since.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
+    #[arg(default_value_if("since", ArgPredicate::IsPresent, "0"))]
     limit: u32,
+
+    /// Show only the events since a duration ago, such as 2h or 7d, or since a time in UTC, such as 2026-03-01T12:00.
+    #[arg(long, value_name = "WHEN", value_parser = since::parse)]
+    since: Option<u64>,
+
+    /// Include events that are not committed yet in JSON and YAML output, with the number 0. Tables always have them.
+    #[arg(long)]
+    uncommitted: bool,
 
     /// Keep printing new events until interrupted.
     #[arg(short, long)]
@@ -30,47 +44,56 @@ pub(crate) struct Events {
 
 impl Events {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let client = options.client()?;
-        let request = v1::ListEventsRequest { limit: self.limit };
+        let (client, format) = (options.client()?, options.format());
+        // Scripts may rely on every event having a number.
+        let include_uncommitted =
+            self.uncommitted || matches!(format, Format::Table | Format::Wide);
+        let request = v1::ListEventsRequest { limit: self.limit, include_uncommitted };
         let response = client
             .call(RetryPolicy::Idempotent, request, async |control, request| {
                 control.list_events(request).await
             })
             .await?;
-        if self.watch {
-            return follow_events(client, response.events, options.watch_format()?).await;
+        let mut cursor = Cursor::new(self.since.unwrap_or(0));
+        let mut events = cursor.advance(response.events);
+        if self.limit > 0 {
+            events = events.split_off(events.len().saturating_sub(self.limit as usize));
         }
-        let json = response.events.iter().map(v1::Event::timed).collect::<Vec<_>>();
-        let format = options.format();
-        let text = format_output(format, &json, || match response.events.is_empty() {
-            true => "no events yet\n".to_owned(),
-            false => render::events::render_events(&response.events, format.is_wide()),
+        if self.watch {
+            let format = options.watch_format()?;
+            if print_events(&events, format)? {
+                follow_events(client, cursor, include_uncommitted, format).await?;
+            }
+            return Ok(Outcome::success(String::new()));
+        }
+        let json = events.iter().map(v1::Event::timed).collect::<Vec<_>>();
+        let text = format_output(format, &json, || match (events.is_empty(), self.since) {
+            (true, None) => "no events yet\n".to_owned(),
+            (true, Some(since)) => format!("no events since {}\n", render::time(since)),
+            (false, _) => render::events::render_events(&events, format.is_wide()),
         })?;
         let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
         Ok(Outcome { stderr, ..Outcome::success(text) })
     }
 }
 
-/// Prints `initial` and then each new event exactly once. If the stream breaks, resumes on the next agent.
+/// Prints each new event exactly once, until standard output is closed. If the stream breaks, resumes on the next
+/// agent.
 async fn follow_events(
     mut client: Client,
-    initial: Vec<v1::Event>,
+    mut cursor: Cursor,
+    include_uncommitted: bool,
     format: Format,
-) -> Result<Outcome, Failure> {
-    let mut after = initial.last().map_or(0, |last| last.number);
-    if !print_events(&initial, format)? {
-        return Ok(Outcome::success(String::new()));
-    }
+) -> Result<(), Failure> {
     loop {
-        let request = v1::WatchEventsRequest { after };
+        let request = v1::WatchEventsRequest { after: cursor.last_number(), include_uncommitted };
         let opened = client
             .open_stream(request, async |control, request| control.watch_events(request).await);
         match opened.await {
             Ok(mut stream) => {
                 while let Some(Ok(v1::WatchEventsResponse { events })) = stream.next().await {
-                    after = events.last().map_or(after, |last| last.number);
-                    if !print_events(&events, format)? {
-                        return Ok(Outcome::success(String::new()));
+                    if !print_events(&cursor.advance(events), format)? {
+                        return Ok(());
                     }
                 }
             }

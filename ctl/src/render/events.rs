@@ -9,9 +9,13 @@ use super::time;
 pub(crate) fn render_events(events: &[Event], wide: bool) -> String {
     let kind_width = Kind::ALL.iter().map(|kind| kind.name().len()).max().unwrap_or_default();
     let line = |event: &Event| {
-        let Event { number, kind, text, .. } = event;
+        let Event { kind, text, .. } = event;
+        let (number, mark) = match event.uncommitted {
+            true => ("-".to_owned(), " (not committed)"),
+            false => (event.number.to_string(), ""),
+        };
         let kind = if wide { format!("{kind:<kind_width$}  ") } else { String::new() };
-        format!("{number:>6}  {}  {kind}{text}\n", time(event.unix_ms))
+        format!("{number:>6}  {}  {kind}{text}{mark}\n", time(event.unix_ms))
     };
     events.iter().map(line).collect()
 }
@@ -44,5 +48,16 @@ mod tests {
         node: lvs-1
         time: "2024-02-29T12:34:56Z"
         "#);
+    }
+
+    #[test]
+    fn uncommitted_event_is_marked_and_has_no_number() {
+        let text = "node lvs-1 is unreachable".to_owned();
+        let event = Event { text, uncommitted: true, ..Event::default() };
+        assert_eq!(serde_json::to_value(event.timed()).unwrap()["uncommitted"], true);
+        assert_eq!(
+            render_events(&[event], false),
+            "     -  1970-01-01T00:00:00Z  node lvs-1 is unreachable (not committed)\n"
+        );
     }
 }

@@ -94,7 +94,11 @@ fn rack_failure_and_director_failure_send_one_mail_each() {
 
     // The watch started on the killed agent and continued on another. It must have every event once, in order.
     let all = list_events(&fleet);
-    let tail = |text: &str| -> Vec<String> { text.lines().skip(1).map(str::to_owned).collect() };
+    // On a slow machine the watch may see an event before its commit, without a number.
+    let tail = |text: &str| -> Vec<String> {
+        let events = text.lines().skip(1).filter_map(|line| line.split_once("Z  "));
+        events.map(|(_, event)| event.trim_end_matches(" (not committed)").to_owned()).collect()
+    };
     eventually("the watch has every event", Duration::from_secs(30), || {
         let seen = watch.output();
         let from = all.find(seen.lines().next()?)?;

@@ -65,7 +65,7 @@ pub(super) async fn collect_document_and_history(
 pub(super) async fn collect_fleet_diagnostics(client: &Client, collected: &mut BundleContents) {
     let events = client.call(
         RetryPolicy::Idempotent,
-        v1::ListEventsRequest { limit: 0 },
+        v1::ListEventsRequest { limit: 0, include_uncommitted: true },
         async |control, request| control.list_events(request).await,
     );
     if let Some(mut response) = collected.ok_or_record("the events", events.await) {

@@ -9,10 +9,14 @@ use crate::internal::v1::fact::Fact as Wire;
 use crate::internal::v1::partner::Partner as WirePartner;
 use crate::{internal::v1 as internal, v1};
 
-/// Converts an event for the public API, including its human-readable `text`.
+/// Converts an event for the public API, including its human-readable `text`. Only an uncommitted event has no number.
 impl From<&Event> for v1::Event {
     fn from(event: &Event) -> Self {
-        Self { text: event.to_string(), ..encode_without_text(event) }
+        Self {
+            text: event.to_string(),
+            uncommitted: event.number == 0,
+            ..encode_without_text(event)
+        }
     }
 }
 
@@ -33,6 +37,7 @@ fn encode_without_text(event: &Event) -> v1::Event {
         author: event.author,
         message: event.message,
         target: event.target,
+        uncommitted: false,
     }
 }
 
