@@ -14,6 +14,7 @@
 //! | `egress_filter.rs` | the eBPF filter that enforces the lease's expiry in the kernel |
 //! | `failover_timing.rs`, `clock.rs` | timestamps of a failover, for its trace; the clock and suspend detection |
 //! | `persisted_lease_promise.rs`, `realtime.rs` | the promise record; CPU priority |
+//! | `vip_list.rs` | VIP groups and their addresses in log lines |
 
 mod address_renewal;
 mod advert_mismatch;
@@ -36,6 +37,7 @@ mod status;
 mod tests;
 mod thread;
 mod vip_group;
+mod vip_list;
 
 pub use advert_mismatch::Reason;
 pub use commands::{LeaseCommand, LeaseInputs, LeaseReceiver, WithoutQuorum, queue};
@@ -47,5 +49,6 @@ pub use handle::LeaseHandle;
 pub use realtime::{Demotion, RealTimeHandle};
 pub use status::{FilterFault, Foreign, LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
+pub(crate) use vip_list::{format_addresses, format_vips};
 
 pub use crate::released_paths::aliases::lease::*;

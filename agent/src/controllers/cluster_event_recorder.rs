@@ -11,7 +11,7 @@ use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::{
-    ClusterSample, Fact, FailureTracker, Leadership, MonitoredComponent, NodeMonitor,
+    ClusterSample, Fact, FailureTracker, Kind, Leadership, MonitoredComponent, NodeMonitor,
 };
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, redacted};
@@ -27,7 +27,7 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::fleet_service_health::path_faults_by_service;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
-use crate::lease::Tenure;
+use crate::lease::{Tenure, format_vips};
 use crate::raft::RaftStatus;
 
 /// Interval between evaluations of locally available state.
@@ -180,8 +180,21 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
             | Fact::Sent { .. } => {}
         }
     }
-    if let Err(error) = fleet.serving.submit(Command::Seen(facts)).await {
-        tracing::debug!(%error, "cannot commit events, retrying");
+    let is_takeover = facts.iter().any(|fact| matches!(fact, Fact::Holds { .. }));
+    match fleet.serving.submit(Command::Seen(facts)).await {
+        Ok(()) if is_takeover => log_takeover(&fleet.serving.state()),
+        Ok(()) => {}
+        Err(error) => tracing::debug!(%error, "cannot commit events, retrying"),
+    }
+}
+
+/// Logs the latest move of the VIPs. Unlike the lease thread, its event knows why the previous holder lost them.
+fn log_takeover(state: &State) {
+    let vips = format_vips(state.document().held());
+    if let Some(event) = state.events().all().rfind(|event| event.kind == Kind::VipsMoved)
+        && !vips.is_empty()
+    {
+        tracing::info!(vips, "{event}");
     }
 }
 

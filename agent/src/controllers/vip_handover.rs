@@ -33,7 +33,7 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{NodeError, NodeResponses, successful_responses};
 use crate::health::track::results::Tracked;
-use crate::lease::Tenure;
+use crate::lease::{Tenure, format_vips};
 use crate::reconcile::NodeReport;
 use crate::transport::channels::one_line;
 
@@ -277,10 +277,15 @@ async fn wait_for_successor_claim(fleet: &FleetHandle, successor: &Member) {
     }
 }
 
-/// Records why this node is about to hand over the VIPs, for the event log.
+/// Logs why this node is about to hand over the VIPs, and records it for the event log.
 async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
     let is_holder = *fleet.lease.tenure.borrow() != Tenure::None;
-    if is_holder && fleet.applied_state().allows(Feature::Events) {
+    let state = fleet.applied_state();
+    if is_holder {
+        let vips = format_vips(state.document().held());
+        tracing::info!(vips, reason, "preparing to hand over the VIPs");
+    }
+    if is_holder && state.allows(Feature::Events) {
         let _committed =
             fleet.raft.propose(Command::Seen(vec![Fact::Yields { why: reason }])).await;
     }

@@ -72,7 +72,9 @@ pub enum Event {
         /// Whether this node has taken the group over, rather than kept it.
         is_takeover: bool,
     },
-    ReleasedWithoutLease,
+    ReleasedWithoutLease {
+        reason: &'static str,
+    },
     /// The holder has woken late, and probes whether another node has taken over.
     WokeLate,
     /// A lease was won, but a foreign master is active.

@@ -9,6 +9,7 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::{self as engine, Effect, Group, GroupEffect, Input};
 
 use super::state::LeaseThread;
+use crate::lease::format_vips;
 use crate::lease::status::{LeaseStatus, Tenure};
 use crate::raft::Directive;
 
@@ -93,7 +94,14 @@ impl LeaseThread {
             LeaseEffect::Claim { epoch, .. } => {
                 self.outputs.counters.claims.add();
                 self.outputs.takeover_recorder.record_claim(self.clock.now());
-                tracing::info!(epoch, groups = self.groups.len(), "holding");
+                let reason = "this director was elected and has the lease";
+                tracing::info!(
+                    epoch,
+                    groups = self.groups.len(),
+                    vips = self.formatted_vips(),
+                    reason,
+                    "holding"
+                );
             }
             // Nothing to do: each emission checks the lease itself.
             LeaseEffect::Extend { .. } => {}
@@ -105,12 +113,23 @@ impl LeaseThread {
             }
             LeaseEffect::Release { epoch, why } => {
                 let silent = self.take_time_since_lease_expiry();
-                tracing::info!(epoch, held = before.is_holding, ?silent, "lease lost: {why}");
+                tracing::info!(
+                    epoch,
+                    held = before.is_holding,
+                    ?silent,
+                    vips = self.formatted_vips(),
+                    "lease lost: {why}"
+                );
                 if before.has_lease {
                     self.outputs.counters.releases.add();
                 }
             }
         }
+    }
+
+    /// Formats the groups that the lease covers.
+    fn formatted_vips(&self) -> String {
+        format_vips(self.groups.values().map(|group| &group.vip))
     }
 
     /// Returns how long ago the lease expired, if a renewal was pending, and clears that state.

@@ -5,20 +5,31 @@ use lvsmesh_core::vip_engine::internal::{AddressClaim, AdvertFault, Event};
 use super::warnings::DisplayMac;
 use super::{GroupContext, VipGroup};
 use crate::lease::advert_mismatch::Reason;
+use crate::lease::format_addresses;
 
 impl VipGroup {
     pub(super) fn report(&mut self, event: Event, context: &GroupContext<'_>) {
         let (vip, counters) = (&self.vip.name, context.counters);
+        let addresses = || format_addresses(&self.vip);
         match event {
             Event::HeldWithoutLease { priority, is_takeover } => {
-                tracing::warn!(%vip, priority, "holding the VIPs without a quorum");
+                let reason = match is_takeover {
+                    true => "no other director serves them",
+                    false => "this director already had them, and no_quorum allows that",
+                };
+                tracing::warn!(%vip, priority, addresses = addresses(), reason, "holding the VIPs without a quorum");
                 if is_takeover {
                     counters.claims.add();
                     counters.takeovers.add();
                 }
             }
-            Event::ReleasedWithoutLease => {
-                tracing::warn!(%vip, "released the VIPs that were held without a quorum");
+            Event::ReleasedWithoutLease { reason } => {
+                tracing::warn!(
+                    %vip,
+                    addresses = addresses(),
+                    reason,
+                    "released the VIPs that were held without a quorum"
+                );
                 counters.releases.add();
             }
             Event::WokeLate => {
@@ -26,14 +37,29 @@ impl VipGroup {
             }
             Event::BlockedByForeignMaster(state) => {
                 let state = state.name();
-                tracing::warn!(%vip, state, "an external VRRP master is active; keeping the lease but not claiming the VIPs");
+                tracing::warn!(
+                    %vip,
+                    state,
+                    addresses = addresses(),
+                    "an external VRRP master is active; keeping the lease but not claiming the VIPs"
+                );
             }
             Event::YieldedToForeignMaster => {
-                tracing::warn!(%vip, "yielding to an external VRRP master until it stops sending adverts");
+                tracing::warn!(
+                    %vip,
+                    addresses = addresses(),
+                    "yielding to an external VRRP master until it stops sending adverts"
+                );
             }
-            Event::Preempted => tracing::warn!(%vip, "preempted by a healthier director"),
+            Event::Preempted => {
+                tracing::warn!(%vip, addresses = addresses(), "preempted by a healthier director");
+            }
             Event::HandedBack => {
-                tracing::warn!(%vip, "releasing the VIPs so that an external VRRP backup can take over");
+                tracing::warn!(
+                    %vip,
+                    addresses = addresses(),
+                    "releasing the VIPs so that an external VRRP backup can take over"
+                );
             }
             Event::PriorityChanged(priority) => {
                 tracing::info!(%vip, priority, "changing the VRRP priority");

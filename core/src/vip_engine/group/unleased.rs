@@ -19,6 +19,26 @@ pub(super) enum Sender {
     Foreign,
 }
 
+const SETTINGS_CHANGED: &str = "the current settings do not allow holding them without a quorum";
+
+/// Returns why a group is released if `input` ends its tenure without a lease.
+const fn release_reason(input: Input) -> &'static str {
+    match input {
+        Input::Asked | Input::Contact | Input::Lease => "another director was elected",
+        Input::Heard { .. } | Input::HeardUnfit { .. } => "another master advertises them",
+        Input::Sighted => "another machine answers for one of the addresses",
+        Input::Fit(_) => "this director is no longer eligible to hold them",
+        Input::Suspended => "the machine was suspended",
+        Input::Stance(_) => SETTINGS_CHANGED,
+        Input::Timer
+        | Input::Expired
+        | Input::Arbiter
+        | Input::Ready
+        | Input::Goodbye
+        | Input::Received(_) => "this director cannot confirm that it reaches the network",
+    }
+}
+
 impl Group {
     /// Steps the no-quorum state machine and performs its effect.
     pub(in crate::vip_engine) fn step_fallback(&mut self, input: Input, context: &mut Context<'_>) {
@@ -38,15 +58,21 @@ impl Group {
             // One last advert makes the winner of a split brain repeat its announcements and its MASTER notification.
             context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Notice));
         }
-        self.perform_fallback_effect(effect, context);
+        self.perform_fallback_effect(effect, release_reason(input), context);
     }
 
-    fn perform_fallback_effect(&mut self, effect: Option<Effect>, context: &mut Context<'_>) {
+    /// `reason` is reported if the effect releases the group.
+    fn perform_fallback_effect(
+        &mut self,
+        effect: Option<Effect>,
+        reason: &'static str,
+        context: &mut Context<'_>,
+    ) {
         match effect {
             None => {}
             Some(Effect::Claim) => self.serve_without_lease(context),
             Some(Effect::Silence) => {
-                context.report(Event::ReleasedWithoutLease);
+                context.report(Event::ReleasedWithoutLease { reason });
                 self.release(context);
             }
             Some(Effect::Reassert) => self.reassert(context.now),
@@ -61,7 +87,7 @@ impl Group {
             }
         }
         if matches!(self.claim, Claim::Silent(Awaiting::Reclaim)) && !self.is_held_without_lease() {
-            context.report(Event::ReleasedWithoutLease);
+            context.report(Event::ReleasedWithoutLease { reason });
             self.release(context);
         }
     }
@@ -201,7 +227,8 @@ impl Group {
         self.step_fallback(Input::Stance(settings.takeover_policy(&self.vip)), context);
         // A new priority needs only an advert. Announcements would draw clients to an unfit holder.
         let effect = self.fallback.reconfigure(now, settings.fallback_config(&self.vip, self.link));
-        self.perform_fallback_effect(effect.filter(|effect| *effect != Effect::Claim), context);
+        let effect = effect.filter(|effect| *effect != Effect::Claim);
+        self.perform_fallback_effect(effect, SETTINGS_CHANGED, context);
         if self.advert_priority() != old_priority && self.advertise_now(now) {
             context.report(Event::PriorityChanged(self.advert_priority()));
         }
