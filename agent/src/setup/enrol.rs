@@ -20,22 +20,32 @@ use crate::config::{Config, derived_keys_path};
 use crate::node::identity::Identity;
 use crate::pki::anonymous_client;
 use crate::pki::issuer::{IssueError, Request, pins_of};
-use crate::pki::join_token::JoinToken;
+use crate::pki::join_token::{InvalidToken, JoinToken};
 use crate::pki::key_store::{CertificateBundle, KeyStore};
 use crate::raft::initial_log;
 use crate::transport::channels::Channels;
 use crate::transport::dial::{Connector, JOIN_TIMEOUT, connect_tls, is_untrusted_ca_error};
 
-/// Reads a join token from a file that contains nothing else.
+/// Reads the join token in a file. Ignores comments, quotes and other words, so that the file may be the output of
+/// `lvsctl token create`.
 ///
 /// # Errors
 ///
-/// If the file cannot be read or is not a valid token.
+/// If the file cannot be read, or does not contain exactly one token.
 pub fn read_token(path: &Path) -> Result<JoinToken, BootstrapError> {
     let text = lvsmesh_common::text::file(path);
     let text =
         text.map_err(|source| BootstrapError::TokenFile { path: path.to_owned(), source })?;
-    Ok(JoinToken::read(text.as_str())?)
+    let lines = text.as_str().lines().filter_map(|line| line.split('#').next());
+    let words =
+        lines.flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'=".contains(c)));
+    let mut tokens = words.filter_map(|word| JoinToken::read(word).ok());
+    let path = path.to_owned();
+    match tokens.next() {
+        None => Err(BootstrapError::NoTokenInFile { path, source: InvalidToken }),
+        Some(first) if tokens.all(|other| other == first) => Ok(first),
+        Some(_) => Err(BootstrapError::SeveralTokensInFile { path }),
+    }
 }
 
 /// Joins the token's fleet through the agent at `address`.
@@ -131,4 +141,41 @@ fn clean_up_failed_join(dir: &Path, log: &Path) {
     drop(remove_if_exists(derived_keys_path(dir)));
     // This succeeds only if the directory is empty.
     drop(std::fs::remove_dir(dir));
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_kernel::chain;
+
+    use super::*;
+    use crate::tls::fingerprint::Pin;
+
+    #[test]
+    fn token_file_may_have_comments_and_errors_name_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("join-token");
+        let read = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            read_token(&path).map_err(|error| chain(&error))
+        };
+        let [token, other] = [b"a", b"b"].map(|key| JoinToken::generate(Pin::of(key)).unwrap());
+        for text in [
+            format!("{token}\r\n"),
+            format!("# was {other}\n\n\"{token}\" # for directors\n"),
+            format!("TOKEN='{token}'"),
+            format!("lvs-agent join 192.0.2.1 --token {token}\n"),
+        ] {
+            assert_eq!(read(&text), Ok(token.clone()), "{text}");
+        }
+        let truncated = token.to_string()[..40].to_owned();
+        for (text, expected) in [
+            (String::new(), "invalid or incomplete join token"),
+            (truncated.clone(), "invalid or incomplete join token"),
+            (format!("{token}\n{other}\n"), "several join tokens"),
+        ] {
+            let error = read(&text).unwrap_err();
+            assert!(error.contains(expected) && error.contains("/join-token"), "{error}");
+            assert!(!error.contains(&truncated), "{error}");
+        }
+    }
 }

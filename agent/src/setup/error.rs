@@ -52,6 +52,10 @@ pub enum BootstrapError {
     /// The file in `--token-file` or `join.token_file` is unreadable.
     #[error("cannot read the join token in {}", path.display())]
     TokenFile { path: PathBuf, source: lvsmesh_common::text::Unreadable },
+    #[error("{} contains no join token", path.display())]
+    NoTokenInFile { path: PathBuf, source: InvalidToken },
+    #[error("{} contains several join tokens", path.display())]
+    SeveralTokensInFile { path: PathBuf },
     #[error("the first node of a fleet must be a director, because it stores the CA key")]
     NoDirector,
     /// The agent's CA does not match the token's pin.
@@ -116,9 +120,10 @@ impl BootstrapError {
             Self::Insecure => Some(
                 "join with a token to get a certificate from the built-in CA, or configure your own certificate under [tls] in agent.toml; with --insecure, anyone who can reach the port has full control of the fleet".to_owned(),
             ),
-            Self::NoToken | Self::TokenFile { .. } => Some(
+            Self::NoToken | Self::TokenFile { .. } | Self::NoTokenInFile { .. } => Some(
                 "`lvsctl token create`, as root on a director, prints a join command with a token".to_owned(),
             ),
+            Self::SeveralTokensInFile { .. } => Some("keep only the token for this machine's role".to_owned()),
             Self::Token { .. } => Some("omit --token or `join.token_file`".to_owned()),
             Self::NoDirector => Some("run `lvs-agent init` on a director, and join from this machine".to_owned()),
             Self::OtherFleet { .. } => Some(
