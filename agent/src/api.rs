@@ -1,5 +1,6 @@
 //! The gRPC server. Operators and agents share one port and one authorization table.
 
+mod admission;
 mod apply;
 pub mod authorization;
 mod backup;

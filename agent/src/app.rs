@@ -51,6 +51,7 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::leader_forwarding::Leader;
 use crate::fleet::local_service_health::{Observer, ObserverSenders};
 use crate::fleet::removal_detection::{self, MembershipState};
@@ -262,6 +263,7 @@ impl Agent {
             ),
             node_report: report_rx,
             clone_detector: CloneDetector::default(),
+            joins: JoinTracker::default(),
             listening_sockets: Listeners::default(),
             failback: FailbackHandle::default(),
             failover_readiness: watch::Sender::default(),

@@ -42,7 +42,8 @@ pub enum Command {
         /// Read the token from this file, so that it is not in the process list.
         #[arg(long, value_name = "FILE", conflicts_with = "token")]
         token_file: Option<PathBuf>,
-        /// Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be stopped. The kernel state is not changed.
+        /// Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be
+        /// stopped. The kernel state is not changed. On a new machine, replace the stopped node of the same name.
         #[arg(long)]
         replace: bool,
         #[command(flatten)]

@@ -113,9 +113,15 @@ pub enum Kind {
     PathFailed,
     /// A service no longer has failing connections or probes.
     PathRecovered,
+    /// A joining machine replaced the member of the same name.
+    NodeReplaced,
 }
 
 impl Kind {
+    /// The kinds of feature level 6.
+    pub(crate) const LEVEL_6: [Self; 1] = [Self::NodeReplaced];
+
+    /// The kinds up to feature level 5. The length is part of the released interface.
     pub const ALL: [Self; 34] = [
         Self::VipsMoved,
         Self::VipsLost,
@@ -191,13 +197,14 @@ impl Kind {
             Self::TrackingRecovered => "tracking-recovered",
             Self::PathFailed => "path-failed",
             Self::PathRecovered => "path-recovered",
+            Self::NodeReplaced => "node-replaced",
         }
     }
 
     /// Returns the kind with the given [`Self::name`].
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == name)
+        Self::ALL.into_iter().chain(Self::LEVEL_6).find(|kind| kind.name() == name)
     }
 }
 
@@ -245,6 +252,7 @@ impl fmt::Display for Event {
             }
             Kind::NodeLost => format!("node {node} is unreachable"),
             Kind::NodeBack => format!("node {node} is reachable again"),
+            Kind::NodeReplaced => format!("node {node} was replaced{reason_suffix}"),
             Kind::NoQuorum => format!("quorum was lost {reason}"),
             Kind::CertificateEnds => format!("{node}: {reason}"),
             Kind::OnTrial | Kind::Confirmed | Kind::TakenBack => reason.clone(),
@@ -324,6 +332,7 @@ mod tests {
             (Kind::DriftRepaired,   ["a", "", "", "", "2 times"],               "a: reverted external kernel changes: 2 times"),
             (Kind::NodeLost,        ["a", "", "", "", ""],                      "node a is unreachable"),
             (Kind::NodeBack,        ["a", "", "", "", ""],                      "node a is reachable again"),
+            (Kind::NodeReplaced,    ["a", "", "", "", ""],                      "node a was replaced"),
             (Kind::NoQuorum,        ["", "", "", "", "for 9s"],                 "quorum was lost for 9s"),
  (Kind::TakenBack,       ["", "", "", "", "revision 7 was rolled back: why"], "revision 7 was rolled back: why"),
             (Kind::CertificateEnds, ["a", "", "", "", "tls.cert\x1b[2J\nends"],  "a: tls.cert [2J ends"),

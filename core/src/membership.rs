@@ -3,6 +3,8 @@
 //! Inputs: the members, the current configuration and each node's replication progress. Output: the next change, if
 //! any.
 
+pub mod internal;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{Member, NodeId};

@@ -74,6 +74,8 @@ pub enum Feature {
     PathReports,
     /// `expire_nodest_conn` is set by default, and discovery results name the real servers that left their source.
     ConnectionExpiry,
+    /// A join that replaces a member has an event, and the replaced machine's addresses get no traffic.
+    NodeReplacement,
 }
 
 impl Feature {
@@ -131,7 +133,7 @@ impl Feature {
             | Self::TokenEviction
             | Self::FitnessReports
             | Self::PathReports => 5,
-            Self::ConnectionExpiry => 6,
+            Self::ConnectionExpiry | Self::NodeReplacement => 6,
         }
     }
 
@@ -160,6 +162,9 @@ impl Feature {
             Self::ConnectionExpiry => {
                 "removing a real server resets its connections (expire_nodest_conn); \
                  persistent clients leave a real server that left its discovery source"
+            }
+            Self::NodeReplacement => {
+                "an event when a join replaces a node, and no traffic for the replaced machine"
             }
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"

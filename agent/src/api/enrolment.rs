@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::command::{Candidate, Command, Enrol, Outcome, Rejection};
-use lvsmesh_core::model::{Member, NodeId, Role};
-use lvsmesh_core::pki::join_tokens::TokenRefusal;
+use lvsmesh_core::command::{Candidate, Command, Enrol, Rejection};
+use lvsmesh_core::model::{NodeId, Role};
+use lvsmesh_core::pki::join_tokens::{Bearer, TokenRefusal};
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{
     self as wire, EnrolRequest, EnrolResponse, EntrustRequest, EntrustResponse, Papers,
@@ -14,10 +14,10 @@ use lvsmesh_proto::internal::v1::{
 };
 use tonic::{Request, Response};
 
+use super::admission::{Admission, join_mode};
 use crate::fleet::call_error::CallError;
-use crate::fleet::handle::FleetHandle;
+use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::removal_detection::query_incarnation;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::join_token::Secret;
@@ -27,6 +27,7 @@ use crate::tls::peer_identity::Caller;
 /// Admits a machine that presents a join token.
 pub(super) async fn enrol_node(
     pki: &Pki,
+    joins: &JoinTracker,
     request: Request<EnrolRequest>,
 ) -> Result<EnrolResponse, CallError> {
     let keys = key_store(pki)?;
@@ -46,7 +47,7 @@ pub(super) async fn enrol_node(
         .leader
         .call(
             &context,
-            || admit_on_leader(pki, keys, &message),
+            || admit_on_leader(pki, joins, keys, &message),
             async |channels, address| {
                 channels
                     .peer_client(address)
@@ -83,6 +84,7 @@ fn key_store(pki: &Pki) -> Result<&KeyStore, CallError> {
 /// Verifies the token, admits the machine and signs its certificate. Runs on the leader.
 async fn admit_on_leader(
     pki: &Pki,
+    joins: &JoinTracker,
     keys: &KeyStore,
     message: &EnrolRequest,
 ) -> Result<EnrolResponse, CallError> {
@@ -93,28 +95,30 @@ async fn admit_on_leader(
     let state = pki.fleet.applied_state();
     let token = verify_token(state.join_tokens().token(&message.token), message)?;
     let candidate = parse_candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
-    let _admission = pki.fleet.check_joiner_feature_level(&candidate.name, message.level).await?;
-    if let Some(member) = state.member_by_name(&candidate.name) {
-        ensure_not_running(&pki.fleet, member).await?;
-    }
+    let _version_lock =
+        pki.fleet.check_joiner_feature_level(&candidate.name, message.level).await?;
     let request = parse_signing_request(&message.request)?;
     // Sign once as a test, so that a name that is invalid in a certificate fails before the token is consumed.
     sign_node_certificate(pki, &issuer, &request, &candidate.name, None)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let enrol = Enrol {
+    let unix_ms =
+        saturating_millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let (name, from) = (&candidate.name, message.from.parse().ok());
+    // The log checks this again. Checking here keeps an unusable token from causing a warning about a duplicate name.
+    token
+        .admits(Bearer { name, roles: &candidate.roles, from }, unix_ms)
+        .map_err(Rejection::Token)?;
+    let command = Command::Enrol(Enrol {
         token: message.token.clone(),
-        candidate,
+        candidate: candidate.clone(),
         key: request.fingerprint(),
-        from: message.from.parse().ok(),
-        unix_ms: saturating_millis(now),
-    };
-    let name = enrol.candidate.name.clone();
-    let outcome = pki.fleet.leader.propose(Command::Enrol(enrol)).await?;
-    let Outcome::Admitted { id } = outcome else {
-        return Err(CallError::unexpected_outcome(&outcome));
-    };
+        from,
+        unix_ms,
+    });
+    let mode = join_mode(message.automatic, message.replace);
+    let admission = Admission { candidate: &candidate, mode, token: Some(token), from };
+    let id = admission.commit(&pki.fleet, joins, command).await?;
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
-    let bundle = sign_node_certificate(pki, &issuer, &request, &name, Some(id))?;
+    let bundle = sign_node_certificate(pki, &issuer, &request, name, Some(id))?;
     let joined = pki.build_join_response(id).await?;
     Ok(EnrolResponse { joined: Some(joined), papers: Some(bundle) })
 }
@@ -145,19 +149,6 @@ fn parse_candidate(
     }
     Candidate::try_from(&wire)
         .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })
-}
-
-/// Rejects a join under the name of a running member, which is more likely a duplicate host name than a wiped disk.
-pub(super) async fn ensure_not_running(
-    fleet: &FleetHandle,
-    member: &Member,
-) -> Result<(), CallError> {
-    let is_running = member.id == fleet.identity.id
-        || query_incarnation(&fleet.channels, member, fleet.timeouts.answer).await.is_some();
-    match is_running {
-        true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
-        false => Ok(()),
-    }
 }
 
 fn parse_signing_request(der: &[u8]) -> Result<issuer::Request, CallError> {

@@ -9,6 +9,7 @@ use crate::data_path::DataPath;
 use crate::doctor::Doctor;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::voter_shutdown_notices::Resignations;
 use crate::health::AllowedPrograms;
 use crate::pki::handle::Pki;
@@ -37,6 +38,7 @@ pub struct Handles {
     pub(crate) diagnostics: Diagnostics,
     pub(crate) ui: WebUi,
     pub(crate) clone_detector: CloneDetector,
+    pub(crate) joins: JoinTracker,
     pub(crate) voter_shutdown_notices: Resignations,
     pub(crate) allowed_programs: Arc<AllowedPrograms>,
     pub(crate) shutdown: CancellationToken,

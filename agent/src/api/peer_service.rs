@@ -1,10 +1,11 @@
 //! The `Peer` gRPC service, which agents call on each other.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use lvsmesh_core::command::{Candidate, Command, Outcome, Readiness};
+use lvsmesh_core::command::{Candidate, Command, Readiness};
 use lvsmesh_core::failback::SAMPLE;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::peer_identity::{Claim, Identified};
@@ -13,6 +14,7 @@ use lvsmesh_proto::internal::v1::peer_server::Peer;
 use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdict};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::admission::{Admission, join_mode};
 use super::handler_state::Handles;
 use super::real_server_readiness::ReadinessBatcher;
 use super::{ca, change_trace, dry_run, enrolment};
@@ -77,7 +79,7 @@ impl PeerService {
             .leader
             .call(
                 &context,
-                || self.admit_on_leader(candidate.clone(), message.level),
+                || self.admit_on_leader(&candidate, &message, context.from),
                 async |channels, address| {
                     channels
                         .peer_client(address)
@@ -139,15 +141,15 @@ impl PeerService {
 
     async fn admit_on_leader(
         &self,
-        candidate: Candidate,
-        level: u32,
+        candidate: &Candidate,
+        message: &JoinRequest,
+        from: Option<IpAddr>,
     ) -> Result<JoinResponse, CallError> {
-        let name = candidate.name.clone();
-        let _admission = self.handles.fleet.check_joiner_feature_level(&name, level).await?;
-        let outcome = self.handles.fleet.leader.propose(Command::Admit(candidate)).await?;
-        let Outcome::Admitted { id } = outcome else {
-            return Err(CallError::unexpected_outcome(&outcome));
-        };
+        let (Handles { fleet, joins, .. }, name) = (&self.handles, &candidate.name);
+        let _version_lock = fleet.check_joiner_feature_level(name, message.level).await?;
+        let mode = join_mode(message.automatic, message.replace);
+        let admission = Admission { candidate, mode, token: None, from };
+        let id = admission.commit(fleet, joins, Command::Admit(candidate.clone())).await?;
         tracing::info!(%name, %id, "node admitted");
         self.handles.pki.build_join_response(id).await
     }
@@ -410,7 +412,8 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::EnrolRequest>,
     ) -> Result<Response<wire::EnrolResponse>, Status> {
-        Ok(Response::new(enrolment::enrol_node(&self.handles.pki, request).await?))
+        let Handles { pki, joins, .. } = &self.handles;
+        Ok(Response::new(enrolment::enrol_node(pki, joins, request).await?))
     }
 
     async fn renew(

@@ -3,7 +3,7 @@
 use lvsmesh_proto::internal::v1::{RejoinRequest, RejoinResponse};
 use tonic::{Request, Status};
 
-use super::{enrolment, remove_node, tokens};
+use super::{admission, remove_node, tokens};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::peer_authentication::check_sender;
@@ -18,7 +18,7 @@ pub(super) async fn authorize_rejoin(
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     check_sender(&request, member.id.0)?;
     // The caller may be a clone of a running node.
-    enrolment::ensure_not_running(&pki.fleet, member).await?;
+    admission::ensure_not_running(&pki.fleet, member).await?;
     // The member will never vote under its old ID again. Wait for a leader only if this node is about to elect itself.
     let forwarded = !remove_node::exclude_unreachable_voter(&pki.fleet, member).await;
     let context = CallContext { forwarded, repeatable: false, ..CallContext::for_node(name) };

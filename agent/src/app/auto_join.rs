@@ -96,6 +96,7 @@ async fn try_join(
 ) -> Result<(), BootstrapError> {
     let address = bootstrap::resolve(peer)?;
     let mut machine = Machine::load(path, &MachineOptions::default(), Some(address))?;
+    machine.joins_automatically = true;
     let token = join.token_file.as_deref().map(enrol::read_token).transpose()?;
     machine.check_ports_available()?;
     // Test the connection first, because a join request to a dead peer takes long to time out.

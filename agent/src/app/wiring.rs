@@ -152,6 +152,7 @@ impl<'a> Wiring<'a> {
             },
             reconcile_report: local_node.node_report.clone(),
             clone_detector: local_node.clone_detector.clone(),
+            joins: local_node.joins.clone(),
             voter_shutdown_notices: watch::Sender::default(),
             allowed_programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             fleet,

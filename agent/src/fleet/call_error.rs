@@ -120,6 +120,9 @@ pub enum CallError {
     },
     #[error("node `{name}` is already running at {address}")]
     NameTaken { name: String, address: std::net::SocketAddr },
+    /// A machine tried to replace a stopped member from another address, without an admin's approval.
+    #[error("node `{name}` already exists at another address, {address}")]
+    ReplacementRefused { name: String, address: std::net::SocketAddr },
     /// A request field is invalid.
     #[error("{field}: {reason}")]
     Field {
@@ -277,7 +280,7 @@ impl CallError {
             | Self::Rejected(Rejection::TooManyTokens | Rejection::TooManyOperators) => {
                 Code::ResourceExhausted
             }
-            Self::NameTaken { .. } => Code::AlreadyExists,
+            Self::NameTaken { .. } | Self::ReplacementRefused { .. } => Code::AlreadyExists,
             Self::Field { .. }
             | Self::Document(_)
             | Self::Rejected(Rejection::OtherFleet { .. }) => Code::InvalidArgument,
@@ -412,6 +415,10 @@ impl CallError {
             Self::NameTaken { .. } => Some(
                 "give this machine another name: --name, or `name` in its agent.toml".to_owned(),
             ),
+            Self::ReplacementRefused { name, .. } => Some(format!(
+                "give this machine another name; if it is meant to replace that node, run `lvsctl node remove {name}` \
+                 on a director, or join with `lvs-agent join --replace`"
+            )),
             Self::Rejected(Rejection::TooManyTokens) => {
                 Some("revoke an unused token with `lvsctl token revoke`".to_owned())
             }
@@ -472,6 +479,7 @@ impl CallError {
             | Self::NotEntrusted { .. }
             | Self::TooManyTries { .. }
             | Self::NameTaken { .. }
+            | Self::ReplacementRefused { .. }
             | Self::NoCertificate
             | Self::Nobody(_)
             | Self::OtherFleet { .. }

@@ -148,7 +148,12 @@ pub async fn join(
     // Do this before requesting admission, because an assigned but unused ID is a voter that never starts.
     let log = prepare_data_dir_for_join(machine)?;
     let mut agent = Channels::new(connector).peer(address);
-    let request = JoinRequest { candidate: Some((&candidate(config)).into()), level: LEVEL };
+    let request = JoinRequest {
+        candidate: Some((&candidate(config)).into()),
+        level: LEVEL,
+        automatic: machine.joins_automatically,
+        replace: machine.replaces,
+    };
     let response =
         send_join_request(address, request, async |request| agent.join(request).await).await?;
     let invalid_response = |reason| BootstrapError::Answer { address, reason };

@@ -96,6 +96,8 @@ async fn join_with_token(
         request: Request::write(&key)?,
         level: LEVEL,
         from: String::new(),
+        automatic: machine.joins_automatically,
+        replace: machine.replaces,
     };
     let mut agent = Channels::new(Connector::anonymous(tls_config).for_joining()).peer(address);
     let EnrolResponse { joined, papers: bundle } =

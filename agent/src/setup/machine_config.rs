@@ -102,6 +102,8 @@ pub struct Machine {
     pub config: Config,
     /// Whether the machine is already a node and rejoins under a new ID.
     pub replaces: bool,
+    /// Whether the machine joins because of `[join]`, without a command.
+    pub(crate) joins_automatically: bool,
     /// Pending additions to `agent.toml`.
     draft: Option<ConfigDraft>,
 }
@@ -119,7 +121,7 @@ struct ConfigDraft {
 impl From<Config> for Machine {
     /// Wraps a complete configuration.
     fn from(config: Config) -> Self {
-        Self { config, replaces: false, draft: None }
+        Self { config, replaces: false, joins_automatically: false, draft: None }
     }
 }
 
@@ -203,7 +205,7 @@ impl Machine {
                 false => ConfigError::Faults { path: path.to_owned(), faults }.into(),
             }
         })?;
-        Ok(Self { config, replaces: false, draft: Some(draft) })
+        Ok(Self { config, replaces: false, joins_automatically: false, draft: Some(draft) })
     }
 
     /// Returns the machine's roles, or `None` if the fleet is to assign them.

@@ -26,6 +26,7 @@ use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::fleet_view::LOG_LAG_WARNING;
 use crate::fleet::handle::LocalStatus;
+use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
 use crate::fleet::served_state;
@@ -60,6 +61,7 @@ pub(crate) struct LocalNode {
     pub(crate) lease: LeaseHandle,
     pub(crate) node_report: watch::Receiver<NodeReport>,
     pub(crate) clone_detector: CloneDetector,
+    pub(crate) joins: JoinTracker,
     pub(crate) listening_sockets: Listeners,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
@@ -156,6 +158,7 @@ impl LocalStatus for LocalNode {
                 checks.warnings(),
                 readiness.warnings(&checks),
                 self.clone_warnings(&applied),
+                if status.leading { self.joins.warnings(&applied, Instant::now()) } else { vec![] },
                 self.config_differences.to_vec(),
                 self.certificate_expiry_warnings(),
                 missing_listener_warnings(&missing_listeners),

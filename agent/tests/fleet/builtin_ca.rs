@@ -97,6 +97,7 @@ async fn machines_join_with_tokens_and_root_needs_no_certificate() {
             ..Candidate::default()
         }),
         level: lvsmesh_core::version::LEVEL,
+        ..JoinRequest::default()
     };
     let refused = peer.join(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");

@@ -77,6 +77,10 @@ fn subject_items(
             Kind::RealServerUp => _ = servers.insert(server, true),
             Kind::NodeLost => _ = nodes.insert(&event.node, false),
             Kind::NodeBack => _ = nodes.insert(&event.node, true),
+            Kind::NodeReplaced => {
+                nodes.remove(event.node.as_str());
+                other_headlines.insert(format!("{} was replaced", event.node));
+            }
             Kind::PoolShort | Kind::PoolBack => _ = pools.insert(event.pool.as_str()),
             Kind::Drained => _ = other_headlines.insert(format!("{} drained", event.real_server)),
             Kind::Undrained => {

@@ -70,6 +70,9 @@ impl Events {
     /// Removes everything that a release at feature level `level` cannot read.
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
+        if level < Feature::NodeReplacement.level() {
+            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_6.contains(&event.kind));
+        }
         if level < Feature::DivergenceEvents.level() {
             let newer = [
                 Kind::StateDiverged,

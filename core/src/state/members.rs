@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{MAX_FORMER_MEMBERS, State};
 use crate::command::{Candidate, Enrol, Outcome, Place, Readiness, Rejection};
+use crate::events::{Event, Kind};
 use crate::model::{Member, NodeId, Role};
 use crate::pki::join_tokens::Bearer;
 use crate::version::Feature;
@@ -28,8 +29,11 @@ impl State {
     pub(super) fn admit_member(&mut self, candidate: Candidate) -> NodeId {
         let adopted = self.recorded_cluster_version >= Feature::ItemReadiness.level()
             && self.already_receives_traffic(&candidate);
-        if let Some(old) = self.member_by_name(&candidate.name).map(|member| member.id) {
-            self.remove_member(old);
+        if let Some(old) = self.member_by_name(&candidate.name).cloned() {
+            self.remove_member(old.id);
+            if self.allows(Feature::NodeReplacement) {
+                self.record_replacement(&old, &candidate);
+            }
         }
         let id = NodeId(self.next_node_id);
         self.next_node_id += 1;
@@ -41,6 +45,23 @@ impl State {
         }
         self.prune_removed_addresses();
         id
+    }
+
+    /// Emits the event for a replaced member. If the candidate is another machine, the old one counts as removed.
+    fn record_replacement(&mut self, old: &Member, candidate: &Candidate) {
+        let reason = if old.grpc == candidate.grpc {
+            format!("it joined again from {}", old.grpc)
+        } else {
+            format!("a machine at {} took the place of the one at {}", candidate.grpc, old.grpc)
+        };
+        self.events.emit(Event {
+            node: old.name.clone(),
+            reason,
+            ..Event::new(Kind::NodeReplaced)
+        });
+        if !old.addresses.iter().any(|address| candidate.addresses.contains(address)) {
+            self.vacate_addresses(old);
+        }
     }
 
     pub(super) fn admit_with_token(&mut self, enrol: Enrol) -> Result<Outcome, Rejection> {
@@ -68,13 +89,18 @@ impl State {
         self.remove_member(member.id);
         self.routes.drains.remove(&name);
         if vacates {
-            let places: Vec<_> = member.addresses.iter().copied().map(Place::all_ports).collect();
-            self.drains_and_overrides.clear(&places);
-            self.prune_slow_starts();
-            self.removed_addresses.insert(&member);
-            self.prune_removed_addresses();
+            self.vacate_addresses(&member);
         }
         Ok(Outcome::Removed { id: member.id })
+    }
+
+    /// Stops the traffic to a former member, although pools may still list it.
+    fn vacate_addresses(&mut self, member: &Member) {
+        let places: Vec<_> = member.addresses.iter().copied().map(Place::all_ports).collect();
+        self.drains_and_overrides.clear(&places);
+        self.prune_slow_starts();
+        self.removed_addresses.insert(member);
+        self.prune_removed_addresses();
     }
 
     fn remove_member(&mut self, id: NodeId) {

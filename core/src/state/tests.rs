@@ -1,5 +1,6 @@
 mod change_confirmation;
 mod events;
+mod replacement;
 mod sources;
 mod state_at_time;
 

@@ -84,3 +84,46 @@ fn reimaged_node_of_a_pair_logs_the_command_that_lets_it_rejoin() {
         .run_ok("curl -f 127.0.0.1:7402/healthz; lvsctl node remove lvs-2 --force --yes");
     site.machine(B).retry_until_ok(&converged_command(2));
 }
+
+#[test]
+fn waiting_machine_with_a_duplicate_name_evicts_nobody_but_a_reimaged_node_returns() {
+    let mut site = Site::boot_nodes(&MACHINES[..4]);
+    let (third, (twin, twin_address)) = (MACHINES[2].0, MACHINES[3]);
+    for name in [A, B, third] {
+        provision(&site, name);
+    }
+    site.machine(A).run_ok(&guide_code_block("automation", "sh", 1));
+    site.machine(A).retry_until_ok("lvsctl token create --roles director --uses 100 >token");
+    let write_token = format!("echo '{}' >{TOKEN_PATH}", site.machine(A).run_ok("cat token"));
+    for name in [B, third] {
+        site.machine(name).run_ok(&write_token);
+    }
+    let three_voters = "[ $(lvsctl node list -o json | grep -c '\"voter\"') = 3 ]";
+    site.machine(A).retry_until_ok(three_voters);
+    let shows = |command: &str, text: &str| format!("lvsctl {command} -o json | grep '{text}'");
+
+    site.machine(twin).run_ok(&format!("echo {third} >/etc/hostname; hostname {third}"));
+    provision(&site, twin);
+    site.machine(twin).run_ok(&write_token);
+    wait_for_log(&site, twin, "is already running at");
+    let warning = format!("refusing a second machine named {third} at {twin_address}");
+    site.machine(A).retry_until_ok(&shows("status", &warning));
+
+    site.reboot(third, |site| wait_for_log(site, twin, "already exists at another address"));
+    site.machine(third).retry_until_ok("curl -f 127.0.0.1:7402/readyz && lvsctl status");
+    let history = site.machine(A).run_ok("lvsctl history --acts; lvsctl events");
+    assert!(!history.contains("replace"), "{history}");
+
+    site.reimage(third);
+    provision(&site, third);
+    site.machine(third).run_ok(&write_token);
+    let address = MACHINES[2].1;
+    for (command, text) in [
+        ("events", format!("node {third} was replaced: it joined again from {address}")),
+        ("history --acts", format!("join {third}: {address}:7400 replaces node")),
+    ] {
+        site.machine(A).retry_until_ok(&shows(command, &text));
+    }
+    site.machine(third).retry_until_ok(three_voters);
+    site.machine(twin).run_ok("if lvs-agent in-fleet; then exit 1; fi");
+}

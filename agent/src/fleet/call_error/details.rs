@@ -91,7 +91,9 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::Rejected(Rejection::UnknownOperator { which }) => {
             ("UNKNOWN_OPERATOR", vec![("operator", which.clone())])
         }
-        CallError::NameTaken { name, .. } => ("NAME_TAKEN", node(name)),
+        CallError::NameTaken { name, .. } | CallError::ReplacementRefused { name, .. } => {
+            ("NAME_TAKEN", node(name))
+        }
         CallError::Field { .. } => ("INVALID_FIELD", vec![]),
         CallError::Document(faults) => {
             ("INVALID_DOCUMENT", vec![("faults", faults.faults.len().to_string())])

@@ -108,6 +108,9 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         Kind::VipsMoved => {
             vec![(Kind::VipsLost, AlertEffect::Resolves), (kind, AlertEffect::FiresOnce)]
         }
+        Kind::NodeReplaced => {
+            vec![(Kind::NodeLost, AlertEffect::Resolves), (kind, AlertEffect::FiresOnce)]
+        }
         Kind::RouteReady => {
             vec![
                 (Kind::RouteSpare, AlertEffect::Resolves),
