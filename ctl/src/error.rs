@@ -56,12 +56,26 @@ pub(crate) struct Failure {
     pub(crate) hint: Option<String>,
     /// Whether the request may have been executed although no result was received.
     pub(crate) may_have_executed: bool,
+    /// Whether the request was refused, without any effect, because the fleet has no quorum.
+    pub(crate) lacks_quorum: bool,
 }
 
 impl Failure {
     pub(crate) fn new(exit_code: Exit, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { exit_code, message, details: Vec::new(), hint: None, may_have_executed: false }
+        Self {
+            exit_code,
+            message,
+            details: Vec::new(),
+            hint: None,
+            may_have_executed: false,
+            lacks_quorum: false,
+        }
+    }
+
+    /// Builds the error for a change that is not attempted because the fleet has no quorum.
+    pub(crate) fn no_quorum(message: &str) -> Self {
+        Self { lacks_quorum: true, ..Self::new(Exit::NoQuorum, message) }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
@@ -163,7 +177,8 @@ impl Failure {
         let may_have_executed =
             is_transport_error || reason_code(status) == Some("unconfirmed-yet");
         let details = conflict.map_or_else(Vec::new, describe_conflicting_revisions);
-        Self { details, hint, may_have_executed, ..Self::new(exit, message) }
+        let lacks_quorum = exit == Exit::NoQuorum && is_no_quorum_error(status);
+        Self { details, hint, may_have_executed, lacks_quorum, ..Self::new(exit, message) }
     }
 
     /// Formats the failure for standard error: `error: …`, the details, a blank line, and `hint: …`.

@@ -26,6 +26,7 @@ mod manifest;
 mod options;
 mod output;
 mod private_file;
+mod quorum_refusal;
 mod render;
 mod telemetry;
 mod tls;
@@ -99,8 +100,10 @@ async fn run(args: Args, name: &str) -> Result<Outcome, Failure> {
         tracing::info_span!("lvsctl", otel.name = format!("lvsctl {name}"), otel.kind = "client");
     telemetry.set_span_parent(&span);
     let result = async {
-        let result = args.command.run(&args.options).await;
-        let result = result.and_then(|done| args.options.apply_jsonpath(done));
+        let result = match args.command.run(&args.options).await {
+            Ok(done) => args.options.apply_jsonpath(done),
+            Err(failure) => Err(quorum_refusal::explain(failure, &args.options).await),
+        };
         if let Err(failure) = &result {
             tracing::error!(exit = failure.exit_code.code(), "{}", failure.message);
         }

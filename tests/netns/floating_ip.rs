@@ -2,6 +2,7 @@
 
 mod exclusion;
 mod guide;
+mod lost_half;
 mod on_call;
 mod provider;
 mod scripts;

@@ -339,9 +339,10 @@ impl CallError {
                 Some("add another node before removing this one".to_owned())
             }
             Self::NoQuorum { .. } => Some(
-                "`lvsctl status` shows which nodes are reachable; the fleet is read-only until a majority of voters \
-                 is back. If one node of a pair is dead, run `lvsctl node remove NODE --force` on the other; \
-                 a larger fleet needs `lvs-agent recover force-new-fleet`".to_owned(),
+                "wait for the nodes that `lvsctl status` shows as unreachable; changes work again when most voters \
+                 are back. If one node of a pair is powered off for good or has lost its disk, run \
+                 `lvsctl node remove NODE --force` on the other; a larger fleet needs \
+                 `lvs-agent recover force-new-fleet`".to_owned(),
             ),
             Self::Unconfirmed { .. } => Some("`lvsctl history` shows whether it was committed".to_owned()),
             Self::NotLeader | Self::Stopping => Some("try again".to_owned()),

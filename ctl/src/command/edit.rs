@@ -38,7 +38,7 @@ impl Edit {
         let DesiredState { revision, document, stale_warning } =
             fetch_latest_revision(&client).await?;
         if !stale_warning.is_empty() {
-            return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be changed")
+            return Err(Failure::no_quorum("no quorum: nothing can be changed")
                 .with_hint("`lvsctl status` shows which nodes are reachable"));
         }
         let text = format!(

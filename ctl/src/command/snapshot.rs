@@ -149,7 +149,7 @@ async fn restore_snapshot(
         })
         .await?;
     if current.stale {
-        return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be restored")
+        return Err(Failure::no_quorum("no quorum: nothing can be restored")
             .with_hint("`lvsctl status` shows which nodes are reachable; docs/recovery.md explains how to recover from a lost quorum"));
     }
     let taken_at = render::time(backup.header.taken_unix_ms);
