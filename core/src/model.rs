@@ -4,6 +4,7 @@
 pub(crate) mod address_families;
 mod discovery;
 mod document_delta;
+mod failover_set;
 mod forwarding;
 mod health_check;
 pub mod ipvs;
@@ -18,6 +19,11 @@ mod service_registration;
 pub mod text;
 mod tls;
 mod vip;
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::failover_set::SetName;
+}
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::ListenAddress;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_core::plan::ServiceKey;
@@ -44,6 +45,26 @@ pub(crate) fn reported_holder(responses: &NodeResponses) -> Option<(NodeId, &Sel
     successful_responses(responses)
         .filter(|(_, response)| response.holding)
         .max_by_key(|(_, response)| (response.unleased.is_empty(), response.epoch))
+}
+
+/// Whether the node that sent `response` holds `set`.
+pub(crate) fn holds_set(response: &SelfResponse, set: &SetName) -> bool {
+    if set.is_default() {
+        response.holding
+    } else {
+        response.sets.get(set.as_str()).is_some_and(|state| state.holding)
+    }
+}
+
+/// Returns the node that reports itself as the holder of `set`.
+pub(crate) fn reported_set_holder<'a>(
+    responses: &'a NodeResponses,
+    set: &SetName,
+) -> Option<(NodeId, &'a SelfResponse)> {
+    if set.is_default() {
+        return reported_holder(responses);
+    }
+    successful_responses(responses).find(|(_, response)| holds_set(response, set))
 }
 
 /// Returns the changes that the holder has applied locally but not yet committed to the Raft log.

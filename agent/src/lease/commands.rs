@@ -7,6 +7,7 @@ use std::sync::mpsc;
 
 use lvsmesh_core::failover::Posture;
 use lvsmesh_core::lease::Input;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
@@ -68,6 +69,8 @@ pub enum LeaseCommand {
     OtherMaster,
     /// Whether another VRRP daemon runs on this machine.
     LocalVrrpDaemon(bool),
+    /// The IPVS table is programmed for this tenure of a named failover set.
+    SetTableReady { set: SetName, epoch: u64 },
     /// Release the VIPs and stop the thread.
     Stop,
 }

@@ -1,8 +1,10 @@
 //! The lease thread's interface to the rest of the agent.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 
@@ -16,8 +18,10 @@ use super::status::{LeaseStatus, Tenure};
 #[derive(Clone, Debug)]
 pub struct LeaseHandle {
     pub inputs: LeaseInputs,
-    /// Whether this node holds the VIPs, or is preparing to.
+    /// Whether this node holds the default failover set, or is preparing to.
     pub tenure: watch::Receiver<Tenure>,
+    /// The tenure of each named failover set that this node holds or is preparing to hold. Epochs are local counters.
+    pub set_tenures: watch::Receiver<BTreeMap<SetName, Tenure>>,
     /// The status of the VIP groups: claims, faults and foreign masters.
     pub outlook: watch::Receiver<LeaseStatus>,
     /// Timestamps of the last failover to this node.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use super::failover_set::SetName;
 use super::routed_vips::Routed;
 use super::routes_and_rules::{VipRoute, VipRule};
 
@@ -46,6 +47,11 @@ pub struct Vip {
     pub probe: bool,
     /// Kernel labels of IPv4 addresses, such as `eth0:1`: 1 to 15 bytes. Only with [`Attach::Address`].
     pub labels: Vec<(IpAddr, String)>,
+    /// The set of groups with which this one moves. Always the default for a routed group.
+    pub failover_set: SetName,
+    /// Names of the only directors that may hold the group. Empty allows all. A routed group uses
+    /// [`Routed::directors`] instead.
+    pub directors: Vec<String>,
 }
 
 impl Vip {
@@ -69,6 +75,8 @@ impl Vip {
             unnumbered: false,
             probe: true,
             labels: Vec::new(),
+            failover_set: SetName::DEFAULT,
+            directors: Vec::new(),
             routes: Vec::new(),
             rules: Vec::new(),
             routed: Routed::default(),
