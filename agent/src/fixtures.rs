@@ -39,6 +39,8 @@ pub(crate) fn reference_vip() -> Vip {
         unnumbered: false,
         probe: true,
         labels: Vec::new(),
+        failover_set: Default::default(),
+        directors: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),
         name: "web".into(),

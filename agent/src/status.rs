@@ -471,7 +471,8 @@ fn collect_warnings(
     }
     warnings.set_context(Severity::Note, "lvsctl get");
     for vip in &state.document().vips {
-        for name in &vip.preference {
+        let preferred = vip.preference.iter().map(|name| ("preference", name));
+        for (key, name) in preferred.chain(vip.directors.iter().map(|name| ("directors", name))) {
             let listed_member = state.member_by_name(name);
             if !listed_member.is_some_and(Member::is_director) {
                 let description = if listed_member.is_some() {
@@ -479,10 +480,8 @@ fn collect_warnings(
                 } else {
                     "an unknown node"
                 };
-                warnings.push(format!(
-                    "VIP group {}: `preference` lists {description}: {name}",
-                    vip.name
-                ));
+                warnings
+                    .push(format!("VIP group {}: `{key}` lists {description}: {name}", vip.name));
             }
         }
     }

@@ -11,6 +11,7 @@
 
 mod address_labels;
 mod discovery;
+mod failover_sets;
 pub mod feature_level;
 mod fleet_settings;
 mod forwarding;
@@ -44,6 +45,13 @@ pub use warnings::{
 };
 
 use crate::model::Document;
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::failover_sets::members::{
+        failover_set_faults, failover_set_warnings, sync_loop,
+    };
+}
 
 /// The document's parsing helpers, for reuse with other configuration files.
 pub mod reading {
@@ -203,6 +211,7 @@ fn collect_violations(document: &Document) -> Findings {
     pool::validate(document, &mut findings);
     service::validate(document, &mut findings);
     routed_vips::validate(document, &mut findings);
+    failover_sets::validate(document, &mut findings);
     findings
 }
 

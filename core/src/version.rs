@@ -76,6 +76,8 @@ pub enum Feature {
     ConnectionExpiry,
     /// A join that replaces a member has an event, and the replaced machine's addresses get no traffic.
     NodeReplacement,
+    /// Named failover sets, their heartbeats and events, and `directors` of VIP groups that have a holder.
+    FailoverSets,
 }
 
 impl Feature {
@@ -133,7 +135,7 @@ impl Feature {
             | Self::TokenEviction
             | Self::FitnessReports
             | Self::PathReports => 5,
-            Self::ConnectionExpiry | Self::NodeReplacement => 6,
+            Self::ConnectionExpiry | Self::NodeReplacement | Self::FailoverSets => 6,
         }
     }
 
@@ -165,6 +167,9 @@ impl Feature {
             }
             Self::NodeReplacement => {
                 "an event when a join replaces a node, and no traffic for the replaced machine"
+            }
+            Self::FailoverSets => {
+                "VIP groups that fail over independently (failover_set, directors)"
             }
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"

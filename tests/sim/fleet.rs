@@ -148,6 +148,8 @@ fn random_document(rng: &mut Rng) -> Document {
             unnumbered: false,
             probe: true,
             labels: Vec::new(),
+            failover_set: Default::default(),
+            directors: Vec::new(),
             routes: Vec::new(),
             rules: Vec::new(),
             name: "main".to_owned(),

@@ -4,9 +4,10 @@ use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
 use lvsmesh_core::document::feature_level::internal::fit_sysctl_profile;
 use lvsmesh_core::document::feature_level::{Need, keep_hidden, newest_unsupported_key};
+use lvsmesh_core::document::internal::{failover_set_faults, failover_set_warnings};
 use lvsmesh_core::kernel_planner::implied_sysctls;
 use lvsmesh_core::kernel_planner::internal::{connection_expiry_warnings, missing_role_warnings};
-use lvsmesh_core::model::{Document, DocumentDelta, SysctlProfile};
+use lvsmesh_core::model::{Document, DocumentDelta, Member, SysctlProfile};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
@@ -151,6 +152,8 @@ pub(super) fn restore_hidden_keys_and_validate(
     faults.extend(document.added_member_addresses(state.document(), state.members()));
     faults.extend(document::routing_loops(document, state.members()));
     faults.extend(document::abandoned_groups(document, state.document(), state.members()));
+    let (all_directors, voting) = all_and_voting_directors(state);
+    faults.extend(failover_set_faults(document, &all_directors, &voting));
     if !faults.is_empty() {
         return Err(CallError::Document(v1::Faults::from(&*faults)));
     }
@@ -347,11 +350,20 @@ pub(super) async fn document_warnings(fleet: &FleetHandle, document: &Document) 
     let version = cluster_version_after(&state, document);
     warnings.extend(connection_expiry_warnings(&state, document, version));
     warnings.extend(missing_role_warnings(&state, document));
-    // Use the planned voters, because a node that has just joined does not vote yet.
+    let (all_directors, voting) = all_and_voting_directors(&state);
+    warnings.extend(failover_set_warnings(document, state.document(), &all_directors, &voting));
     let voters = lvsmesh_core::membership::voters(state.members());
-    let directors = state.members().filter(|it| it.is_director() && voters.contains(&it.id));
-    warnings.extend(document::advice_on_voters(document, voters.len(), directors.count()));
+    warnings.extend(document::advice_on_voters(document, voters.len(), voting.len()));
     warnings
+}
+
+/// Returns all directors, and those that vote. Uses the planned voters, because a node that has just joined does not
+/// vote yet.
+fn all_and_voting_directors(state: &State) -> (Vec<&Member>, Vec<&Member>) {
+    let voters = lvsmesh_core::membership::voters(state.members());
+    let all: Vec<&Member> = state.members().filter(|it| it.is_director()).collect();
+    let voting = all.iter().copied().filter(|it| voters.contains(&it.id)).collect();
+    (all, voting)
 }
 
 /// Applies the document to a copy of the state and returns what would change.

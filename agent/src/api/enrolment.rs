@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::{Candidate, Command, Enrol, Rejection};
-use lvsmesh_core::model::{NodeId, Role};
+use lvsmesh_core::document::internal::sync_loop;
+use lvsmesh_core::model::{Document, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::{Bearer, TokenRefusal};
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{
@@ -97,6 +98,7 @@ async fn admit_on_leader(
     let candidate = parse_candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
     let _version_lock =
         pki.fleet.check_joiner_feature_level(&candidate.name, message.level).await?;
+    ensure_document_allows(state.document(), &candidate)?;
     let request = parse_signing_request(&message.request)?;
     // Sign once as a test, so that a name that is invalid in a certificate fails before the token is consumed.
     sign_node_certificate(pki, &issuer, &request, &candidate.name, None)?;
@@ -149,6 +151,20 @@ fn parse_candidate(
     }
     Candidate::try_from(&wire)
         .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })
+}
+
+/// Rejects a director with which `lvsctl apply` would reject the current document.
+pub(super) fn ensure_document_allows(
+    document: &Document,
+    candidate: &Candidate,
+) -> Result<(), CallError> {
+    let fault = sync_loop(document, &candidate.name, &candidate.addresses);
+    match fault.filter(|_| candidate.roles.contains(&Role::Director)) {
+        Some(fault) => {
+            Err(CallError::Field { field: "candidate.roles", reason: fault.to_string() })
+        }
+        None => Ok(()),
+    }
 }
 
 fn parse_signing_request(der: &[u8]) -> Result<issuer::Request, CallError> {
@@ -215,4 +231,36 @@ pub(super) fn share_ca_key(
     };
     tracing::info!(node = peer.name, "sending the CA key to a director");
     Ok(EntrustResponse { certificate: issuer.certificate().to_owned(), key: issuer.key() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use lvsmesh_core::model::Sync;
+    use lvsmesh_core::model::internal::SetName;
+
+    use super::*;
+    use crate::fixtures::{ip, reference_document};
+
+    #[test]
+    fn real_server_cannot_join_as_a_director_with_named_sets_and_sync() {
+        let mut document = reference_document();
+        document.vips[0].failover_set = SetName::new("web");
+        let (group, port) = (Sync::GROUP, Sync::PORT);
+        document.fleet.ipvs.sync =
+            Some(Sync { interface: "eth0".into(), id: 0, group, port, ttl: 1, maxlen: None });
+        let may_join = |last, role: Role| {
+            let candidate = Candidate {
+                name: "new".into(),
+                roles: [role].into(),
+                addresses: vec![ip(last)],
+                grpc: SocketAddr::new(ip(last), 7400),
+                lease: SocketAddr::new(ip(last), 7401),
+            };
+            ensure_document_allows(&document, &candidate).is_ok()
+        };
+        assert!(!may_join(3, Role::Director));
+        assert!(may_join(3, Role::RealServer) && may_join(4, Role::Director));
+    }
 }

@@ -147,6 +147,10 @@ impl PeerService {
     ) -> Result<JoinResponse, CallError> {
         let (Handles { fleet, joins, .. }, name) = (&self.handles, &candidate.name);
         let _version_lock = fleet.check_joiner_feature_level(name, message.level).await?;
+        enrolment::ensure_document_allows(
+            self.handles.fleet.applied_state().document(),
+            &candidate,
+        )?;
         let mode = join_mode(message.automatic, message.replace);
         let admission = Admission { candidate, mode, token: None, from };
         let id = admission.commit(fleet, joins, Command::Admit(candidate.clone())).await?;

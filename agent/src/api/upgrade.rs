@@ -30,8 +30,11 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
             Err(error) => v1::NodeVersion { name, error: error.to_string(), ..Default::default() },
         }
     };
-    let features =
-        Feature::ALL.into_iter().chain([Feature::ConnectionExpiry, Feature::NodeReplacement]);
+    let features = Feature::ALL.into_iter().chain([
+        Feature::ConnectionExpiry,
+        Feature::NodeReplacement,
+        Feature::FailoverSets,
+    ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {
         cluster_version: state.cluster_version(),

@@ -3,42 +3,63 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::model::Document;
+use lvsmesh_core::model::{Document, NodeId, Vip};
 use lvsmesh_core::state::State;
 
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::node_status::NodeResponses;
 
-/// Returns a warning for each interface that directors lack. Checks only if the document adds an interface.
+/// Returns a warning for each interface that directors lack. Checks only if a director needs a new interface.
 pub(super) async fn missing_interface_warnings(
     fleet: &FleetHandle,
     document: &Document,
 ) -> Vec<String> {
     let state = fleet.applied_state();
-    let current_interfaces: BTreeSet<&str> = vip_interfaces(state.document()).collect();
-    if vip_interfaces(document).all(|interface| current_interfaces.contains(interface)) {
+    if needed_interfaces(&state, document).is_subset(&needed_interfaces(&state, state.document())) {
         return Vec::new();
     }
     format_missing_interfaces(&state, &fleet.query_directors().await, document)
 }
 
-/// Returns the VIP groups whose interface exists on no reachable director, each with a reason.
+/// Returns the VIP groups whose interface exists on none of their reachable directors, each with a reason.
 pub(super) async fn groups_without_interface(
     fleet: &FleetHandle,
     document: &Document,
 ) -> BTreeMap<String, String> {
-    let reports = fleet.query_directors().await;
-    let available: BTreeSet<&String> =
-        reports.values().flatten().flat_map(|report| &report.interfaces).collect();
-    let lacking =
-        document.held().filter(|vip| !available.is_empty() && !available.contains(&vip.interface));
+    let (reports, state) = (fleet.query_directors().await, fleet.applied_state());
+    let lacking = document.held().filter(|vip| {
+        let reported = reported_interfaces(&state, &reports, document, vip);
+        !reported.is_empty() && reported.iter().all(|(_, names)| !names.contains(&vip.interface))
+    });
     lacking
         .map(|vip| (vip.name.clone(), format!("no director has an interface `{}`", vip.interface)))
         .collect()
 }
 
-fn vip_interfaces(document: &Document) -> impl Iterator<Item = &str> {
-    document.held().map(|vip| vip.interface.as_str())
+/// Returns each director with each interface of the groups that it may hold.
+fn needed_interfaces<'a>(state: &State, document: &'a Document) -> BTreeSet<(NodeId, &'a str)> {
+    let mut needed = BTreeSet::new();
+    for vip in document.held() {
+        let directors = state.members().filter(|it| document.may_hold(&vip.failover_set, it));
+        needed.extend(directors.map(|it| (it.id, vip.interface.as_str())));
+    }
+    needed
+}
+
+/// Returns the name and the interfaces of each director that may hold `vip`. Older agents do not report theirs.
+fn reported_interfaces<'a>(
+    state: &'a State,
+    reports: &'a NodeResponses,
+    document: &Document,
+    vip: &Vip,
+) -> Vec<(&'a str, &'a [String])> {
+    let directors = state.members().filter(|it| document.may_hold(&vip.failover_set, it));
+    directors
+        .filter_map(|member| {
+            let report = reports.get(&member.id)?.as_ref().ok()?;
+            (!report.interfaces.is_empty()).then_some((member.name.as_str(), &*report.interfaces))
+        })
+        .collect()
 }
 
 fn format_missing_interfaces(
@@ -46,16 +67,9 @@ fn format_missing_interfaces(
     reports: &NodeResponses,
     document: &Document,
 ) -> Vec<String> {
-    let directors = state.members().filter(|member| member.is_director());
-    // Older agents do not report their interfaces.
-    let reported: Vec<(&str, &[String])> = directors
-        .filter_map(|member| {
-            let report = reports.get(&member.id)?.as_ref().ok()?;
-            (!report.interfaces.is_empty()).then_some((member.name.as_str(), &*report.interfaces))
-        })
-        .collect();
     let vips = document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed());
     vips.filter_map(|(index, vip)| {
+        let reported = reported_interfaces(state, reports, document, vip);
         let without = reported.iter().filter(|(_, names_on_node)| !names_on_node.contains(&vip.interface));
         let names: Vec<&str> = without.map(|(name, _)| *name).collect();
         let (verb, interface) = (if names.len() == 1 { "has" } else { "have" }, &vip.interface);
@@ -106,5 +120,10 @@ mod tests {
         let lines = warnings_for(report_with(&["lo"]), report_with(&[&interface]));
         let start = format!("vips[0].interface: lvs-1 has no interface `{interface}`");
         assert!(lines.len() == 1 && lines[0].starts_with(&start), "{lines:?}");
+
+        let mut restricted = reference_document();
+        restricted.vips[0].directors = vec!["lvs-2".into()];
+        let reports = NodeResponses::from([(LVS_1, report_with(&["lo"]))]);
+        assert_eq!(format_missing_interfaces(&fleet.state, &reports, &restricted), [""; 0]);
     }
 }

@@ -7,6 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 
+use super::model::internal::SetName;
 use super::model::{
     Attach, Auth, By, Check, CheckKind, Checksum, Coexist, ConsulAgent, ConsulSource, Discovery,
     DnsRecord, DnsSource, DnsZone, Document, Engine, EtcdSource, Exchange, Failback, FileSource,
@@ -52,6 +53,14 @@ fn assemble_document(
         vip.vrrp.vrid = vip.vrrp.vrid.wrapping_add(index).max(1);
         if no_quorum != NoQuorum::Strict {
             vip.vrrp.priority = vip.vrrp.priority.max(2);
+        }
+        if matches!(no_quorum, NoQuorum::Auto | NoQuorum::VrrpFallback) {
+            vip.failover_set = SetName::new(["default", "db", "mail"][vip.addresses.len() % 3]);
+        }
+        if vip.arbiters.len().is_multiple_of(3) {
+            // The shared name gives each set a director.
+            vip.directors = vip.preference.clone();
+            vip.directors.push("shared-by-all-groups".to_owned());
         }
         vip.interface = format!("{}{index}", vip.interface);
         for (last, address) in (0u8..).zip(&mut vip.addresses) {
@@ -233,6 +242,8 @@ fn vip() -> impl Strategy<Value = Vip> {
                     unnumbered: false,
                     probe: true,
                     labels: Vec::new(),
+                    failover_set: SetName::DEFAULT,
+                    directors: Vec::new(),
                     routes: Vec::new(),
                     rules: Vec::new(),
                     routed: Routed::default(),

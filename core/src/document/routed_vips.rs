@@ -6,9 +6,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::{
-    At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value, format_list, string,
-    write_list,
+    At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value, string, write_list,
 };
+use super::vip::format_directors;
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::model::{
@@ -39,12 +39,13 @@ const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3
 pub(super) const ADDRESS_COUNT: RangeInclusive<usize> = 1..=200;
 
 /// VIP group keys that are invalid in a routed group because it has no holder, each with the reason.
-pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 11] = [
+pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 12] = [
     ("probe", "it does not use ARP or NDP"),
     ("excluded", "it sends no VRRP adverts, so list every address in `addresses`"),
     ("interface", "its addresses are on the devices lvs-quiet, lvs-spare and lvs-ready"),
     ("labels", "its addresses move between the devices lvs-quiet, lvs-spare and lvs-ready"),
     ("preference", "all directors carry traffic; `routed.directors` selects them"),
+    ("failover_set", "it has no holder, so it does not fail over"),
     ("garp", "the router learns its addresses by BGP, not by ARP"),
     ("vrrp", "it has no holder and sends no VRRP adverts"),
     ("arbiters", "the router uses BGP and BFD to detect which directors are reachable"),
@@ -67,9 +68,7 @@ pub(super) fn write(routed: &Routed) -> Value {
 }
 
 pub(super) fn diff(old: &Routed, new: &Routed, difference: &mut Difference) {
-    let directors = |it: &Routed| {
-        if it.directors.is_empty() { "all".to_owned() } else { format_list(&it.directors) }
-    };
+    let directors = |it: &Routed| format_directors(&it.directors);
     let warm_up = |it: &Routed| it.warm_up.map_or("default".to_owned(), text::duration);
     difference.compare_field("routed.directors", directors(old), directors(new));
     difference.compare_field("routed.unserved", old.unserved.name(), new.unserved.name());
@@ -180,33 +179,53 @@ pub fn routing_loops<'a>(
     findings.0.into_iter().map(|finding| finding.fault).collect()
 }
 
-/// Returns a fault for each routed VIP group in `document` that would take the last director from an address that has
-/// one in `current`. A group of new addresses may name directors that have not joined yet.
+/// Returns a fault for each VIP group in `document` that would take the last director from an address that has one in
+/// `current`. A group of new addresses may name directors that have not joined yet.
 pub fn abandoned_groups<'a>(
     document: &Document,
     current: &Document,
     members: impl Iterator<Item = &'a Member>,
 ) -> Vec<Fault> {
     let directors: Vec<&Member> = members.filter(|it| it.is_director()).collect();
-    let has_director =
-        |vip: &Vip| directors.iter().any(|it| !vip.is_routed() || vip.routed.includes(it));
+    let has_director = |document: &Document, vip: &Vip| {
+        directors.iter().any(|it| {
+            if vip.is_routed() {
+                vip.routed.includes(it)
+            } else {
+                document.may_hold(&vip.failover_set, it)
+            }
+        })
+    };
     let served: BTreeSet<&IpAddr> = current
         .vips
         .iter()
-        .filter(|vip| has_director(vip))
+        .filter(|vip| has_director(current, vip))
         .flat_map(|vip| &vip.addresses)
         .collect();
     let mut findings = Findings(Vec::new());
-    for (index, vip) in document.vips.iter().enumerate().filter(|(_, vip)| !has_director(vip)) {
+    for (index, vip) in
+        document.vips.iter().enumerate().filter(|(_, vip)| !has_director(document, vip))
+    {
         if let Some(address) = vip.addresses.iter().find(|it| served.contains(it)) {
             let names: Vec<&str> = directors.iter().map(|it| it.name.as_str()).collect();
-            findings.add(
-                format!("vips[{index}].routed.directors"),
-                format!(
-                    "no director would announce {address}: expected at least one of {}",
-                    names.join(", ")
-                ),
-            );
+            let (names, set) = (names.join(", "), &vip.failover_set);
+            if vip.is_routed() {
+                findings.add(
+                    format!("vips[{index}].routed.directors"),
+                    format!(
+                        "no director would announce {address}: expected at least one of {names}"
+                    ),
+                );
+            } else {
+                let key = if vip.directors.is_empty() { "failover_set" } else { "directors" };
+                findings.add(
+                    format!("vips[{index}].{key}"),
+                    format!(
+                        "no director could hold {address}: expected the `directors` of all groups in failover set \
+                         `{set}` to include one of {names}"
+                    ),
+                );
+            }
         }
     }
     findings.0.into_iter().map(|finding| finding.fault).collect()
@@ -244,9 +263,9 @@ pub(crate) fn routing_loop_message(director: &Member, vip: &Vip) -> String {
     )
 }
 
-type PoolsByName<'a> = BTreeMap<&'a str, (usize, &'a Pool)>;
+pub(super) type PoolsByName<'a> = BTreeMap<&'a str, (usize, &'a Pool)>;
 
-fn pools_by_name(document: &Document) -> PoolsByName<'_> {
+pub(super) fn pools_by_name(document: &Document) -> PoolsByName<'_> {
     document
         .pools
         .iter()
@@ -256,7 +275,7 @@ fn pools_by_name(document: &Document) -> PoolsByName<'_> {
 }
 
 /// Returns the static real servers of a service's pool and sorry pools, each with its path.
-fn static_real_servers<'a>(
+pub(super) fn static_real_servers<'a>(
     pools: &'a PoolsByName<'a>,
     service: &Service,
 ) -> impl Iterator<Item = (String, &'a RealServer)> {

@@ -47,7 +47,8 @@ settings! {
         => one_packet.omit_default();
     Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`");
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`");
-    Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through")
+    Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through. It \
+        must be in the same failover set as `vip`")
         => gateway;
     Key::new("source_nat", Kind::Boolean, "With `nat`: real servers see the director's address instead of the \
         client's, and need no route through it").default("`false`") => source_nat.since(6);

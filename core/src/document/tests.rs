@@ -46,6 +46,7 @@ impl From<f64> for Literal {
 }
 
 mod check;
+mod failover_sets;
 mod ipv6;
 mod member_addresses;
 mod notifications;

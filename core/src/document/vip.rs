@@ -12,7 +12,7 @@ use super::grammar::{
     format_list, is_link_local, list, string, validate_interface_name, validate_unique_names,
     write_addresses, write_list, write_object,
 };
-use super::{address_labels, routed_vips, routes_and_rules, vrrp};
+use super::{address_labels, failover_sets, routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Attach, Document, Garp, Member, NoQuorum, Routed, Vip, Vrrp};
@@ -31,11 +31,16 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("unnumbered", Kind::Boolean, "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with `attach: address` and a prefix length").default("`false`"),
     Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)), "Up to 1000 routes that the holder adds"),
     Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)), "Up to 1000 policy rules that the holder adds"),
-    Key::new("routed", Kind::Map(&routed_vips::ROUTED), "Settings for `attach: routed`. The only other keys allowed in such a group are `name` and `addresses`"),
+    Key::new("routed", Kind::Map(&routed_vips::ROUTED), "Settings for `attach: routed`. The only other keys \
+        allowed in such a group are `name`, `addresses` and `directors`"),
     Key::new("probe", Kind::Boolean, "Claims the addresses only if no other host answers ARP or NDP for them. Turn it \
         off if the network answers every request. That needs `no_quorum: strict` or `sticky`").default("`true`"),
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
         "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`"),
+    Key::new("failover_set", Kind::Name, "Groups with the same name move together, independently of other groups. A \
+        named set has no lease, and needs `no_quorum: auto` or `vrrp-fallback`").default("`default`"),
+    Key::new("directors", Kind::List(&Kind::Name), "The only directors that may hold the group, and so its failover \
+        set. In a routed group, the same as `routed.directors`").default("all"),
 ] };
 
 settings! {
@@ -97,7 +102,17 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
                 );
             }
         }
-        let routed = map.optional("routed", routed_vips::read).unwrap_or_default();
+        let mut routed = map.optional("routed", routed_vips::read).unwrap_or_default();
+        let directors = map.list("directors", string);
+        if routed.directors.is_empty() {
+            routed.directors = directors;
+        } else if !directors.is_empty() {
+            map.reject_key(
+                "directors",
+                "means the same as `routed.directors`",
+                "remove one of them",
+            );
+        }
         return Vip { prefixes, routed, ..Vip::new_routed(&name, addresses) };
     }
     if map.contains_key("routed") {
@@ -124,6 +139,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         routed: Routed::default(),
         probe: map.optional("probe", boolean).unwrap_or(true),
         labels: map.list("labels", address_labels::read),
+        failover_set: map.optional("failover_set", failover_sets::read_name).unwrap_or_default(),
+        directors: map.list("directors", string),
     }
 }
 
@@ -178,6 +195,9 @@ pub(super) fn write(vip: &Vip) -> Value {
             (!has_holder).then(|| routed_vips::write(&vip.routed)),
             (!vip.probe).then_some(Value::Bool(false)),
             (!vip.labels.is_empty()).then(|| write_list(&vip.labels, address_labels::write)),
+            (!vip.failover_set.is_default()).then(|| vip.failover_set.as_str().into()),
+            (!vip.directors.is_empty())
+                .then(|| write_list(&vip.directors, |name| name.as_str().into())),
         ],
     )
 }
@@ -202,6 +222,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         }
         validate_interface_name(&format!("{path}.interface"), &vip.interface, findings);
         validate_director_names(&format!("{path}.preference"), &vip.preference, findings);
+        validate_director_names(&format!("{path}.directors"), &vip.directors, findings);
         validate_garp(&format!("{path}.garp"), &vip.garp, findings);
         vrrp::validate(&format!("{path}.vrrp"), &vip.vrrp, findings);
         vrrp::validate_unicast_peers(&path, vip, vips, findings);
@@ -382,10 +403,20 @@ pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
         format_list(&old.preference),
         format_list(&new.preference),
     );
+    difference.compare_field("failover_set", &old.failover_set, &new.failover_set);
+    difference.compare_field(
+        "directors",
+        format_directors(&old.directors),
+        format_directors(&new.directors),
+    );
     difference.compare_list("arbiter", &old.arbiters, &new.arbiters, ToString::to_string);
     GARP_SETTINGS.diff_bound_keys("garp.", &old.garp, &new.garp, difference);
     if !old.is_routed() && !new.is_routed() {
         vrrp::diff(&old.vrrp, &new.vrrp, difference);
     }
     routed_vips::diff(&old.routed, &new.routed, difference);
+}
+
+pub(super) fn format_directors(names: &[String]) -> String {
+    if names.is_empty() { "all".to_owned() } else { format_list(names) }
 }

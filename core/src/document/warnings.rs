@@ -1,5 +1,6 @@
 //! Warnings about valid documents that may not behave as their authors expect.
 
+use super::failover_sets;
 use super::service::loopback;
 use crate::model::{
     Attach, Connections, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource,
@@ -13,7 +14,7 @@ pub fn advice(document: &Document) -> Vec<String> {
     lines.extend(source_nat_warnings(document));
     lines.extend(failback_warning(document));
     lines.extend(addressless_group_warning(document));
-    lines.extend(conflicting_preference_warning(document));
+    lines.extend(failover_sets::warnings::warnings(document));
     lines.extend(truncate_warnings(hash_scheduler_warnings(document)));
     lines.extend(truncate_warnings(connection_count_warnings(document)));
     lines.extend(truncate_warnings(unknown_check_target_warnings(document)));
@@ -41,7 +42,7 @@ fn address_family_warnings(document: &Document) -> impl Iterator<Item = String> 
 const MAX_LISTED: usize = 5;
 
 /// Returns the first [`MAX_LISTED`] warnings, followed by a count of the rest.
-fn truncate_warnings(mut lines: impl Iterator<Item = String>) -> Vec<String> {
+pub(super) fn truncate_warnings(mut lines: impl Iterator<Item = String>) -> Vec<String> {
     let mut listed: Vec<_> = lines.by_ref().take(MAX_LISTED).collect();
     match lines.count() {
         0 => {}
@@ -51,7 +52,7 @@ fn truncate_warnings(mut lines: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 /// Joins the first [`MAX_LISTED`] names, followed by a count of the rest.
-fn summarize_names(names: &[&str]) -> String {
+pub(super) fn summarize_names(names: &[&str]) -> String {
     let listed = names.iter().take(MAX_LISTED).copied().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(MAX_LISTED) {
         0 => listed,
@@ -75,8 +76,8 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
             let (warning, remedy) = STRICT_TWO_VOTER_WARNING;
             Some(format!("{warning}; {remedy}"))
         }
-        // With more directors, `auto` behaves like `strict`.
-        (NoQuorum::Auto, 3.., ..=2) => Some(format!(
+        // With more directors, `auto` behaves like `strict`. Named sets rule out `strict`.
+        (NoQuorum::Auto, 3.., ..=2) if document.named_sets().next().is_none() => Some(format!(
             "fleet.no_quorum: {voters} voters keep a quorum when one fails, so `strict` prevents a split brain at no cost"
         )),
         (NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback | NoQuorum::Auto, ..) => None,
@@ -144,17 +145,6 @@ pub fn lint(document: &Document) -> Vec<String> {
         summarize_names(&unused)
     )));
     lines
-}
-
-fn conflicting_preference_warning(document: &Document) -> Option<String> {
-    let mut first_choices =
-        document.held().filter_map(|vip| Some((&vip.name, vip.preference.first()?)));
-    let (group, director) = first_choices.next()?;
-    let (other_group, other_director) = first_choices.find(|(_, first)| *first != director)?;
-    Some(format!(
-        "vips[].preference: `{group}` prefers {director} and `{other_group}` prefers {other_director}, but all VIP groups have one \
-         holder; elections prefer {director}, and there is no failback between them"
-    ))
 }
 
 /// Warns about the cost of source NAT, and about its effect on services whose replies bypass the director.

@@ -25,8 +25,8 @@ pub struct Service {
     /// The forwarding method for real servers that do not override it.
     pub forwarding: Forwarding,
     /// For [`Forwarding::Nat`]: name of the VIP group that real servers with an agent use as their return route. It
-    /// moves with the other groups, so replies always pass through the holder. If `None`, the real servers' own routes
-    /// must lead to the holder.
+    /// is in the failover set of `vip`, so replies always pass through the holder. If `None`, the real servers' own
+    /// routes must lead to the holder.
     pub gateway: Option<String>,
     /// For [`Forwarding::Nat`]: whether the director replaces the client's address with its own, so that replies reach
     /// it without a return route.
@@ -81,6 +81,26 @@ impl Service {
     #[must_use]
     pub fn forwarding_to(&self, real_server: &RealServer) -> Forwarding {
         real_server.forwarding.unwrap_or(self.forwarding)
+    }
+
+    /// Returns the protocol and source ports of the NAT replies of a real server with `server_port`. Document
+    /// validation ensures that they are known if the service has a gateway.
+    pub(crate) fn reply_ports(&self, server_port: u16) -> Vec<(Protocol, PortRange)> {
+        let single_port = |port| PortRange { first: port, last: port };
+        match &self.listen {
+            Listen::Port { protocol, port } => {
+                let port = if server_port == 0 { *port } else { server_port };
+                if port == 0 { vec![] } else { vec![(*protocol, single_port(port))] }
+            }
+            Listen::Mark { marking: Some(Marking { protocol, ports }), .. } => {
+                if server_port == 0 {
+                    ports.iter().map(|range| (*protocol, *range)).collect()
+                } else {
+                    vec![(*protocol, single_port(server_port))]
+                }
+            }
+            Listen::Mark { marking: None, .. } => vec![],
+        }
     }
 }
 

@@ -236,7 +236,20 @@ fn set_object_fields(
 ) -> Result<Document, Failure> {
     with_changed_list(document, kind, |objects| {
         let index = find_object_index(objects, kind, name)?;
-        settings.iter().try_for_each(|setting| setting.apply_to(&mut objects[index]))
+        let is_routed = kind == VIP && document.routed().any(|vip| vip.name == name);
+        for setting in settings {
+            // A routed group stores `directors` as `routed.directors`.
+            if is_routed && setting.key_path == ["directors"] {
+                let stored = Setting {
+                    key_path: vec!["routed".to_owned(), "directors".to_owned()],
+                    value: None,
+                    ..setting.clone()
+                };
+                stored.apply_to(&mut objects[index])?;
+            }
+            setting.apply_to(&mut objects[index])?;
+        }
+        Ok(())
     })
 }
 
@@ -423,6 +436,24 @@ mod tests {
         assert!(
             set_object_fields(&before, SERVICE, "web", &parse_settings(&["name=other"])).is_err()
         );
+    }
+
+    #[test]
+    fn vip_set_changes_failover_set_and_directors() {
+        let mut before = sample_document();
+        before.fleet.no_quorum = lvsmesh_core::model::NoQuorum::Auto;
+        before.vips.push(Vip::new_routed("wide", vec![[198, 51, 100, 1].into()]));
+        before.vips[1].routed.directors = vec!["a".into()];
+        let set = |name: &str, arguments: &[&str]| {
+            let after = set_object_fields(&before, VIP, name, &parse_settings(arguments)).unwrap();
+            document::changes(&before, &after).concat()
+        };
+        assert_eq!(
+            set("web", &["failover_set=db", "directors=[a, b]"]),
+            "vips/web: failover_set default -> db; directors all -> [a, b]"
+        );
+        assert_eq!(set("wide", &["directors=[b]"]), "vips/wide: routed.directors [a] -> [b]");
+        assert_eq!(set("wide", &["directors="]), "vips/wide: routed.directors [a] -> all");
     }
 
     #[test]

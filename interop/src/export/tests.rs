@@ -27,6 +27,7 @@ impl Files for NoIncludes {
 fn exportable_documents() -> impl Strategy<Value = Document> {
     arbitrary::document().prop_map(|mut document| {
         for vip in &mut document.vips {
+            (vip.failover_set, vip.directors) = Default::default();
             let excluded = vip.addresses[vip.advertised().len()..].iter();
             vip.excluded = excluded.filter(|address| address.is_ipv4()).count();
             vip.addresses.retain(IpAddr::is_ipv4);

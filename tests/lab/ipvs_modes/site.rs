@@ -11,8 +11,8 @@ use std::time::Duration;
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{
-    Attach, Checksum, Coexist, Document, Encapsulation, Fleet, Forwarding, Listen, Marking, NodeId,
-    Pool, PortRange, Protocol, RealServer, Role, Scheduler, Service, Vip, Vrrp, VrrpVersion,
+    Attach, Document, Encapsulation, Fleet, Forwarding, Listen, Marking, NodeId, Pool, PortRange,
+    Protocol, RealServer, Role, Scheduler, Service, Vip, Vrrp, VrrpVersion,
 };
 use lvsmesh_core::packet::{arp, ndp};
 use lvsmesh_core::plan::{
@@ -260,33 +260,9 @@ impl Site {
     fn document(&self, scheduler: Scheduler, weights: [u32; 2]) -> Document {
         let variant = self.variant;
         let vip = |name: &str, vrid, address| Vip {
-            prefixes: BTreeMap::new(),
-            unnumbered: false,
-            probe: true,
-            labels: Vec::new(),
-            routes: Vec::new(),
-            rules: Vec::new(),
-            name: name.into(),
-            addresses: vec![address],
-            interface: "eth0".into(),
-            excluded: 0,
             attach: variant.attach,
-            garp: lvsmesh_core::model::Garp::default(),
-            arbiters: Vec::new(),
-            preference: vec![],
-            vrrp: Vrrp {
-                virtual_mac: false,
-                sources: Vec::new(),
-                vrid,
-                version: VrrpVersion::V3,
-                advert_interval: Duration::from_secs(1),
-                priority: 200,
-                auth: None,
-                checksum: Checksum::Pseudo,
-                coexist: Coexist::Yield,
-                peers: lvsmesh_core::model::Peers::Multicast,
-            },
-            routed: Default::default(),
+            vrrp: Vrrp { version: VrrpVersion::V3, ..Vrrp::new(vrid) },
+            ..Vip::new(name, "eth0", vrid, vec![address])
         };
         let last_octets = [9, 1, 11, 12];
         let real_servers = self.real_servers.iter().zip(weights).map(|(&number, weight)| {

@@ -58,6 +58,7 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     if level < 6 {
         for vip in &mut visible.vips {
             (vip.vrrp.sources, vip.labels) = Default::default();
+            (vip.failover_set, vip.directors) = Default::default();
         }
     }
     hide_ipv6_loopback_servers(&mut visible, level);
@@ -105,7 +106,7 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
         restore_hidden_vip_groups(sent, current, level, &mut restored);
     }
     if level < 6 {
-        restore_sources_and_labels(sent, current, &mut restored);
+        restore_level_6_vip_keys(sent, current, &mut restored);
     }
     restore_ipv6_loopback_servers(sent, current, level, &mut restored);
     if level < 6 && current.fleet.ipvs.notrack && !sent.fleet.ipvs.notrack {
@@ -202,8 +203,9 @@ fn restore_level_4_vip_keys(sent: &mut Document, current: &Document, restored: &
     }
 }
 
-/// Restores `vrrp.sources` and `labels`, unless the client has changed the adverts' family or removed the address.
-fn restore_sources_and_labels(sent: &mut Document, current: &Document, restored: &mut Vec<String>) {
+/// Restores the level 6 keys of VIP groups. Drops `vrrp.sources` if the client has changed the adverts' family, and a
+/// label if it has removed the address.
+fn restore_level_6_vip_keys(sent: &mut Document, current: &Document, restored: &mut Vec<String>) {
     for (index, vip) in current.vips.iter().enumerate() {
         let sent_vip = sent.vips.iter_mut().find(|sent_vip| sent_vip.name == vip.name);
         let Some(sent_vip) = sent_vip.filter(|sent_vip| !sent_vip.is_routed()) else { continue };
@@ -216,6 +218,14 @@ fn restore_sources_and_labels(sent: &mut Document, current: &Document, restored:
             sent_vip.labels.clone_from(&vip.labels);
             sent_vip.labels.retain(|(address, _)| sent_vip.addresses.contains(address));
             restored.extend(sent_vip.labels.first().map(|_| format!("vips[{index}].labels")));
+        }
+        if sent_vip.failover_set.is_default() && !vip.failover_set.is_default() {
+            sent_vip.failover_set.clone_from(&vip.failover_set);
+            restored.push(format!("vips[{index}].failover_set"));
+        }
+        if sent_vip.directors.is_empty() && !vip.directors.is_empty() {
+            sent_vip.directors.clone_from(&vip.directors);
+            restored.push(format!("vips[{index}].directors"));
         }
     }
 }

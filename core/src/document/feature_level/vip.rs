@@ -36,6 +36,8 @@ pub(super) fn level_4_keys(vip: &Vip) -> Vec<(&'static str, String)> {
         probe: _,
         // Level 6.
         labels: _,
+        failover_set: _,
+        directors: _,
         name: _,
         addresses: _,
         excluded: _,
@@ -75,7 +77,11 @@ pub(super) fn level_4_keys(vip: &Vip) -> Vec<(&'static str, String)> {
 /// Returns the level 6 keys that a VIP group uses, each with a value.
 pub(super) fn level_6_keys(vip: &Vip) -> impl Iterator<Item = (&'static str, String)> {
     let source = vip.vrrp.sources.first().map(|source| ("vrrp.sources", source.to_string()));
-    source.into_iter().chain(vip.labels.first().map(|(_, label)| ("labels", label.clone())))
+    let label = vip.labels.first().map(|(_, label)| ("labels", label.clone()));
+    let set =
+        (!vip.failover_set.is_default()).then(|| ("failover_set", vip.failover_set.to_string()));
+    let director = vip.directors.first().map(|name| ("directors", name.clone()));
+    [source, label, set, director].into_iter().flatten()
 }
 
 as_old_as_its_parent! {

@@ -31,6 +31,8 @@ pub(super) fn to_value(wire: &v1::Vip) -> Value {
         ("routed", wire.routed.as_ref().map(routed_value)),
         ("probe", wire.probe.map(Value::Bool)),
         ("labels", (!wire.labels.is_empty()).then(|| list_value(&wire.labels, label_value))),
+        ("failover_set", string_if_non_empty(&wire.failover_set)),
+        ("directors", (!wire.directors.is_empty()).then(|| string_list(&wire.directors))),
     ])
 }
 
@@ -166,6 +168,8 @@ impl From<&Vip> for v1::Vip {
             interface: vip.interface.clone(),
             attach: attach.into(),
             preference: vip.preference.clone(),
+            failover_set: vip.failover_set.as_str().to_owned(),
+            directors: vip.directors.clone(),
             garp: (vip.garp != Garp::default()).then(|| v1::Garp {
                 repeat: vip.garp.repeat.into(),
                 refresh_ms: Some(to_millis(vip.garp.refresh)),
