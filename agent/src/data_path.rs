@@ -15,6 +15,7 @@ use std::time::Duration;
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::data_path::{Fault, Listener, Monitor, Server, TICK, listeners};
 use lvsmesh_core::kernel_planner::{Interfaces, ListenAddress};
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Listen, NodeName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
@@ -26,6 +27,7 @@ use self::probes::ProbeOutcome;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::{Observer, ProbeTemplates};
 use crate::fleet::node_status::{format_listen_address, successful_responses};
+use crate::reconcile::tenures::Tenures;
 
 /// Number of ticks between queries of the real servers' agents.
 const AGENT_POLL_TICKS: u64 = 3;
@@ -50,8 +52,8 @@ pub(crate) struct MonitorState {
     probe_sources: BTreeSet<IpAddr>,
     /// By real server node: the service addresses that have no listening socket.
     missing_listeners: BTreeMap<NodeName, BTreeSet<String>>,
-    /// Selects which other director sends the probes. Incremented when that director fails to send them.
-    prober_index: usize,
+    /// By failover set: selects which other director sends the probes. Incremented when it fails to send them.
+    prober_indexes: BTreeMap<SetName, usize>,
 }
 
 impl MonitorState {
@@ -143,7 +145,7 @@ impl DataPath {
         }
     }
 
-    /// Collects missing listening sockets from the real servers' agents. Only the leader has their status reports.
+    /// Collects missing listening sockets from the real servers' agents, on the leader and on each set's holder.
     async fn poll_missing_listeners(&self, monitor_state: &mut MonitorState) {
         monitor_state.missing_listeners.clear();
         let has_agents = monitor_state
@@ -152,7 +154,8 @@ impl DataPath {
             .iter()
             .flat_map(|it| &it.servers)
             .any(|it| it.node.is_some());
-        if has_agents && self.fleet.serving.is_leader_or_holder() {
+        let holds_any_set = !Tenures::read(&self.fleet.lease).holdings().sets.is_empty();
+        if has_agents && (holds_any_set || self.fleet.serving.is_leader_or_holder()) {
             let (statuses, state) =
                 (self.fleet.collect_statuses().await, self.fleet.applied_state());
             for (id, status) in

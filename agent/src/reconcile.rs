@@ -1,6 +1,6 @@
 //! The reconcile loop, which makes this machine's kernel match its plan.
 //!
-//! The loop watches the applied state, the tenure and kernel events. It changes the kernel, updates the ownership
+//! The loop watches the applied state, the tenures and kernel events. It changes the kernel, updates the ownership
 //! record and publishes a report. [`lvsmesh_core::plan`] decides what to change, and this module decides when.
 //!
 //! Each round observes, diffs, records ownership, executes and reads back (`iteration.rs`). `table_cache.rs` limits how
@@ -16,6 +16,7 @@ mod report;
 pub mod routing;
 mod table_cache;
 mod teardown;
+pub(crate) mod tenures;
 #[cfg(test)]
 mod tests;
 
@@ -27,20 +28,20 @@ pub use interface_monitor::{Links, monitor};
 pub use iteration::ReorderRequest;
 use iteration::RoundRunner;
 use lvsmesh_core::kernel_planner::Interfaces;
-use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
 pub use report::{NodeReport, RoutedRound};
 use table_cache::ReadDepth;
 pub use teardown::{TeardownError, teardown};
+use tenures::Tenures;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::crash_guard::Guard;
-use crate::lease::{LeaseCommand, LeaseHandle, Tenure};
+use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
@@ -70,7 +71,7 @@ pub struct Reconciler<K> {
     pub news: mpsc::Receiver<Event>,
     /// Requests to match another director's real server order. The sender waits while the channel is full.
     pub out_of_order: mpsc::Receiver<ReorderRequest>,
-    /// Handle to the lease thread, which reports whether this node is the holder and waits for the IPVS table.
+    /// Handle to the lease thread, which reports the sets that this node holds and waits for the IPVS table.
     pub lease: LeaseHandle,
     /// Failures to install the routes and devices of VIP groups.
     pub routing: watch::Receiver<routing::Faults>,
@@ -120,6 +121,7 @@ pub async fn run<K: Kernel>(
             biased;
             () = shutdown.cancelled() => stopping = true,
             Ok(()) = lease.tenure.changed() => {}
+            Ok(()) = lease.set_tenures.changed() => {}
             Ok(()) = applied.changed() => {
                 // Skip reading the kernel after a change of the desired state, so that the change takes effect sooner.
                 depth = ReadDepth::CacheOnly;
@@ -139,9 +141,12 @@ pub async fn run<K: Kernel>(
             () = sleep_until(next_check_at) => depth = ReadDepth::PartialTable,
         }
         if let Some(servers) = reorder_request {
-            // Never reorder a holder's non-routed services: its order is the reference and its real servers are in use.
-            let is_holder = *lease.tenure.borrow() != Tenure::None;
-            if !is_holder || runner.is_routed_service(&servers.service) {
+            // Never reorder a service that this node holds: its order is the reference and its real servers are in use.
+            let state = Arc::clone(&applied.borrow().state);
+            if !Tenures::read(&lease)
+                .holdings()
+                .includes_service(state.document(), &servers.service)
+            {
                 runner.reorder_real_servers(&servers).await;
             }
             continue;
@@ -150,20 +155,23 @@ pub async fn run<K: Kernel>(
         if Instant::now() >= next_check_at {
             depth = depth.max(ReadDepth::PartialTable);
         }
-        let tenure = *lease.tenure.borrow_and_update();
+        // A change during the round starts another one, because these are marked as seen before they are read.
+        lease.tenure.mark_unchanged();
+        lease.set_tenures.mark_unchanged();
+        lease.outlook.mark_unchanged();
+        let tenures = Tenures::read(&lease);
+        let holdings = tenures.holdings();
         let state = applied.borrow_and_update().clone();
         let current_links = links.borrow_and_update().clone();
         if stopping {
-            if runner.must_remove_holder_services(tenure) {
-                runner.run_round(&state, tenure, &current_links, ReadDepth::PartialTable).await;
+            if runner.must_remove_holder_services(&holdings) {
+                runner.run_round(&state, &holdings, &current_links, ReadDepth::PartialTable).await;
             }
             return Ok(());
         }
-        if let Tenure::Preparing { epoch } = tenure
-            && runner.is_holder_table_ready(&state)
-        {
+        if tenures.is_preparing() && runner.is_table_ready(&state, &holdings) {
             // A director that is not a real server already has its table, so the claim need not wait for another round.
-            lease.inputs.send(Input::TableReady { epoch });
+            tenures.report_table_ready(state.state.document(), &lease.inputs);
         }
 
         // A round that sees a new state joins that state's trace, whatever triggered the round.
@@ -177,12 +185,12 @@ pub async fn run<K: Kernel>(
         set_parent(&span, cause);
         let observed = tokio::select! {
             biased;
-            observed = runner.run_round(&state, tenure, &current_links, depth).instrument(span) => observed,
+            observed = runner.run_round(&state, &holdings, &current_links, depth).instrument(span) => observed,
             never = report_overdue_round(is_new, applied.clone(), &report) => match never {},
         };
-        if let (Tenure::Preparing { epoch }, true) = (tenure, observed) {
+        if observed {
             // Report readiness even if some operations failed, because the other services work.
-            lease.inputs.send(Input::TableReady { epoch });
+            tenures.report_table_ready(state.state.document(), &lease.inputs);
         }
         let has_no_routed_groups = runner.routed_tables().is_empty()
             && routed.borrow().as_ref().is_some_and(|last| last.tables.is_empty());
@@ -193,14 +201,14 @@ pub async fn run<K: Kernel>(
             }));
         }
         let mut latest = runner.report().clone();
-        latest.warnings.extend(lease_warnings(&mut lease));
-        let groups: Vec<_> = state.state.document().held().collect();
+        latest.warnings.extend(lease_warnings(&lease));
+        let groups = runner.planned_groups();
         let mut unclaimable = lease.outlook.borrow().unclaimable.clone();
         let faults = routing.borrow_and_update().clone();
         unclaimable.extend(faults.unclaimable);
         latest.warnings.extend(faults.warnings);
         // The lease thread may not have the newest document yet.
-        unclaimable.retain(|name, _| groups.iter().any(|vip| vip.name == *name));
+        unclaimable.retain(|name, _| groups.contains(name));
         latest.add_unclaimable_groups(unclaimable, groups.len());
         let answering = lease.outlook.borrow().answering.clone();
         let not_attached = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));
@@ -262,8 +270,8 @@ fn handle_kernel_event<K: Kernel>(
 }
 
 /// Returns the lease thread's warnings, one line each.
-fn lease_warnings(lease: &mut LeaseHandle) -> Vec<String> {
-    let status = lease.outlook.borrow_and_update();
+fn lease_warnings(lease: &LeaseHandle) -> Vec<String> {
+    let status = lease.outlook.borrow();
     let foreign = status.foreign.iter().map(|foreign| {
         format!(
             "vips/{}: an external VRRP master is active: {} with priority {}{}",

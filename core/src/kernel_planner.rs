@@ -1,6 +1,6 @@
 //! Computes a node's desired kernel state from the replicated state.
 //!
-//! The inputs are the [`State`](crate::state::State), the node ID and whether the node is the holder. The output is a
+//! The inputs are the [`State`](crate::state::State), the node ID and what the node holds. The output is a
 //! [`NodePlan`](crate::plan::NodePlan). [`explain()`] and [`explain_weights()`] describe the same decisions as text.
 //! One function decides real server eligibility for all of them, so status output never contradicts the IPVS table.
 
@@ -15,6 +15,7 @@ mod explain;
 mod forwarding_setup;
 mod full_plan;
 mod holder_preference;
+mod holdings;
 mod incremental;
 mod interfaces;
 pub mod internal;

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use lvsmesh_core::change_preview::{ProjectedState, dropped_connections, preview_ops};
 use lvsmesh_core::command::Command;
-use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
 use lvsmesh_core::model::Member;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::plan::NodePlan;
 use lvsmesh_core::plan::{Counters, Observed, Op, ServiceKey};
+use lvsmesh_core::state::State;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::{Kernel as _, KernelError, Linux, Scope, chain, ipvs_missing};
 use lvsmesh_proto::convert::decode_entry;
@@ -17,7 +19,7 @@ use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use crate::fleet::call_error::CallError;
-use crate::lease::Tenure;
+use crate::reconcile::tenures::Tenures;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::map_kernel_error;
 
@@ -61,16 +63,20 @@ pub(super) async fn preview_command(
     drop(timeout(CATCH_UP_TIMEOUT, reached).await);
     let state = kernel.fleet.applied_state();
     let id = kernel.fleet.identity.id;
-    let holding = *kernel.fleet.lease.tenure.borrow() != Tenure::None;
+    let (document, holdings) =
+        (state.document().clone(), Tenures::read(&kernel.fleet.lease).holdings());
+    // The node keeps its sets, but releases a group that the change takes out of them.
+    let held_sets = Holdings { sets: holdings.sets.clone(), ..Holdings::default() };
     let is_director = state.member(id).is_some_and(Member::is_director);
     let compute_plans = move || {
+        let plan = |state: &State| plan_node_holding(state, id, &held_sets);
         let current_plan = if state.document().routed().next().is_some() {
-            plan_node(&state, id, holding)
+            plan(&state)
         } else {
             NodePlan::default()
         };
         ProjectedState::new(&state, command)
-            .map(|projected| (current_plan, projected.plans(id, holding)))
+            .map(|projected| (current_plan, [&projected.next, &projected.settled].map(plan)))
     };
     let plans = tokio::task::spawn_blocking(compute_plans)
         .await
@@ -100,21 +106,24 @@ pub(super) async fn preview_command(
         later: false,
     };
     let routed: BTreeSet<&ServiceKey> = current_plan.director.routed_services().collect();
-    let routed_ops = preview
-        .first
-        .ops
-        .iter()
-        .chain(&preview.then)
-        .filter(|op| op.action.service().is_some_and(|key| routed.contains(key)));
-    let routed_connections_cut =
-        routed_ops.map(|op| dropped_connections(&op.action, &counters)).sum();
+    let (mut routed_connections_cut, mut held_connections_cut) = (0, 0);
+    for op in preview.first.ops.iter().chain(&preview.then) {
+        let Some(key) = op.action.service() else { continue };
+        let dropped = dropped_connections(&op.action, &counters);
+        if routed.contains(key) {
+            routed_connections_cut += dropped;
+        } else if dropped > 0 && holdings.includes_service(&document, key) {
+            held_connections_cut += dropped;
+        }
+    }
     let first = preview.first.ops.iter().map(operation);
     let later = preview.then.iter().map(|op| v1::PlannedOperation { later: true, ..operation(op) });
     let operations: Vec<_> = first.chain(later).collect();
     Ok(v1::PlannedNode {
         node: kernel.fleet.identity.name.clone(),
         fault: String::new(),
-        holding,
+        holding: holdings.sets.contains(&SetName::DEFAULT),
+        held_connections_cut: Some(held_connections_cut),
         routed_connections_cut,
         count: operations.len() as u64,
         connections_cut: operations.iter().map(|operation| operation.connections_cut).sum(),

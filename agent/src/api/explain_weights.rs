@@ -19,7 +19,7 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::drains_and_overrides::with_uncommitted_changes;
 use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::format_service_key;
+use crate::fleet::node_status::{format_service_key, holds_set};
 use crate::status::ipvs_table;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::quorum_leader;
@@ -47,10 +47,19 @@ pub(super) async fn explain_service_weights(
     let reports = kernel.fleet.collect_statuses().await;
     let state = with_uncommitted_changes(kernel.fleet.applied_state(), &reports);
     let pools = select_weight_explanations(&state, &service, &real_server)?;
-    let is_holder =
-        |member: &Member| matches!(reports.get(&member.id), Some(Ok(report)) if report.holding);
+    let document = state.document();
+    let set =
+        document.services.iter().find(|it| it.name == service).and_then(|it| document.set_of(it));
+    let is_holder = |member: &Member| match (reports.get(&member.id), set) {
+        (Some(Ok(report)), Some(set)) => holds_set(report, set),
+        (Some(Ok(_) | Err(_)) | None, _) => false,
+    };
+    let has_service = |member: &&Member| {
+        member.is_director()
+            && (is_holder(member) || set.is_none_or(|set| document.may_hold(set, member)))
+    };
     let holder = state.members().find(|member| is_holder(member));
-    let directors = state.members().filter(|member| member.is_director()).map(async |member| {
+    let directors = state.members().filter(has_service).map(async |member| {
         let observed = match reports.get(&member.id) {
             Some(Err(reason)) => Err(reason.to_string()),
             Some(Ok(_)) | None => read_table(kernel, &context, member).await,

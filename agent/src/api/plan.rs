@@ -91,7 +91,8 @@ pub(super) async fn plan_change(
         }
     }
     response.nodes = collect_node_plans(kernel, context, members, command, revision).await;
-    if state.document().routed().next().is_some() {
+    if state.document().routed().next().is_some() || state.document().named_sets().next().is_some()
+    {
         response.connections_cut = Some(total_dropped_connections(
             &response.nodes,
             state.document().fleet.ipvs.sync.is_some(),
@@ -103,10 +104,11 @@ pub(super) async fn plan_change(
 /// Returns the total number of connections that the change would drop. Only the holder counts for a VRRP group. Routed
 /// groups spread connections over all directors, and with a sync daemon each director has a copy of all.
 fn total_dropped_connections(nodes: &[v1::PlannedNode], has_sync_daemon: bool) -> u64 {
-    let held = nodes
-        .iter()
-        .filter(|it| it.holding)
-        .map(|it| it.connections_cut.saturating_sub(it.routed_connections_cut));
+    let held = nodes.iter().filter_map(|it| {
+        // An older agent holds all groups or none.
+        let all = it.connections_cut.saturating_sub(it.routed_connections_cut);
+        it.held_connections_cut.or(it.holding.then_some(all))
+    });
     let routed = nodes.iter().map(|it| it.routed_connections_cut);
     held.sum::<u64>() + if has_sync_daemon { routed.max().unwrap_or(0) } else { routed.sum() }
 }

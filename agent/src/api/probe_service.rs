@@ -1,13 +1,16 @@
 //! `ProbeService`: each director that forwards the service tests its own paths.
 
 use futures_util::future::join_all;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_proto::v1;
 use tonic::{Request, Status};
 
 use super::explain_weights::select_weight_explanations;
 use crate::data_path::DataPath;
 use crate::fleet::call_error::CallError;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::node_status::reported_set_holder;
 
 pub(super) async fn probe_service(
     data_path: &DataPath,
@@ -17,6 +20,11 @@ pub(super) async fn probe_service(
     let state = data_path.fleet.applied_state();
     select_weight_explanations(&state, &request.service, &request.real_server)?;
     let service = state.document().services.iter().find(|it| it.name == request.service);
+    let set = service.and_then(|it| state.document().set_of(it));
+    if let Some(set) = set.filter(|set| !set.is_default() && request.node.is_empty()) {
+        let holder = find_set_holder(&data_path.fleet, set).await?;
+        return probe_from_node(data_path, &context, &request, &holder).await;
+    }
     let Some(routed_group) = service
         .and_then(|it| state.document().routed_group(it))
         .filter(|_| request.node.is_empty())
@@ -38,6 +46,16 @@ pub(super) async fn probe_service(
         }
     }
     Ok(merged)
+}
+
+/// Returns the name of the director that holds `set`.
+async fn find_set_holder(fleet: &FleetHandle, set: &SetName) -> Result<String, CallError> {
+    let (responses, state) = (fleet.query_directors().await, fleet.applied_state());
+    let holder = reported_set_holder(&responses, set).and_then(|(id, _)| state.member(id));
+    holder.map(|member| member.name.clone()).ok_or_else(|| CallError::NotThere {
+        what: format!("no reachable director holds failover set `{set}`"),
+        hint: "see `lvsctl status`".to_owned(),
+    })
 }
 
 async fn probe_from_node(

@@ -251,6 +251,7 @@ impl<'a> Wiring<'a> {
             );
             spawn.spawn_task("rollback of routes", self.until_shutdown(rollback));
             let routing = reconcile::routing::Routing {
+                own: fleet.identity.id,
                 interfaces: interfaces.clone(),
                 applied: routing_state,
                 outlook: fleet.lease.outlook.clone(),

@@ -1,15 +1,17 @@
 //! Keeps the real servers of services with hash schedulers in the holder's order, so that a failover maps each
 //! connection to the same real server.
 //!
-//! Runs on standbys, which receive no client traffic. Compares this kernel's order with the holder's, and sends the
-//! reconciler the real servers to reinsert. [`lvsmesh_core::plan::hash_schedulers`] explains why the order matters, and
-//! computes what to reinsert.
+//! Covers the failover sets for which this node is a standby, and so receives no client traffic. Compares this kernel's
+//! order with each holder's, and sends the reconciler the real servers to reinsert.
+//! [`lvsmesh_core::plan::hash_schedulers`] explains why the order matters, and computes what to reinsert.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_planner::internal::vip_group_of;
 use lvsmesh_core::model::Member;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::plan::hash_schedulers::{order_digest, servers_to_reinsert};
 use lvsmesh_core::routed_vips::OrderRank;
@@ -22,8 +24,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::node_status::reported_set_holder;
 use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::lease::Tenure;
+use crate::reconcile::tenures::Tenures;
 use crate::reconcile::{NodeReport, ReorderRequest, RoutedRound};
 use crate::transport::channels::one_line;
 
@@ -71,7 +75,7 @@ pub async fn run(
     let follow = async {
         loop {
             sleep(COMPARE_INTERVAL).await;
-            if let Err(fault) = sync_with_holder(&task, &reconciler).await {
+            if let Err(fault) = sync_with_holders(&task, &reconciler).await {
                 tracing::warn!(%fault, "cannot compare the order of real servers with the holder's; a failover may remap some connections");
             }
         }
@@ -79,44 +83,71 @@ pub async fn run(
     shutdown.run_until_cancelled(follow).await;
 }
 
-/// Compares this kernel's order with the holder's once, and adopts the holder's order.
-async fn sync_with_holder(
+/// Compares this kernel's order once with the holder's of each set that this node does not hold, and adopts it. Returns
+/// the first failure, after trying all sets.
+async fn sync_with_holders(
     task: &HashOrder,
     reconciler: &mpsc::Sender<ReorderRequest>,
 ) -> Result<(), String> {
-    if *task.fleet.lease.tenure.borrow() != Tenure::None {
+    let (state, tenures) = (task.fleet.applied_state(), Tenures::read(&task.fleet.lease));
+    let sets: BTreeSet<&SetName> = hashed_services(task)
+        .iter()
+        .filter_map(|key| vip_group_of(state.document(), key))
+        .filter(|vip| !vip.is_routed() && tenures.of(&vip.failover_set) == Tenure::None)
+        .map(|vip| &vip.failover_set)
+        .collect();
+    if sets.is_empty() {
         return Ok(());
     }
-    let Some(leader) = remote_leader(&task.fleet) else { return Ok(()) };
-    if let Some(comparison) = compare_order(task, &leader, None).await?
-        && comparison.rank == OrderRank::Ready
-    {
-        comparison.adopt_order(reconciler).await;
+    let responses = task.fleet.query_directors().await;
+    let mut result = Ok(());
+    for set in sets {
+        let holder = reported_set_holder(&responses, set).and_then(|(id, _)| state.member(id));
+        let Some(holder) = holder.filter(|it| it.id != task.fleet.identity.id) else { continue };
+        match compare_order(task, holder, OrderScope::Set(set)).await {
+            Ok(Some(comparison)) if comparison.rank == OrderRank::Ready => {
+                comparison.adopt_order(reconciler).await;
+            }
+            Ok(Some(_) | None) => {}
+            Err(fault) => result = result.and(Err(fault)),
+        }
     }
-    Ok(())
+    result
 }
 
-/// Compares this kernel's order with `other`'s, for the services of `routed_group`, or else of all non-routed groups.
-/// Returns `None` if `other` times out or is too old.
+/// The services whose order is compared.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OrderScope<'a> {
+    Set(&'a SetName),
+    /// The routed VIP group with this name.
+    Routed(&'a str),
+}
+
+/// Compares this kernel's order with `other`'s. Returns `None` if `other` times out or is too old.
 pub(crate) async fn compare_order(
     task: &HashOrder,
     other: &Member,
-    routed_group: Option<&str>,
+    scope: OrderScope<'_>,
 ) -> Result<Option<Comparison>, String> {
-    let round = task.routed_rounds.borrow().clone();
-    let tables = round.iter().flat_map(|round| &round.tables);
-    let groups: BTreeMap<&ServiceKey, &str> = tables
-        .flat_map(|(group, table)| table.services.iter().map(|key| (key, group.as_str())))
-        .collect();
-    let own_orders = read_kernel_orders(task, |key| groups.get(key).copied() == routed_group)
-        .await
-        .map_err(|error| chain(&error))?;
+    let (round, state) = (task.routed_rounds.borrow().clone(), task.fleet.applied_state());
+    let is_in_scope = |key: &ServiceKey| match scope {
+        OrderScope::Set(set) => vip_group_of(state.document(), key)
+            .is_some_and(|vip| !vip.is_routed() && vip.failover_set == *set),
+        OrderScope::Routed(group) => {
+            let table = round.as_ref().and_then(|round| round.tables.get(group));
+            table.is_some_and(|table| table.services.contains(key))
+        }
+    };
+    let own_orders = read_kernel_orders(task, is_in_scope).await.map_err(|error| chain(&error))?;
     if own_orders.is_empty() {
         return Ok(Some(Comparison { rank: OrderRank::Ready, reinsertions: Vec::new() }));
     }
     let services = own_orders.iter().map(|(key, order)| encode_order_digest(key, order)).collect();
-    let request =
-        OrderRequest { services, routed_group: routed_group.unwrap_or_default().to_owned() };
+    let (failover_set, routed_group) = match scope {
+        OrderScope::Set(set) => (set.as_str().to_owned(), String::new()),
+        OrderScope::Routed(group) => (String::new(), group.to_owned()),
+    };
+    let request = OrderRequest { services, routed_group, failover_set };
     let mut peer = task.fleet.channels.peer_client(other);
     let response = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
         Ok(Ok(response)) => response.into_inner(),
@@ -126,7 +157,11 @@ pub(crate) async fn compare_order(
         // The peer may be about to be replaced. The comparison is retried soon.
         Err(_) => return Ok(None),
     };
-    let rank = if routed_group.map_or(response.holding, |_| response.ready) {
+    let is_ready = match scope {
+        OrderScope::Set(_) => response.holding,
+        OrderScope::Routed(_) => response.ready,
+    };
+    let rank = if is_ready {
         OrderRank::Ready
     } else if response.was_ready {
         OrderRank::WasReady
@@ -134,12 +169,6 @@ pub(crate) async fn compare_order(
         OrderRank::NeverReady
     };
     Ok(Some(Comparison { rank, reinsertions: plan_reinsertions(&own_orders, &response.services) }))
-}
-
-/// Returns the Raft leader, which should be the holder, unless that is this node.
-fn remote_leader(fleet: &FleetHandle) -> Option<Member> {
-    let leader = fleet.raft.status.borrow().leader?;
-    fleet.applied_state().member(leader).filter(|member| member.id != fleet.identity.id).cloned()
 }
 
 /// Returns, by service, the real servers to reinsert to get the holder's order.
@@ -170,7 +199,8 @@ pub async fn handle_order_request(
     task: &HashOrder,
     request: &OrderRequest,
 ) -> Result<OrderResponse, KernelError> {
-    let holding = matches!(*task.fleet.lease.tenure.borrow(), Tenure::Holding { .. });
+    let tenure = Tenures::read(&task.fleet.lease).of(&SetName::new(&request.failover_set));
+    let holding = matches!(tenure, Tenure::Holding { .. });
     if !holding && request.routed_group.is_empty() {
         return Ok(OrderResponse::default());
     }
@@ -216,13 +246,17 @@ fn encode_order(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
     OrderedService { real_servers, ..encode_order_digest(key, order) }
 }
 
-/// Reads the kernel's order of real servers for the services that this agent created and that use a hash scheduler.
+/// Returns the services that this agent created and that use a hash scheduler.
+fn hashed_services(task: &HashOrder) -> Vec<ServiceKey> {
+    task.node_report.borrow().hashed.keys().copied().collect()
+}
+
+/// Reads the kernel's order of real servers for the wanted [`hashed_services`].
 async fn read_kernel_orders(
     task: &HashOrder,
     is_wanted: impl Fn(&ServiceKey) -> bool,
 ) -> Result<RealServerOrders, KernelError> {
-    let keys: Vec<ServiceKey> =
-        task.node_report.borrow().hashed.keys().copied().filter(is_wanted).collect();
+    let keys: Vec<ServiceKey> = hashed_services(task).into_iter().filter(is_wanted).collect();
     let mut orders = RealServerOrders::new();
     if keys.is_empty() {
         return Ok(orders);
@@ -264,7 +298,7 @@ mod tests {
         let services = standby.iter().map(|(key, order)| encode_order_digest(key, order)).collect();
         let returned = services_with_different_order(
             &holder,
-            &OrderRequest { services, routed_group: String::new() },
+            &OrderRequest { services, ..OrderRequest::default() },
         );
         assert_eq!(returned, [encode_order(&service_key(80), &real_server_order([1, 2, 3]))]);
         assert_eq!(

@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ipnet::IpNet;
 use lvsmesh_core::data_path::{BATCH, Probe, Reply, Sample};
-use lvsmesh_core::model::Member;
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::state::State;
 use lvsmesh_kernel::interface::{look_up, next_hop};
 use lvsmesh_kernel::neighbour::Neighbour;
 use lvsmesh_kernel::raw::send_syns;
@@ -49,6 +51,21 @@ fn subnet_addresses(addresses: &[IpNet]) -> impl Iterator<Item = IpAddr> {
     in_subnet.filter(|it| !matches!(it, IpAddr::V6(it) if it.is_unicast_link_local()))
 }
 
+/// Returns the other director that probes the services of `set`; `index` rotates through the candidates. Those that may
+/// hold the set come first, because the others may not be on its network.
+fn select_prober<'a>(
+    state: &'a State,
+    own: NodeId,
+    set: &SetName,
+    index: usize,
+) -> Option<&'a Member> {
+    let mut candidates: Vec<&Member> =
+        state.members().filter(|it| it.is_director() && it.id != own).collect();
+    candidates.retain(|it| !state.events().reported_state().silent.contains(&it.id));
+    candidates.sort_by_key(|it| (!state.document().may_hold(set, it), it.is_real_server()));
+    candidates.get(index % candidates.len().max(1)).copied()
+}
+
 impl DataPath {
     /// Probes the `due` listeners, then samples the connection table. Returns `None` if the table cannot be read.
     pub(super) async fn probe_and_sample(
@@ -57,37 +74,42 @@ impl DataPath {
         due: &[(usize, SocketAddr)],
     ) -> Option<(Sample, Vec<ProbeOutcome>)> {
         let state = self.fleet.applied_state();
-        let mut other_directors: Vec<&Member> = state
-            .members()
-            .filter(|it| it.is_director() && it.id != self.fleet.identity.id)
-            .collect();
-        other_directors.retain(|it| !state.events().reported_state().silent.contains(&it.id));
-        other_directors.sort_by_key(|it| it.is_real_server());
-        let prober = other_directors.get(monitor_state.prober_index % other_directors.len().max(1));
-        let mut batches: BTreeMap<(&str, bool), Vec<usize>> = BTreeMap::new();
+        let mut batches: BTreeMap<(SetName, &str, bool), Vec<usize>> = BTreeMap::new();
         for (position, (index, address)) in due.iter().enumerate() {
             let group =
                 state.document().vip(&monitor_state.monitor.listeners()[*index].service.vip);
-            batches
-                .entry((group.map_or("", |it| &it.interface), address.is_ipv6()))
-                .or_default()
-                .push(position);
+            let set = group.map(|it| it.failover_set.clone()).unwrap_or_default();
+            let interface = group.map_or("", |it| it.interface.as_str());
+            batches.entry((set, interface, address.is_ipv6())).or_default().push(position);
         }
         let mut requests = Vec::new();
-        for ((interface, _), positions) in batches {
-            let targets = positions.iter().map(|position| due[*position].1.to_string()).collect();
+        for ((set, interface, _), positions) in batches {
+            let targets: Vec<String> =
+                positions.iter().map(|position| due[*position].1.to_string()).collect();
+            let index = monitor_state.prober_indexes.get(&set).copied().unwrap_or_default();
+            let prober = select_prober(&state, self.fleet.identity.id, &set, index);
             requests.push(async move {
-                Some((positions, self.request_syns(prober?, interface, targets).await?))
+                let replies = match prober {
+                    Some(prober) => self.request_syns(prober, interface, targets).await,
+                    None => None,
+                };
+                (set, positions, prober.zip(replies))
             });
         }
-        let responses = join_all(requests).await;
-        monitor_state.prober_index += usize::from(responses.iter().any(Option::is_none));
-        let replies: BTreeMap<usize, _> = responses
-            .into_iter()
-            .flatten()
-            .flat_map(|(positions, batch_replies)| positions.into_iter().zip(batch_replies))
-            .collect();
-        monitor_state.probe_sources.extend(replies.values().map(|(source, _)| source.ip()));
+        let (mut replies, mut failed_sets) = (BTreeMap::new(), BTreeSet::new());
+        for (set, positions, response) in join_all(requests).await {
+            let Some((prober, batch_replies)) = response else {
+                failed_sets.insert(set);
+                continue;
+            };
+            for (position, (source, reply)) in positions.into_iter().zip(batch_replies) {
+                monitor_state.probe_sources.insert(source.ip());
+                replies.insert(position, (prober, source, reply));
+            }
+        }
+        for set in failed_sets {
+            *monitor_state.prober_indexes.entry(set).or_default() += 1;
+        }
         // Connection sync also copies the probes of other directors.
         monitor_state
             .probe_sources
@@ -97,7 +119,7 @@ impl DataPath {
             spawn_blocking(move || sample::read_connection_sample(&sources)).await.ok()??;
         self.probe_templates.send_replace(templates);
         let probes = due.iter().enumerate().map(|(position, (index, _))| {
-            let (Some((source, reply)), Some(prober)) = (replies.get(&position), prober) else {
+            let Some((prober, source, reply)) = replies.get(&position) else {
                 return ProbeOutcome::NotSent;
             };
             let listener = &monitor_state.monitor.listeners()[*index];
@@ -178,5 +200,24 @@ impl DataPath {
                 .filter_map(encode_result)
                 .collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, reference_document};
+
+    #[test]
+    fn director_that_may_hold_the_set_probes_first() {
+        let first_probers = |directors: &[&str]| {
+            let mut document = reference_document();
+            document.vips[0].preference.clear();
+            document.vips[0].directors = directors.iter().map(|&name| name.to_owned()).collect();
+            let state = TestFleet::with_document(document).state;
+            [0, 1].map(|index| select_prober(&state, WEB_1, &SetName::DEFAULT, index).unwrap().id)
+        };
+        assert_eq!(first_probers(&[]), [LVS_1, LVS_2]);
+        assert_eq!(first_probers(&["lvs-2"]), [LVS_2, LVS_1]);
     }
 }

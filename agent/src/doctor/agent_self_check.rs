@@ -13,7 +13,7 @@ use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
 use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
-use lvsmesh_core::kernel_planner;
+use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Document, Member, NoQuorum};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
@@ -322,10 +322,10 @@ impl Doctor {
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),
             // Plan as the holder, which this node may become at any time. There is no plan before the first document.
             plan: (state.revision() > 0).then(|| {
-                self.config.interfaces.plan(kernel_planner::plan_node(
+                self.config.interfaces.plan(plan_node_holding(
                     state,
                     self.fleet.identity.id,
-                    true,
+                    &Holdings::all_sets(state.document()),
                 ))
             }),
             held: lease_status.attached.clone(),

@@ -9,8 +9,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::kernel_planner::internal::undeclared_address_faults;
-use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces, needs_table};
+use lvsmesh_core::kernel_planner::internal::{
+    Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
+};
+use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::plan::hash_schedulers::RestingWeights;
 use lvsmesh_core::plan::internal::ConntrackAction;
@@ -26,7 +28,6 @@ use super::interface_monitor::Links;
 use super::report::{NodeReport, truncate_lines};
 use super::table_cache::{ReadDepth, TableCache};
 use crate::crash_guard::Guard;
-use crate::lease::Tenure;
 use crate::node::expiry_pause::ExpiryPause;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
@@ -130,8 +131,9 @@ impl<K: Kernel> RoundRunner<K> {
         &self.routed_tables
     }
 
-    pub(super) fn is_routed_service(&self, service: &ServiceKey) -> bool {
-        self.routed_tables.values().any(|table| table.services.contains(service))
+    /// Returns the names of the VIP groups that this node holds or may hold.
+    pub(super) fn planned_groups(&self) -> BTreeSet<String> {
+        self.planner.plan().vips.iter().map(|vip| vip.name.clone()).collect()
     }
 
     /// Logs and counts one external change to an owned kernel object.
@@ -146,10 +148,9 @@ impl<K: Kernel> RoundRunner<K> {
             || plan.vips.iter().any(|vip| vip.addresses.contains(&address))
     }
 
-    /// Switches the plan to the holder role. Returns whether the kernel, as last read, already has that IPVS table.
-    pub(super) fn is_holder_table_ready(&mut self, applied: &Applied) -> bool {
-        let is_holder = true;
-        self.update_plan(applied, is_holder);
+    /// Switches the plan to `holdings`. Returns whether the kernel, as last read, already has that IPVS table.
+    pub(super) fn is_table_ready(&mut self, applied: &Applied, holdings: &Holdings) -> bool {
+        self.update_plan(applied, holdings);
         self.pending_plan_change.services.is_empty()
             && self
                 .last_round
@@ -226,21 +227,21 @@ impl<K: Kernel> RoundRunner<K> {
     }
 
     /// Updates the plan and adds the difference to `pending_plan_change`.
-    fn update_plan(&mut self, applied: &Applied, is_holder: bool) {
-        let change = self.planner.update(&applied.state, is_holder);
+    fn update_plan(&mut self, applied: &Applied, holdings: &Holdings) {
+        let change = self.planner.update_holding(&applied.state, holdings);
         self.pending_plan_change.merge(change);
     }
 
-    /// Whether the node is no longer the holder, but its kernel may still have services that only a holder may have.
-    pub(super) fn must_remove_holder_services(&self, tenure: Tenure) -> bool {
-        tenure == Tenure::None && self.has_holder_only_services
+    /// Whether the node no longer holds any set, but its kernel may still have services that only a holder may have.
+    pub(super) fn must_remove_holder_services(&self, holdings: &Holdings) -> bool {
+        holdings.sets.is_empty() && self.has_holder_only_services
     }
 
     /// Reconciles the kernel once and updates [`Self::report`]. Returns whether the kernel could be read.
     pub(super) async fn run_round(
         &mut self,
         applied: &Applied,
-        tenure: Tenure,
+        holdings: &Holdings,
         links: &Links,
         depth: ReadDepth,
     ) -> bool {
@@ -265,18 +266,18 @@ impl<K: Kernel> RoundRunner<K> {
             self.report.items.clear();
             return false;
         };
-        self.update_plan(applied, tenure != Tenure::None);
+        self.update_plan(applied, holdings);
         let plan = self.planner.plan();
-        let is_dual_role_holder = acts_in_both_roles(member, &plan) && tenure != Tenure::None;
+        let is_dual_role_holder = acts_in_both_roles(member, &plan) && !holdings.sets.is_empty();
         self.has_holder_only_services |= is_dual_role_holder;
-        match self.run_pass_with_retry(member, &plan, tenure, depth).await {
+        match self.run_pass_with_retry(member, &plan, holdings, depth).await {
             Ok(outcome) => {
                 self.has_holder_only_services = is_dual_role_holder;
-                if tenure == Tenure::None {
-                    let addresses = &outcome.observed.addresses;
-                    self.report.faults = undeclared_address_faults(state, member, &plan, addresses);
-                }
-                let needs_ipvs = member.is_director() && needs_table(state);
+                let addresses = &outcome.observed.addresses;
+                self.report.faults =
+                    undeclared_address_faults(state, member, &plan, holdings, addresses);
+                self.report.warnings.extend(paused_sync_warning(state.document(), &plan));
+                let needs_ipvs = member.is_director() && node_needs_table(state, &plan);
                 self.record_round_outcome(member, &plan, outcome, needs_ipvs, links);
                 true
             }
@@ -301,17 +302,17 @@ impl<K: Kernel> RoundRunner<K> {
         &mut self,
         member: &Member,
         plan: &NodePlan,
-        tenure: Tenure,
+        holdings: &Holdings,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
         let scope = self.observation_scope(member, plan);
         let is_full_read =
             depth == ReadDepth::FullTable || !scope.ipvs || self.table_cache.is_empty();
-        let outcome = self.run_pass(member, plan, tenure, &scope, depth).await?;
+        let outcome = self.run_pass(member, plan, holdings, &scope, depth).await?;
         if is_full_read || !outcome.has_new_failure {
             return Ok(outcome);
         }
-        self.run_pass(member, plan, tenure, &scope, ReadDepth::FullTable).await
+        self.run_pass(member, plan, holdings, &scope, ReadDepth::FullTable).await
     }
 
     /// Reads the kernel, diffs it against the plan, records ownership, executes the operations and reads back.
@@ -319,7 +320,7 @@ impl<K: Kernel> RoundRunner<K> {
         &mut self,
         member: &Member,
         plan: &NodePlan,
-        tenure: Tenure,
+        holdings: &Holdings,
         scope: &Scope,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
@@ -376,7 +377,7 @@ impl<K: Kernel> RoundRunner<K> {
             });
         }
         // A dual-role node removes its services at every failover, and needs their connections if the VIPs return.
-        let is_standby = tenure == Tenure::None;
+        let is_standby = holdings.sets.is_empty();
         let pause = match is_dual_role {
             true => ExpiryPause::for_removals(&mut self.kernel, &work.ops, is_standby).await,
             false => ExpiryPause::default(),

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::kernel_planner::Interfaces;
-use lvsmesh_core::model::{Vip, VipRoute, VipRule};
+use lvsmesh_core::model::{NodeId, Vip, VipRoute, VipRule};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
@@ -39,6 +39,8 @@ pub struct Faults {
 /// The inputs and outputs of the task that maintains VIP groups' routes, rules and devices.
 #[derive(Debug)]
 pub struct Routing {
+    /// This node's ID.
+    pub own: NodeId,
     /// This machine's names for the document's interfaces.
     pub interfaces: Interfaces,
     /// The latest replicated state, as applied from the Raft log.
@@ -120,14 +122,21 @@ impl Routing {
         installed_groups.send_replace(BTreeSet::new());
     }
 
-    /// Returns the VIP groups that need routes, rules or a device, each with whether it is claimed.
+    /// Returns the VIP groups that need routes, rules or a device, each with whether it is claimed. Omits those
+    /// that this node may not hold.
     fn desired_groups(&self, claimed: &BTreeSet<String>) -> Vec<(Vip, bool)> {
-        let document = self.applied.borrow().state.document().clone();
+        let state = self.applied.borrow().state.clone();
+        let (document, member) = (state.document(), state.member(self.own));
+        let is_relevant = |vip: &Vip| {
+            claimed.contains(&vip.name)
+                || member.is_some_and(|member| document.may_hold(&vip.failover_set, member))
+        };
         let needs_setup = |vip: &Vip| {
             vip.vrrp.virtual_mac
                 || !(vip.routes.is_empty() && vip.rules.is_empty() && vip.prefixes.is_empty())
         };
-        let vips: Vec<Vip> = document.held().filter(|vip| needs_setup(vip)).cloned().collect();
+        let vips: Vec<Vip> =
+            document.held().filter(|vip| needs_setup(vip) && is_relevant(vip)).cloned().collect();
         self.interfaces
             .vips(&vips)
             .into_iter()

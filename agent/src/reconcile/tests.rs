@@ -1,6 +1,7 @@
 mod conntrack;
 mod crash;
 mod dual_role;
+mod failover_sets;
 mod scale;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_planner::internal::Holdings;
+use lvsmesh_core::lease::Input;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Attach, Document, NodeId, Protocol, Scheduler};
 use lvsmesh_core::plan::{Address, Owned, ServiceKey, ServiceSpec, Sysctl, VirtualService};
 use lvsmesh_kernel::Errno;
@@ -20,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, ip, reference_document, reference_links};
-use crate::lease::{LeaseStatus, RealTimeHandle, queue};
+use crate::lease::{LeaseStatus, RealTimeHandle, Tenure, queue};
 
 const HOLDING: Tenure = Tenure::Holding { epoch: 7 };
 
@@ -51,7 +55,9 @@ impl Machine {
     }
 
     async fn run_round_with_depth(&mut self, tenure: Tenure, depth: ReadDepth) -> NodeReport {
-        self.runner.run_round(&self.fleet.applied(), tenure, &reference_links(), depth).await;
+        self.runner
+            .run_round(&self.fleet.applied(), &holdings(tenure), &reference_links(), depth)
+            .await;
         self.runner.report().clone()
     }
 
@@ -67,6 +73,12 @@ impl Machine {
     fn load_ownership_record(&self) -> Owned {
         OwnerRecord::in_data_dir(self.directory.path()).load().unwrap()
     }
+}
+
+/// Returns the holdings of a node with this tenure of the default set.
+fn holdings(tenure: Tenure) -> Holdings {
+    let sets = (tenure != Tenure::None).then_some(SetName::DEFAULT).into_iter().collect();
+    Holdings { sets, ..Holdings::default() }
 }
 
 fn new_runner(node_id: NodeId, kernel: &FakeKernel, directory: &Path) -> RoundRunner<FakeKernel> {
@@ -328,12 +340,18 @@ async fn director_is_ineligible_when_vip_interface_is_missing_or_has_no_carrier(
     let mut current_links = reference_links();
     let eth0 = current_links.get_mut("eth0").unwrap();
     eth0.carrier = false;
-    machine.runner.run_round(&applied, Tenure::None, &current_links, ReadDepth::PartialTable).await;
+    machine
+        .runner
+        .run_round(&applied, &Holdings::default(), &current_links, ReadDepth::PartialTable)
+        .await;
     assert_eq!(
         machine.runner.report().ineligible.as_deref(),
         Some("vips/web: interface eth0 has no carrier")
     );
-    machine.runner.run_round(&applied, Tenure::None, &Links::new(), ReadDepth::PartialTable).await;
+    machine
+        .runner
+        .run_round(&applied, &Holdings::default(), &Links::new(), ReadDepth::PartialTable)
+        .await;
     assert_eq!(
         machine.runner.report().ineligible.as_deref(),
         Some("vips/web: this machine has no interface eth0")
@@ -358,7 +376,12 @@ async fn non_member_does_not_change_kernel() {
     machine.take_executed_actions();
     machine
         .runner
-        .run_round(&Applied::default(), Tenure::None, &reference_links(), ReadDepth::PartialTable)
+        .run_round(
+            &Applied::default(),
+            &Holdings::default(),
+            &reference_links(),
+            ReadDepth::PartialTable,
+        )
         .await;
     let report = machine.runner.report();
     assert!(report.ineligible.is_some() && report.real_server_fault.is_some() && !report.converged);
@@ -424,6 +447,7 @@ struct LoopFixture {
     lease_commands: std::sync::mpsc::Receiver<LeaseCommand>,
     applied: watch::Sender<Applied>,
     tenure: watch::Sender<Tenure>,
+    set_tenures: watch::Sender<BTreeMap<SetName, Tenure>>,
     lease_status: watch::Sender<LeaseStatus>,
     _links: watch::Sender<Links>,
     kernel_events: mpsc::Sender<Event>,
@@ -443,6 +467,7 @@ impl LoopFixture {
         let (inputs, receiver) = queue().unwrap();
         let (applied, applied_rx) = watch::channel(TestFleet::with_document(document).applied());
         let (tenure, tenure_rx) = watch::channel(Tenure::None);
+        let (set_tenures, set_tenures_rx) = watch::channel(BTreeMap::new());
         let (lease_status, lease_status_rx) = watch::channel(LeaseStatus::default());
         let (links, links_rx) = watch::channel(reference_links());
         let (kernel_events, kernel_events_rx) = mpsc::channel(KERNEL_EVENT_CAPACITY);
@@ -463,6 +488,7 @@ impl LoopFixture {
                 takeover: watch::channel(None).1,
                 inputs,
                 tenure: tenure_rx,
+                set_tenures: set_tenures_rx,
                 outlook: lease_status_rx,
                 counters: Arc::default(),
                 favoured: RealTimeHandle::default(),
@@ -477,6 +503,7 @@ impl LoopFixture {
             lease_commands: receiver.queue,
             applied,
             tenure,
+            set_tenures,
             lease_status,
             _links: links,
             kernel_events,

@@ -9,7 +9,7 @@ use lvsmesh_core::state::State;
 use tokio::time::{Instant, sleep};
 
 use super::task_context::RoutedContext;
-use crate::controllers::hash_scheduler_sync::{self, Comparison};
+use crate::controllers::hash_scheduler_sync::{self, Comparison, OrderScope};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -88,7 +88,8 @@ async fn compare_order_with(
         });
     }
     let outcome =
-        hash_scheduler_sync::compare_order(&handles.hash_order, director, Some(vip)).await;
+        hash_scheduler_sync::compare_order(&handles.hash_order, director, OrderScope::Routed(vip))
+            .await;
     outcome.unwrap_or_else(|fault| {
         tracing::debug!(
             vip,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, modules};
-use lvsmesh_core::kernel_planner;
+use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
 use lvsmesh_kernel::chain;
 
 use super::bootstrap;
@@ -58,8 +58,8 @@ pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
     let mut is_agent_running = false;
     match recover::last_state(&config) {
         Ok((node_id, state)) => {
-            purpose.plan =
-                Some(config.interfaces.plan(kernel_planner::plan_node(&state, node_id, true)));
+            let plan = plan_node_holding(&state, node_id, &Holdings::all_sets(state.document()));
+            purpose.plan = Some(config.interfaces.plan(plan));
         }
         // The machine has not joined a fleet, or has not received its state yet.
         Err(RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Empty) => {}

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use super::connection_expiry::{EXPIRE_NODEST_CONN, expires_connections_by_default};
 use super::conntrack_rules::conntrack_rules;
+use super::directors_in_pools::must_not_receive_sync;
+use super::holdings::GroupRoles;
 use super::ipvs_table::service_key;
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
@@ -21,9 +23,8 @@ const ROUTED_SYSCTLS: [(&str, i64); 3] =
     [("sloppy_tcp", 1), ("sloppy_sctp", 1), ("schedule_icmp", 1)];
 
 /// Connection sync sysctls for routed VIPs: sync each connection immediately, then every 10 s while it has traffic.
-/// `backup_only` would stop forwarding on a director that runs both sync daemons.
-const ROUTED_SYNC_SYSCTLS: [(&str, i64); 4] =
-    [("sync_threshold", 0), ("sync_period", 0), ("sync_refresh_period", 10), ("backup_only", 0)];
+const ROUTED_SYNC_SYSCTLS: [(&str, i64); 3] =
+    [("sync_threshold", 0), ("sync_period", 0), ("sync_refresh_period", 10)];
 
 /// Returns the IPVS sysctls that are enabled under every profile to move clients off a dead real server, each with its
 /// purpose and side effect. Omits sysctls that the document sets.
@@ -60,11 +61,17 @@ pub fn implied_sysctls(document: &Document) -> Vec<(&'static str, &'static str)>
 /// real server.
 pub(super) fn plan_director_settings(
     state: &State,
-    is_holder: bool,
+    roles: &GroupRoles,
     real_server_config: &RealServerConfig,
     nat_sysctls: &BTreeMap<Sysctl, Want>,
 ) -> DirectorSettings {
-    let mut director = settings_from_document(state.document(), is_holder);
+    let mut director = settings_from_document(state.document(), roles);
+    if let Some(daemon) = &mut director.globals.daemon
+        && must_not_receive_sync(state.document(), real_server_config)
+    {
+        daemon.role = SyncRole::Master;
+        director.globals.both_roles = false;
+    }
     if expires_connections_by_default(state.document(), state.cluster_version()) {
         let name = Sysctl(format!("net/ipv4/vs/{EXPIRE_NODEST_CONN}"));
         director.sysctls.insert(name, Want::Exactly(1));
@@ -84,10 +91,11 @@ pub(super) fn plan_director_settings(
         director.routed.insert(vip.name.clone(), table);
     }
     director.sysctls.extend(nat_sysctls.iter().map(|(name, want)| (name.clone(), *want)));
-    if !is_holder {
-        // A return route through a local address does not work. The node therefore has the gateway address only while
-        // it is the holder, when it needs no return route.
-        for route in &real_server_config.paths.routes {
+    // A return route through a local address does not work. The node therefore has the gateway address only while it
+    // holds that group, when it needs no return route.
+    for route in &real_server_config.paths.routes {
+        let group = state.document().held().find(|vip| vip.addresses.contains(&route.gateway));
+        if !group.is_some_and(|vip| roles.holds(vip)) {
             director.addresses.remove(&route.gateway);
         }
     }
@@ -113,8 +121,8 @@ fn ipvs_sysctl_default(name: &str) -> i64 {
 }
 
 /// Computes the director settings that depend only on the document. The holder runs the master sync daemon and standbys
-/// run the backup daemon.
-fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSettings {
+/// run the backup daemon. With routed groups or named sets, any director may forward, so each runs both.
+fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSettings {
     let ipvs = &document.fleet.ipvs;
     let seconds = |duration: Duration| u32::try_from(duration.as_secs()).unwrap_or(u32::MAX);
     let timeouts = [
@@ -122,8 +130,10 @@ fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSetti
         (Timeout::TcpFin, ipvs.timeouts.tcp_fin),
         (Timeout::Udp, ipvs.timeouts.udp),
     ];
+    let has_routed_vips = document.routed().next().is_some();
+    let both_roles = has_routed_vips || document.named_sets().next().is_some();
     let daemon = ipvs.sync.as_ref().map(|sync| SyncDaemon {
-        role: if is_holder { SyncRole::Master } else { SyncRole::Backup },
+        role: if roles.has_tenure { SyncRole::Master } else { SyncRole::Backup },
         interface: sync.interface.clone(),
         sync_id: sync.id.into(),
         max_length: sync.maxlen.unwrap_or_default(),
@@ -134,7 +144,10 @@ fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSetti
     let mut sysctls = ipvs.sysctls.effective();
     // Implied sysctls never override a value from the document.
     sysctls.extend(implied_sysctls(document).into_iter().map(|(name, _)| (name, 1)));
-    let has_routed_vips = document.routed().next().is_some();
+    if both_roles && ipvs.sync.is_some() {
+        // A director that runs the backup daemon would forward nothing.
+        sysctls.insert("backup_only", 0);
+    }
     if has_routed_vips {
         for (name, value) in
             ROUTED_SYSCTLS.iter().chain(ipvs.sync.iter().flat_map(|_| &ROUTED_SYNC_SYSCTLS))
@@ -152,7 +165,14 @@ fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSetti
     if let Some(threshold) = sync_threshold(keep_connections && ipvs.sync.is_some(), &sysctls) {
         sysctls.entry("sync_threshold").or_insert(threshold);
     }
-    let responder_groups = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
+    let excluded = roles.excluded_addresses(document);
+    let mut marks = mark_rules(document);
+    marks.retain(|rule| rule.addresses.is_disjoint(&excluded));
+    let mut conntrack = conntrack_rules(document);
+    conntrack.notrack.retain(|address| !excluded.contains(address));
+    conntrack.source_nat.retain(|rule| !excluded.contains(&rule.address));
+    let responder_groups =
+        document.held().filter(|vip| vip.attach == Attach::Responder && !roles.excludes(vip));
     let addresses: BTreeSet<IpAddr> = responder_groups.flat_map(Vip::served).collect();
     let ipvs_sysctls = sysctls
         .into_iter()
@@ -167,11 +187,11 @@ fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSetti
                 .filter_map(|(kind, duration)| Some((kind, seconds(duration?))))
                 .collect(),
             daemon,
-            both_roles: has_routed_vips,
+            both_roles,
         },
         sysctls: ipvs_sysctls.chain(arp_settings).collect(),
-        marks: mark_rules(document),
-        conntrack: conntrack_rules(document),
+        marks,
+        conntrack,
         addresses,
         routed: BTreeMap::new(),
     }

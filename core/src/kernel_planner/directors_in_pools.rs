@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::document_index::DocumentIndex;
+use super::holdings::Holdings;
 use super::real_server_setup::plan_real_server_config;
-use crate::model::{Document, Member, RealServer, Service};
-use crate::plan::{Address, Method, NodePlan, Sysctl, Want};
+use crate::model::{Document, Member, RealServer, Service, Vip};
+use crate::plan::{Address, Method, NodePlan, RealServerConfig, Sysctl, Want};
 use crate::state::State;
 
 /// Whether directors can forward packets to each other. A sole director without the role needs no configuration, so its
@@ -32,6 +33,25 @@ pub fn is_forwarded_to(state: &State, member: &Member) -> bool {
     let document = state.document();
     let config = plan_real_server_config(state, document, &DocumentIndex::new(document), member);
     !config.addresses.is_empty()
+}
+
+/// Whether a director with this configuration must not run the backup sync daemon, for the reason that
+/// [`sync_loop`](crate::document::internal::sync_loop) gives. Validation cannot rule this out, because discovery may
+/// list a director at any time.
+pub(super) fn must_not_receive_sync(document: &Document, config: &RealServerConfig) -> bool {
+    document.named_sets().next().is_some()
+        && document.held().flat_map(Vip::served).any(|address| config.addresses.contains(&address))
+}
+
+/// Returns a warning if the director with this `plan` gets no synchronized connections because it is a real server.
+#[must_use]
+pub fn paused_sync_warning(document: &Document, plan: &NodePlan) -> Option<String> {
+    plan.director.globals.daemon.as_ref()?;
+    must_not_receive_sync(document, &plan.real_server).then(|| {
+        "fleet.ipvs.sync: this director is also a real server, so with named failover sets it receives no \
+         connections, and they may break when it takes over; remove it from the pool, or remove `sync`"
+            .to_owned()
+    })
 }
 
 /// Returns a warning for each director that `document` uses as a real server although it lacks that role.
@@ -64,13 +84,14 @@ pub fn missing_role_warnings(state: &State, document: &Document) -> Vec<String> 
     warnings.collect()
 }
 
-/// Returns a fault for each real server in a standby's `plan` that is the machine itself, at an address that the
-/// fleet does not know as one of `member`. The planner cannot prevent that loop.
+/// Returns a fault for each real server in `plan` that is the machine itself, at an address that the fleet does not
+/// know as one of `member`. The planner cannot prevent that loop. The services in `holdings` do not loop here.
 #[must_use]
 pub fn undeclared_address_faults(
     state: &State,
     member: &Member,
     plan: &NodePlan,
+    holdings: &Holdings,
     local_addresses: &BTreeSet<Address>,
 ) -> Vec<String> {
     // With this sysctl, a director that runs the backup sync daemon forwards nothing.
@@ -85,14 +106,17 @@ pub fn undeclared_address_faults(
         .map(|local| local.address)
         .filter(|address| !address.is_loopback() && !member.addresses.contains(address))
         .collect();
-    let looping: BTreeSet<IpAddr> = plan
-        .table
-        .values()
-        .flat_map(|service| &service.destinations)
-        .filter(|(_, destination)| destination.method != Method::Masq)
-        .map(|(real_server, _)| real_server.ip())
-        .filter(|address| undeclared.contains(address))
-        .collect();
+    let mut looping: BTreeSet<IpAddr> = BTreeSet::new();
+    for (key, service) in &plan.table {
+        for (real_server, destination) in &service.destinations {
+            if destination.method != Method::Masq
+                && undeclared.contains(&real_server.ip())
+                && !holdings.includes_service(state.document(), key)
+            {
+                looping.insert(real_server.ip());
+            }
+        }
+    }
     let faults = looping.into_iter().map(|address| {
         format!(
             "real server {address} is this director, so packets loop between the directors; add the address to \

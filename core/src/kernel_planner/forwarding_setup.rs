@@ -30,9 +30,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::document_index::DocumentIndex;
+use super::holdings::GroupRoles;
 use crate::model::{
-    Document, Encapsulation, Forwarding, Listen, Marking, Member, Pool, PortRange, Protocol,
-    RealServer, Service, TunnelChecksum, Vip,
+    Document, Encapsulation, Forwarding, Member, Pool, PortRange, RealServer, Service,
+    TunnelChecksum, Vip,
 };
 use crate::plan::forwarding::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
 use crate::plan::internal::CONNTRACK_SYSCTL;
@@ -122,7 +123,7 @@ fn return_route(
     let table = TABLES.start() + u32::try_from(index).ok()?;
     let gateway =
         document.vips[index].served().find(|address| address.is_ipv6() == vip.is_ipv6())?;
-    let rules = reply_ports(service, real_server).into_iter().map(
+    let rules = service.reply_ports(real_server.port).into_iter().map(
         |(protocol, PortRange { first, last })| Rule {
             source: real_server.address,
             protocol,
@@ -136,26 +137,6 @@ fn return_route(
         routes: [Route { table, gateway }].into(),
         ..Paths::default()
     })
-}
-
-/// Returns the protocol and source ports of the real server's replies. Document validation ensures that they are known
-/// if the service has a gateway.
-fn reply_ports(service: &Service, real_server: &RealServer) -> Vec<(Protocol, PortRange)> {
-    let single_port = |port| PortRange { first: port, last: port };
-    match &service.listen {
-        Listen::Port { protocol, port } => {
-            let port = if real_server.port == 0 { *port } else { real_server.port };
-            if port == 0 { vec![] } else { vec![(*protocol, single_port(port))] }
-        }
-        Listen::Mark { marking: Some(Marking { protocol, ports }), .. } => {
-            if real_server.port == 0 {
-                ports.iter().map(|range| (*protocol, *range)).collect()
-            } else {
-                vec![(*protocol, single_port(real_server.port))]
-            }
-        }
-        Listen::Mark { marking: None, .. } => vec![],
-    }
 }
 
 /// Whether the service uses NAT for any real server in `pools`, including sorry pools.
@@ -173,12 +154,15 @@ pub(super) fn uses_nat<'a>(
 pub(super) fn nat_sysctls(
     state: &State,
     document_index: &DocumentIndex<'_>,
+    roles: &GroupRoles,
 ) -> BTreeMap<Sysctl, Want> {
     let document = state.document();
     let mut sysctls = BTreeMap::new();
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
-        if !uses_nat(state, service, document_index.pool_and_sorry_pools(pool)) {
+        if roles.excludes(vip)
+            || !uses_nat(state, service, document_index.pool_and_sorry_pools(pool))
+        {
             continue;
         }
         let mut require = |name: String, value| sysctls.insert(Sysctl(name), Want::Exactly(value));

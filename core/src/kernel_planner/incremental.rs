@@ -14,6 +14,7 @@ use super::director_settings::plan_director_settings;
 use super::document_index::ByName;
 use super::forwarding_setup;
 use super::full_plan::plan_from_scratch;
+use super::holdings::{GroupRoles, Holdings};
 use super::interfaces::Interfaces;
 use super::ipvs_table::{service_key, virtual_services};
 use super::lookup_cache::LookupCache;
@@ -35,7 +36,7 @@ pub struct IncrementalPlanner {
 struct CachedPlan {
     interfaces: Interfaces,
     state: Arc<State>,
-    is_holder: bool,
+    roles: GroupRoles,
     plan: Arc<NodePlan>,
     real_server_configs: Option<RealServerConfigs>,
     nat_sysctls: NatSysctls,
@@ -98,15 +99,21 @@ impl IncrementalPlanner {
 
     /// Updates the plan to match [`plan_node`](super::plan_node()) for `state`, and returns what changed.
     pub fn update(&mut self, state: &Arc<State>, is_holder: bool) -> Change {
+        self.update_holding(state, &Holdings::all_or_nothing(state.document(), is_holder))
+    }
+
+    /// Like [`Self::update`], for a node that may hold only some failover sets.
+    pub fn update_holding(&mut self, state: &Arc<State>, holdings: &Holdings) -> Change {
+        let roles = GroupRoles::new(state, self.node_id, holdings);
         if let Some(cached) = &mut self.cached
-            && let Some(change) = cached.try_update_incrementally(self.node_id, state, is_holder)
+            && let Some(change) = cached.try_update_incrementally(self.node_id, state, &roles)
         {
             return change;
         }
         let mut lookup = LookupCache::new(state);
         let plan =
-            Arc::new(self.interfaces.plan(plan_from_scratch(&mut lookup, self.node_id, is_holder)));
-        let nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index);
+            Arc::new(self.interfaces.plan(plan_from_scratch(&mut lookup, self.node_id, &roles)));
+        let nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index, &roles);
         let (real_server_configs, reported) = lookup.into_configs_and_report_status();
         let unconfirmed_nodes = reported.into_iter().filter(|(_, is_current)| !is_current);
         let unconfirmed_nodes = unconfirmed_nodes.map(|(node, _)| node).collect();
@@ -122,7 +129,7 @@ impl IncrementalPlanner {
         self.cached = Some(CachedPlan {
             interfaces: self.interfaces.clone(),
             state,
-            is_holder,
+            roles,
             plan,
             real_server_configs,
             nat_sysctls,
@@ -150,16 +157,17 @@ impl CachedPlan {
         &mut self,
         node_id: NodeId,
         state: &Arc<State>,
-        is_holder: bool,
+        roles: &GroupRoles,
     ) -> Option<Change> {
-        if is_holder == self.is_holder && Arc::ptr_eq(&self.state, state) {
+        if *roles == self.roles && Arc::ptr_eq(&self.state, state) {
             return Some(Change::none());
         }
         let old_state = Arc::clone(&self.state);
         let (old_document, new_document) = (old_state.document(), state.document());
         // On a director that is also a real server for a VIP, the holder role can affect every service.
-        let globals_unchanged = (is_holder == self.is_holder
+        let globals_unchanged = (roles.held == self.roles.held
             || self.plan.real_server.addresses.is_empty())
+            && roles.excluded == self.roles.excluded
             && old_state.has_same_members(state)
             && old_state.has_same_local_overlay(state)
             && old_document.vips == new_document.vips
@@ -180,7 +188,7 @@ impl CachedPlan {
         if same_document && touched.is_empty() {
             return Some(self.replace_services(
                 state,
-                is_holder,
+                roles,
                 is_director,
                 Table::new(),
                 &BTreeSet::new(),
@@ -255,13 +263,13 @@ impl CachedPlan {
                     service,
                     vip,
                     pool,
-                    is_holder,
+                    roles,
                     real_server_config,
                 ));
             }
         }
         if affects_nat {
-            self.nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index);
+            self.nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index, roles);
         }
         let (real_server_configs, reported) = lookup.into_configs_and_report_status();
         self.real_server_configs = real_server_configs;
@@ -271,7 +279,7 @@ impl CachedPlan {
                 false => self.unconfirmed_nodes.insert(node),
             };
         }
-        Some(self.replace_services(state, is_holder, is_director, table, &old_keys))
+        Some(self.replace_services(state, roles, is_director, table, &old_keys))
     }
 
     /// Replaces the services in `old_keys` with those in `table`, updates the director settings and returns what
@@ -279,7 +287,7 @@ impl CachedPlan {
     fn replace_services(
         &mut self,
         state: &Arc<State>,
-        is_holder: bool,
+        roles: &GroupRoles,
         director: bool,
         table: Table,
         old_keys: &BTreeSet<ServiceKey>,
@@ -302,13 +310,13 @@ impl CachedPlan {
         plan.revision = state.revision();
         if director {
             let director =
-                plan_director_settings(state, is_holder, &plan.real_server, &self.nat_sysctls);
+                plan_director_settings(state, roles, &plan.real_server, &self.nat_sysctls);
             let director = self.interfaces.localize_director(director);
             others_changed |= plan.director != director;
             plan.director = director;
         }
         self.state = Arc::clone(state);
-        self.is_holder = is_holder;
+        self.roles.clone_from(roles);
         Change {
             services: Extent::Only(changed),
             others: others_changed,

@@ -2,6 +2,8 @@
 
 pub use super::connection_expiry::{EXPIRE_NODEST_CONN, connection_expiry_warnings};
 pub use super::directors_in_pools::{
-    is_forwarded_to, missing_role_warnings, undeclared_address_faults,
+    is_forwarded_to, missing_role_warnings, paused_sync_warning, undeclared_address_faults,
 };
 pub use super::exclusion::{BlockedVips, Exclusion, blocked_vips};
+pub use super::full_plan::{node_needs_table, plan_node_holding};
+pub use super::holdings::{Holdings, vip_group_of};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use super::holdings::GroupRoles;
 use super::lookup_cache::LookupCache;
 use super::sorry_pools;
 use super::weights::WeightScaler;
@@ -16,12 +17,15 @@ pub(super) fn virtual_services<'a>(
     service: &Service,
     vip: &Vip,
     pool: &'a Pool,
-    is_holder: bool,
+    roles: &GroupRoles,
     real_server_config: &RealServerConfig,
 ) -> Vec<(ServiceKey, VirtualService)> {
+    if roles.excludes(vip) {
+        return Vec::new();
+    }
     // Only the holder may forward a VIP that it also serves as a real server on `lo`. On other directors packets would
     // loop.
-    let is_holder = is_holder && !vip.is_routed();
+    let is_holder = roles.holds(vip);
     let keep_connections =
         vip.is_routed() || lookup.state.document().fleet.ipvs.connections == Connections::Keep;
     let served = service

@@ -6,6 +6,7 @@ mod combined;
 mod connection_expiry;
 mod directors_in_pools;
 mod exclusion;
+mod failover_sets;
 mod host;
 mod incremental_planning;
 mod listeners;

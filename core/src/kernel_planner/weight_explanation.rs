@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 use super::eligibility::{Assessment, Obstacle, Remedy};
 use super::explain::{family_mismatch_reason, service_keys};
+use super::holdings::{GroupRoles, Holdings};
 use super::ipvs_table::virtual_services;
 use super::lookup_cache::LookupCache;
 use super::sorry_pools::{self, Tier};
@@ -136,6 +137,7 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
 }
 
 /// Returns the desired IPVS entries of one service on `director`, as [`plan_node`](super::plan_node()) computes them.
+/// `is_holder` is whether it holds the service's failover set.
 #[must_use]
 pub fn desired_service_table(
     state: &State,
@@ -150,7 +152,9 @@ pub fn desired_service_table(
     });
     let Some((service, vip, pool, member)) = parts else { return Table::new() };
     let real_server_config = lookup.real_server_config(member).clone();
-    virtual_services(&mut lookup, service, vip, pool, is_holder, &real_server_config)
+    let roles =
+        GroupRoles::new(state, director, &Holdings::all_or_nothing(state.document(), is_holder));
+    virtual_services(&mut lookup, service, vip, pool, &roles, &real_server_config)
         .into_iter()
         .collect()
 }

@@ -18,13 +18,13 @@ pub struct NodePlan {
     /// The document revision that the plan was computed from.
     pub revision: u64,
     /// The IPVS table. Empty unless the node is a director. A director that is also a real server for a VIP has that
-    /// VIP's services only while it is the holder.
+    /// VIP's services only while it holds the VIP.
     pub table: Table,
     /// The node's network configuration as a real server.
     pub real_server: RealServerConfig,
     /// Director settings other than the IPVS table. Empty unless the node is a director.
     pub director: DirectorSettings,
-    /// The VIP groups that this node claims as holder: all non-routed groups on a director, none on other nodes.
+    /// The VIP groups that this node claims as holder: the non-routed groups that it holds or may hold.
     pub vips: Vec<Vip>,
 }
 

@@ -133,8 +133,8 @@ pub struct WantedGlobals {
     pub timeouts: BTreeMap<Timeout, u32>,
     /// The sync daemon to run, or `None` if lvsmesh should run none.
     pub daemon: Option<SyncDaemon>,
-    /// Whether to run the daemon as both master and backup. Routed VIPs need this, because every director then has its
-    /// own connections.
+    /// Whether to run the daemon as both master and backup. Routed VIPs and named failover sets need this, because
+    /// every director then has its own connections.
     pub both_roles: bool,
 }
 

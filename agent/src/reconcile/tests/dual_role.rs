@@ -15,13 +15,13 @@ async fn dual_role_node_has_ipvs_services_only_as_holder() {
         machine.fleet = TestFleet::with_document(document);
         machine.run_round(Tenure::None).await;
         assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 0);
-        assert!(!machine.runner.is_holder_table_ready(&machine.fleet.applied()));
+        assert!(!machine.runner.is_table_ready(&machine.fleet.applied(), &holdings(HOLDING)));
 
         machine.run_round(Tenure::Preparing { epoch: 7 }).await;
-        assert!(machine.runner.is_holder_table_ready(&machine.fleet.applied()));
+        assert!(machine.runner.is_table_ready(&machine.fleet.applied(), &holdings(HOLDING)));
         assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 1);
-        assert!(!machine.runner.must_remove_holder_services(HOLDING));
-        assert!(machine.runner.must_remove_holder_services(Tenure::None));
+        assert!(!machine.runner.must_remove_holder_services(&holdings(HOLDING)));
+        assert!(machine.runner.must_remove_holder_services(&holdings(Tenure::None)));
 
         machine.take_executed_actions();
         let report = machine.run_round(Tenure::None).await;
@@ -37,7 +37,7 @@ async fn dual_role_node_has_ipvs_services_only_as_holder() {
         let is_vip_on_lo = |it: &Address| it.interface == "lo" && it.address == ip(100);
         assert!(machine.kernel.state().addresses.iter().any(is_vip_on_lo));
         assert!(report.converged && report.drift_repaired == 0, "{report:?}");
-        assert!(!machine.runner.must_remove_holder_services(Tenure::None));
+        assert!(!machine.runner.must_remove_holder_services(&holdings(Tenure::None)));
     }
 }
 

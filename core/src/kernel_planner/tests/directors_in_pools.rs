@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::kernel_planner::internal::{
-    blocked_vips, is_forwarded_to, missing_role_warnings, undeclared_address_faults,
+    Holdings, blocked_vips, is_forwarded_to, missing_role_warnings, undeclared_address_faults,
 };
 
 /// Builds a document whose pool has .9 and `lvs-1`, which is only a director.
@@ -134,7 +134,14 @@ fn undeclared_address_is_a_fault_only_if_packets_can_loop() {
     let local = BTreeSet::from([local]);
     let count_faults = |fleet: &TestFleet| {
         let (state, plan) = (&fleet.state, plan_node(&fleet.state, LVS_1, false));
-        undeclared_address_faults(state, state.member(LVS_1).unwrap(), &plan, &local).len()
+        undeclared_address_faults(
+            state,
+            state.member(LVS_1).unwrap(),
+            &plan,
+            &Holdings::default(),
+            &local,
+        )
+        .len()
     };
     let first = candidate("lvs-1", 101, &[Role::Director]);
     let mut fleet = TestFleet { state: State::init("blue", first), log_index: 0 };
