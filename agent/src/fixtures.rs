@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
     VrrpVersion,
@@ -75,6 +76,16 @@ pub(crate) fn reference_document() -> Document {
         pools: vec![Pool::new("web", vec![real_server(3), real_server(102)])],
         services: vec![Service::new("web", "web", 80, "web")],
     }
+}
+
+/// Returns the reference document plus a group, service and pool called `db`, in the failover set `db`.
+pub(crate) fn document_with_named_set() -> Document {
+    let mut document = reference_document();
+    let vip = Vip::new("db", "eth0", 52, vec![ip(110)]);
+    document.vips.push(Vip { failover_set: SetName::new("db"), ..vip });
+    document.pools.push(Pool::new("db", vec![RealServer::new(ip(4), 3306, 1)]));
+    document.services.push(Service::new("db", "db", 3306, "db"));
+    document
 }
 
 /// Replicated state that tests change by applying commands directly, without Raft.

@@ -366,6 +366,7 @@ impl<'a> Wiring<'a> {
             "tracking",
             self.until_shutdown(health::track::monitor_items(
                 self.local_node.current_config.clone(),
+                self.local_node.raft.state.clone(),
                 tracked_results.clone(),
                 self.local_node.tracked_details.clone(),
                 links,

@@ -235,6 +235,11 @@ fn invalid_track_settings_are_reported_by_key() {
     for (role, line, key) in [
         ("director", "fall = 0", "track.fall"),
         ("director", "interval = '5ms'", "track.interval"),
+        ("director", "priority = { db = 0 }", "track.priority"),
+        ("director", "priority = { 'D B' = 1 }", "track.priority"),
+        ("director", "file.a = { path = '/a', sets = [] }", "track.file.a.sets"),
+        ("director", "file.a = { path = '/a', sets = [''] }", "track.file.a.sets"),
+        ("director", "file.a = { path = '/a', sets = ['db', 'db'] }", "track.file.a.sets"),
         ("director", "commands.a = ['true']", "track.commands"),
         ("realserver", "commands.a = ['/bin/true']", "track.commands"),
     ] {

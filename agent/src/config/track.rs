@@ -1,18 +1,20 @@
 //! `[track]`: programs, processes, files, interfaces and ports that determine whether this director should hold the
 //! VIPs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use lvsmesh_core::model::internal::SetName;
 
 use super::check_programs::{self, Checks};
 use super::errors::{AddressError, KeyError, ValueError};
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_bool, parse_string};
 use super::value_parsers::{
-    duration_parser_with_min, parse_absolute_path, parse_keyword, parse_string_list,
+    duration_parser_with_min, parse_absolute_path, parse_keyword, parse_name, parse_string_list,
 };
 
 /// The equivalent of keepalived's `track_script`, `track_process`, `track_file` and `track_interface`.
@@ -28,10 +30,23 @@ pub struct Track {
     pub fall: u32,
     /// Number of consecutive successes after which a program counts as passing. At least 1.
     pub rise: u32,
-    /// This director's base priority, to which the weights of the tracked items are added.
+    /// This director's base priority in the default failover set, to which the weights of the tracked items are added.
     pub priority: Option<u8>,
+    /// The base priority in each failover set, if `priority` is a table. Empty if one number applies to all sets.
+    pub(crate) set_priorities: BTreeMap<SetName, u8>,
     /// All tracked items by name, including the programs.
     pub items: BTreeMap<String, Tracker>,
+}
+
+impl Track {
+    /// Returns this director's base priority in `set`.
+    pub(crate) fn priority_in(&self, set: &SetName) -> Option<u8> {
+        if self.set_priorities.is_empty() {
+            self.priority
+        } else {
+            self.set_priorities.get(set).copied()
+        }
+    }
 }
 
 /// One monitored script, process, file, interface or port, with its check timing and its effect on the priority.
@@ -47,6 +62,8 @@ pub struct Tracker {
     pub weight: i32,
     /// Whether the director may hold the VIPs only while this item passes.
     pub mandatory: bool,
+    /// The failover sets for which the item counts. Empty means all.
+    pub(crate) sets: BTreeSet<SetName>,
 }
 
 /// The object that a tracked item monitors.
@@ -98,7 +115,8 @@ pub(super) fn read_section(mut section: Section<'_>) -> Track {
         section.read_or_default("timeout", "3s", parse_interval_or_timeout).unwrap_or_default();
     let fall = section.read_optional("fall", integer_range_parser(1..=100)).unwrap_or(2);
     let rise = section.read_optional("rise", integer_range_parser(1..=100)).unwrap_or(2);
-    let priority = section.read_optional("priority", integer_range_parser(1..=255));
+    let (priority, set_priorities) =
+        section.read_optional("priority", parse_priority).unwrap_or_default();
     let programs = check_programs::read_programs(&mut section);
     let defaults = Tracker {
         target: Target::Command,
@@ -108,6 +126,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Track {
         rise,
         weight: 0,
         mandatory: false,
+        sets: BTreeSet::new(),
     };
     let mut items: BTreeMap<String, Tracker> =
         programs.commands.keys().map(|name| (name.clone(), defaults.clone())).collect();
@@ -121,7 +140,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Track {
         }
     }
     section.reject_unknown_keys();
-    Track { programs, interval, timeout, fall, rise, priority, items }
+    Track { programs, interval, timeout, fall, rise, priority, set_priorities, items }
 }
 
 fn read_tracker(
@@ -146,6 +165,7 @@ fn read_tracker(
         rise: section.read_optional("rise", integer_range_parser(1..=100)).unwrap_or(defaults.rise),
         weight,
         mandatory,
+        sets: section.read_optional("sets", parse_sets).unwrap_or_default(),
         target: read_target(section)?,
     })
 }
@@ -168,6 +188,36 @@ fn read_process(section: &mut Section<'_>) -> Option<Process> {
         matching: matching?,
         quorum: min..=max.unwrap_or(u32::MAX),
     })
+}
+
+/// Parses a number or a table by failover set. Returns the default set's priority, and the table.
+fn parse_priority(value: toml::Value) -> Result<(Option<u8>, BTreeMap<SetName, u8>), ValueError> {
+    let parse_number = |value: toml::Value| integer_range_parser::<u8>(1..=255)(value);
+    let toml::Value::Table(table) = value else {
+        return Ok((Some(parse_number(value)?), BTreeMap::new()));
+    };
+    let mut by_set = BTreeMap::new();
+    for (key, number) in table {
+        let set = parse_set_name(&key)?;
+        let priority = parse_number(number)
+            .map_err(|cause| ValueError::InEntry { key, cause: Box::new(cause) })?;
+        by_set.insert(set, priority);
+    }
+    Ok((by_set.get(&SetName::DEFAULT).copied(), by_set))
+}
+
+fn parse_sets(value: toml::Value) -> Result<BTreeSet<SetName>, ValueError> {
+    let mut sets = BTreeSet::new();
+    for name in parse_string_list(value)? {
+        if !sets.insert(parse_set_name(&name)?) {
+            return Err(ValueError::Duplicate { item: name });
+        }
+    }
+    Ok(sets)
+}
+
+fn parse_set_name(name: &str) -> Result<SetName, ValueError> {
+    parse_name(name.into()).map(|name| SetName::new(&name))
 }
 
 fn parse_socket_address(value: toml::Value) -> Result<SocketAddr, ValueError> {

@@ -117,6 +117,7 @@ impl RankingDriver {
         self.failover_state.send_replace(FailoverState {
             own_id,
             view,
+            set_views: BTreeMap::new(),
             is_raft_log_lagging: decision.lagging,
             tracked_item_failures,
         });

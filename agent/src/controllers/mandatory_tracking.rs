@@ -1,19 +1,23 @@
-//! Makes a director ineligible while a mandatory tracked item does not pass, and blocks its VIPs meanwhile.
+//! Makes a director ineligible for the failover sets of a mandatory tracked item that does not pass, and blocks the
+//! VIPs of those sets meanwhile.
 //!
 //! Runs apart from the reconciler, so that a slow reconciliation does not delay the release of the VIPs.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::failover::TICK;
 use lvsmesh_core::kernel_planner::internal::{BlockedVips, Exclusion, blocked_vips};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::fleet::local_service_health::FailoverState;
+use crate::fleet::watch_channel::send_if_changed;
 use crate::health::track::results::Tracked;
 use crate::raft::Applied;
 use crate::reconcile::NodeReport;
@@ -38,16 +42,21 @@ pub(crate) struct MandatoryTracking {
     pub(crate) report: watch::Sender<NodeReport>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 struct TableStatus {
-    /// Whether the table exists or is being changed. This director must not claim the VIPs meanwhile.
-    is_blocking: bool,
+    /// The sets whose VIPs the table blocks, or is about to. This director must not claim them meanwhile.
+    blocked_sets: BTreeSet<SetName>,
+    /// Whether a previous agent may have left a table, which could block any set.
+    is_inherited: bool,
     warning: Option<String>,
 }
 
 /// Runs until `shutdown` is cancelled, and then removes the nftables table.
 pub(crate) async fn run(tracking: MandatoryTracking, shutdown: CancellationToken) {
-    let status = watch::Sender::new(TableStatus::default());
+    let status = watch::Sender::new(TableStatus {
+        is_inherited: tracking.table.may_exist(),
+        ..TableStatus::default()
+    });
     let forward = forward_reports(
         tracking.reconciled.clone(),
         tracking.tracked.clone(),
@@ -75,13 +84,26 @@ async fn forward_reports(
             else => return,
         }
         let mut latest = reconciled.borrow_and_update().clone();
-        latest.ineligible = latest
-            .ineligible
-            .or_else(|| tracked.borrow().ineligible_reason())
-            .or_else(|| status.borrow().is_blocking.then(|| STILL_BLOCKING.to_owned()));
-        latest.warnings.extend(status.borrow().warning.clone());
+        add_exclusions(&mut latest, &tracked.borrow(), &status.borrow());
         report.send_replace(latest);
     }
+}
+
+fn add_exclusions(report: &mut NodeReport, tracked: &Tracked, status: &TableStatus) {
+    report.warnings.extend(status.warning.clone());
+    report.ineligible = report
+        .ineligible
+        .take()
+        .or_else(|| tracked.common().ineligible_reason())
+        .or_else(|| status.is_inherited.then(|| STILL_BLOCKING.to_owned()));
+    if report.ineligible.is_some() {
+        return;
+    }
+    report.excluded_sets = tracked.excluded_sets();
+    for set in &status.blocked_sets {
+        report.excluded_sets.entry(set.clone()).or_insert_with(|| STILL_BLOCKING.to_owned());
+    }
+    report.ineligible = report.excluded_sets.get(&SetName::DEFAULT).cloned();
 }
 
 async fn block_while_excluded(
@@ -91,63 +113,97 @@ async fn block_while_excluded(
 ) {
     let MandatoryTracking { own_id, mut tracked, mut served, failover_state, mut table, .. } =
         tracking;
-    let (mut exclusion, mut desired) = (Exclusion::None, BlockedVips::new());
+    let mut exclusions = BTreeMap::<SetName, Exclusion>::new();
+    let mut desired = Blocked::default();
     let mut next_check_at = Instant::now();
     loop {
-        let is_excluded = tracked.borrow_and_update().ineligible_reason().is_some();
-        let awaits_takeover = is_excluded && failover_state.borrow().view.awaits_takeover(own_id);
-        exclusion = exclusion.step(raw_now(), is_excluded, awaits_takeover);
-        let vips = if exclusion == Exclusion::Blocking {
-            let state = Arc::clone(&served.borrow_and_update().state);
-            blocked_vips(&state, own_id)
-        } else {
-            BlockedVips::new()
-        };
-        if vips != desired || Instant::now() >= next_check_at {
-            desired = vips;
+        let state = Arc::clone(&served.borrow_and_update().state);
+        let results = tracked.borrow_and_update().clone();
+        let mut sets: BTreeSet<SetName> =
+            state.document().failover_sets().into_iter().cloned().collect();
+        // Also without a group, so that an excluded director notices the first one.
+        sets.insert(SetName::DEFAULT);
+        sets.retain(|set| results.of_set(set).ineligible_reason().is_some());
+        exclusions.retain(|set, _| sets.contains(set));
+        let mut blocked = Blocked::default();
+        for set in sets {
+            let awaits_takeover =
+                failover_state.borrow().view_of(&set).is_some_and(|it| it.awaits_takeover(own_id));
+            let exclusion = exclusions.entry(set.clone()).or_default();
+            *exclusion = exclusion.step(raw_now(), true, awaits_takeover);
+            if *exclusion == Exclusion::Blocking {
+                blocked.add(blocked_vips(&state, own_id, &set), set);
+            }
+        }
+        drop(state);
+        if blocked != desired || Instant::now() >= next_check_at {
+            desired = blocked;
             update_table(&mut table, &desired, status).await;
             next_check_at = Instant::now() + CHECK_INTERVAL;
         }
-        let is_handing_over = matches!(exclusion, Exclusion::HandingOver { .. });
-        let needs_check = !desired.is_empty() || table.may_exist();
+        let is_handing_over =
+            exclusions.values().any(|it| matches!(it, Exclusion::HandingOver { .. }));
+        let needs_check = !desired.vips.is_empty() || table.may_exist();
         tokio::select! {
             biased;
             () = shutdown.cancelled() => break,
             Ok(()) = tracked.changed() => {}
-            Ok(()) = served.changed(), if exclusion == Exclusion::Blocking => {}
+            Ok(()) = served.changed(), if !exclusions.is_empty() => {}
             () = sleep(TICK), if is_handing_over => {}
             () = sleep_until(next_check_at), if needs_check => {}
         }
     }
-    update_table(&mut table, &BlockedVips::new(), status).await;
+    update_table(&mut table, &Blocked::default(), status).await;
 }
 
-/// Makes the table block `vips`, and publishes the outcome. Logs a repeated failure only once.
+/// The VIPs to block, and the sets that they are in.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Blocked {
+    vips: BlockedVips,
+    sets: BTreeSet<SetName>,
+}
+
+impl Blocked {
+    fn add(&mut self, vips: BlockedVips, set: SetName) {
+        if !vips.is_empty() {
+            self.vips.extend(vips);
+            self.sets.insert(set);
+        }
+    }
+}
+
+/// Makes the table block `blocked`, and publishes the outcome. Logs a repeated failure only once.
 async fn update_table(
     table: &mut ExclusionTable,
-    vips: &BlockedVips,
+    blocked: &Blocked,
     status: &watch::Sender<TableStatus>,
 ) {
-    // A table that may not exist counts only until a removal has failed, because `nft` may never work here.
-    let is_changing = !vips.is_empty() || (table.may_exist() && status.borrow().warning.is_none());
-    if is_changing {
-        status.send_if_modified(|status| !std::mem::replace(&mut status.is_blocking, true));
-    }
-    let warning = table.block_vips(vips).await;
-    let is_blocking = table.is_known_to_exist();
     status.send_if_modified(|status| {
-        if let Some(warning) = warning.as_deref().filter(|_| warning != status.warning) {
-            tracing::warn!(warning, "cannot update the nftables rules of mandatory tracking");
-        }
-        let has_changed = status.is_blocking != is_blocking || status.warning != warning;
-        *status = TableStatus { is_blocking, warning };
-        has_changed
+        let has_new_set = !blocked.sets.is_subset(&status.blocked_sets);
+        status.blocked_sets.extend(blocked.sets.iter().cloned());
+        has_new_set
     });
+    let warning = table.block_vips(&blocked.vips).await;
+    // A table that may not exist counts only until a change has failed, because `nft` may never work here.
+    let blocked_sets = match (table.is_known_to_exist(), &warning) {
+        (false, _) => BTreeSet::new(),
+        (true, None) => blocked.sets.clone(),
+        (true, Some(_)) => status.borrow().blocked_sets.clone(),
+    };
+    if let Some(warning) = warning.as_deref().filter(|_| warning != status.borrow().warning) {
+        tracing::warn!(warning, "cannot update the nftables rules of mandatory tracking");
+    }
+    send_if_changed(status, TableStatus { blocked_sets, is_inherited: false, warning });
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::track::results::Reading;
+
+    fn blocking(set: &str) -> TableStatus {
+        TableStatus { blocked_sets: [SetName::new(set)].into(), ..TableStatus::default() }
+    }
 
     #[tokio::test]
     async fn director_is_ineligible_until_its_vips_are_unblocked() {
@@ -163,11 +219,12 @@ mod tests {
             report,
         );
         let steps = async {
-            status.send_replace(TableStatus { is_blocking: true, warning: None });
+            status.send_replace(blocking("default"));
             published.changed().await.unwrap();
             assert_eq!(published.borrow().ineligible.as_deref(), Some(STILL_BLOCKING));
 
-            status.send_replace(TableStatus { is_blocking: false, warning: Some("no nft".into()) });
+            let warning = Some("no nft".into());
+            status.send_replace(TableStatus { warning, ..TableStatus::default() });
             published.changed().await.unwrap();
             assert_eq!(published.borrow().ineligible, None);
             assert_eq!(published.borrow().warnings, ["no nft"]);
@@ -176,5 +233,25 @@ mod tests {
             () = forward => panic!("it ended"),
             () = steps => {}
         }
+    }
+
+    #[test]
+    fn director_is_ineligible_only_for_the_sets_that_are_excluded_or_blocked() {
+        let eligibility = |kernel_fault: Option<&str>, tracked: &Tracked, status: TableStatus| {
+            let ineligible = kernel_fault.map(str::to_owned);
+            let mut report = NodeReport { ineligible, ..NodeReport::default() };
+            add_exclusions(&mut report, tracked, &status);
+            assert_eq!(report.ineligible.as_deref(), report.ineligible_for(&SetName::DEFAULT));
+            ["default", "db"].map(|set| report.ineligible_for(&SetName::new(set)).is_none())
+        };
+        let (passing, mut failing) = (Tracked::default(), Tracked::default());
+        failing.0.insert("all".into(), Reading::Excludes(None));
+        let inherited = TableStatus { is_inherited: true, ..TableStatus::default() };
+        assert_eq!(eligibility(None, &passing, TableStatus::default()), [true, true]);
+        assert_eq!(eligibility(None, &passing, blocking("db")), [true, false]);
+        assert_eq!(eligibility(None, &passing, blocking("default")), [false, true]);
+        assert_eq!(eligibility(None, &passing, inherited), [false, false]);
+        assert_eq!(eligibility(None, &failing, blocking("db")), [false, false]);
+        assert_eq!(eligibility(Some("no IPVS"), &passing, blocking("db")), [false, false]);
     }
 }

@@ -8,6 +8,7 @@ use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::health_probes::RoutedResults;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::service_health::{Facts, Holder, Holding, Reason};
 use lvsmesh_core::state::State;
@@ -64,10 +65,19 @@ impl CheckProgress {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailoverState {
     pub(crate) own_id: NodeId,
+    /// The view of the default failover set.
     pub(crate) view: FleetView,
+    /// The view of each named failover set.
+    pub(crate) set_views: BTreeMap<SetName, FleetView>,
     pub(crate) is_raft_log_lagging: bool,
     /// This node's tracked items by name, each with the reason if it fails.
     pub(crate) tracked_item_failures: BTreeMap<String, Option<String>>,
+}
+
+impl FailoverState {
+    pub(crate) fn view_of(&self, set: &SetName) -> Option<&FleetView> {
+        if set.is_default() { Some(&self.view) } else { self.set_views.get(set) }
+    }
 }
 
 /// Expiry times of the IPVS persistence templates that this agent's probes created, by service and real server.

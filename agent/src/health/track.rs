@@ -1,5 +1,6 @@
 //! Monitors the items in the `track` section of `agent.toml`. The results affect the ranking of directors.
 
+pub(crate) mod by_set;
 pub(crate) mod item_status;
 mod process;
 pub mod results;
@@ -29,6 +30,7 @@ use super::track::results::Reading;
 use super::track::results::Tracked;
 use crate::config::Config;
 use crate::config::{Target, Tracker};
+use crate::raft::Applied;
 use crate::reconcile::Links;
 use crate::scripts::{Runner, ScriptError};
 
@@ -42,13 +44,15 @@ pub async fn run(
     links: watch::Receiver<Links>,
     shutdown: CancellationToken,
 ) {
-    let (configs, details) = (watch::channel(config).1, watch::Sender::default());
-    shutdown.run_until_cancelled(monitor_items(configs, tracked, details, links)).await;
+    let details = watch::Sender::default();
+    let (configs, applied) = (watch::channel(config).1, watch::channel(Applied::default()).1);
+    shutdown.run_until_cancelled(monitor_items(configs, applied, tracked, details, links)).await;
 }
 
 /// Monitors the tracked items of each new configuration. A reload does not interrupt unchanged items.
 pub(crate) async fn monitor_items(
     mut configs: watch::Receiver<Arc<Config>>,
+    mut applied: watch::Receiver<Applied>,
     tracked: watch::Sender<Tracked>,
     details: watch::Sender<ItemDetails>,
     links: watch::Receiver<Links>,
@@ -57,6 +61,11 @@ pub(crate) async fn monitor_items(
     let mut running: BTreeMap<String, AbortHandle> = BTreeMap::new();
     let mut config = Arc::clone(&configs.borrow_and_update());
     loop {
+        // Before the monitors run, so that the first result of a new item affects no other set.
+        let state = Arc::clone(&applied.borrow_and_update().state);
+        tracked.send_if_modified(|it| it.assign_sets(&config.track, state.document()));
+        drop(state);
+        let names_sets = config.track.items.values().any(|item| !item.sets.is_empty());
         for (name, tracker) in &config.track.items {
             running.entry(name.clone()).or_insert_with(|| {
                 let monitor = ItemMonitor {
@@ -81,6 +90,7 @@ pub(crate) async fn monitor_items(
         }
         tokio::select! {
             Ok(()) = configs.changed() => {}
+            Ok(()) = applied.changed(), if names_sets => continue,
             Some(_) = monitors.next() => continue,
             else => std::future::pending().await,
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use lvsmesh_core::doctor::Finding;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::plan::hash_schedulers::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_fault};
 use lvsmesh_core::routed_vips::GroupTable;
@@ -40,8 +41,11 @@ pub struct NodeReport {
     /// Fault of each VIP, tunnel, rule or route that this real server needs; `None` if it is in place. For the keys,
     /// see [`lvsmesh_core::command::Readiness::items`].
     pub items: BTreeMap<u64, Option<String>>,
-    /// One-line reason why this node cannot become the holder, or `None` if it can.
+    /// One-line reason why this node cannot become the holder of the default failover set, or `None` if it can.
     pub ineligible: Option<String>,
+    /// The failover sets that mandatory tracking excludes this node from, each with the reason. Empty if `ineligible`
+    /// applies to all sets. Read it through `ineligible_for`.
+    pub(crate) excluded_sets: BTreeMap<SetName, String>,
     /// VIP groups that this node cannot claim, each with the reason. The node is ineligible only if it can claim no
     /// group.
     pub unclaimable: BTreeMap<String, String>,
@@ -84,6 +88,7 @@ impl Default for NodeReport {
             real_server_fault: Some(reason.to_owned()),
             items: BTreeMap::new(),
             ineligible: Some(reason.to_owned()),
+            excluded_sets: BTreeMap::new(),
             unclaimable: BTreeMap::new(),
             incomplete: BTreeMap::new(),
             refused: BTreeSet::new(),
@@ -111,6 +116,15 @@ impl NodeReport {
         self.converged
             && self.revision == state.revision()
             && self.readiness == *state.all_readiness()
+    }
+
+    /// Returns why this node cannot become the holder of `set`, or `None` if it can.
+    pub(crate) fn ineligible_for(&self, set: &SetName) -> Option<&str> {
+        if self.excluded_sets.is_empty() {
+            self.ineligible.as_deref()
+        } else {
+            self.excluded_sets.get(set).map(String::as_str)
+        }
     }
 
     /// Records the VIPs that are missing from `lo`. A group is unclaimable only if all its addresses are missing.

@@ -135,13 +135,14 @@ impl RouteController<'_> {
         let (identity, freshness) = (&fleet.identity, *self.shared.kernel_freshness.borrow());
         let removed = fleet.membership.non_member().is_some()
             || fleet.applied_state().member(identity.id).is_none();
+        let tracked = self.shared.handles.tracked_items.borrow().common();
         let excluded = removed
             .then(|| "it is no longer a fleet member".to_owned())
-            .or_else(|| self.shared.handles.tracked_items.borrow().ineligible_reason());
+            .or_else(|| tracked.ineligible_reason());
         let is_log_unavailable = freshness.has_lost_leader(now) || fleet.raft.fault().is_some();
         let demotion_reason =
             freshness.stale_reason(now).map(str::to_owned).or_else(|| self.local_fault());
-        let pending = self.shared.handles.tracked_items.borrow().unready_reason();
+        let pending = tracked.unready_reason();
         let pending = pending
             .as_deref()
             .or((!freshness.has_caught_up()).then_some("it is catching up with the leader"));
@@ -197,12 +198,12 @@ impl RouteController<'_> {
 
     /// Returns a local fault that demotes this director's route to spare. The same faults make a holder hand over.
     fn local_fault(&self) -> Option<String> {
-        let fitness = self.shared.handles.fleet.local.fitness();
-
-        let tracked = self.shared.handles.tracked_items.borrow().fault();
+        let tracked = self.shared.handles.tracked_items.borrow().common();
+        let log_fault = self.shared.handles.fleet.raft.fault();
         tracked
-            .or(fitness.score.lowered)
-            .or(fitness.log.map(|fault| format!("its Raft log cannot be written: {fault}")))
+            .fault()
+            .or(tracked.score(None).lowered)
+            .or(log_fault.map(|fault| format!("its Raft log cannot be written: {fault}")))
     }
 
     async fn assign_addresses(&mut self, round: &RoutedRound, desired: Assignment) {

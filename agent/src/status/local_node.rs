@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::director_ranking::{Fitness, Programs, disconnected};
+use lvsmesh_core::director_ranking::{Fitness, disconnected};
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;
@@ -31,6 +31,7 @@ use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
 use crate::fleet::served_state;
 use crate::fleet::served_state::ServedState;
+use crate::health::track::by_set::unknown_set_warnings;
 use crate::health::track::item_status::{ItemDetails, item_statuses};
 use crate::health::track::results::Tracked;
 use crate::lease::LeaseHandle;
@@ -92,6 +93,8 @@ impl LocalStatus for LocalNode {
         let lease_status = self.lease.outlook.borrow().clone();
         let unleased = lease_status.unleased.filter(|_| holding);
         let tracked = self.tracked_results.borrow().clone();
+        let unknown_sets =
+            unknown_set_warnings(&self.current_config.borrow().track, applied.document());
         let log_fault = self.raft.fault();
         let (checks, readiness) = (
             self.observer.check_progress.borrow().clone(),
@@ -148,6 +151,7 @@ impl LocalStatus for LocalNode {
                 lagging.then(|| LOG_LAG_WARNING.to_owned()).into_iter().collect(),
                 report.warnings,
                 tracked.warnings(),
+                unknown_sets,
                 notify
                     .failures_by_script()
                     .into_values()
@@ -265,11 +269,7 @@ impl LocalStatus for LocalNode {
         let tracked = self.tracked_results.borrow().clone();
         let unclaimable = self.node_report.borrow().unclaimable.clone();
         let connected = self.observer.uplink_reachability.borrow().clone();
-        let programs = match tracked.fault() {
-            Some(fault) => Programs::Fail(fault),
-            None if tracked.unready_reason().is_some() => Programs::Unknown,
-            None => Programs::Pass,
-        };
+        let programs = tracked.programs();
         let real_servers = self.own_health_view().unwrap_or_default();
         let score = tracked.score(self.current_config.borrow().track.priority);
         let incomplete = self.node_report.borrow().incomplete.clone();

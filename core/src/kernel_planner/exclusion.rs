@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::director_settings::merge_adjacent_ranges;
 use super::directors_in_pools::has_several_directors;
 use super::document_index::DocumentIndex;
+use crate::model::internal::SetName;
 use crate::model::{Attach, Listen, NodeId, PortRange, Protocol, Through, Vip};
 use crate::state::State;
 use crate::time::Mono;
@@ -29,16 +30,16 @@ pub(super) const FTP_DATA_PORTS: [PortRange; 2] =
 /// overlap nor touch.
 pub type BlockedVips = BTreeMap<IpAddr, BTreeMap<Protocol, BTreeSet<PortRange>>>;
 
-/// Returns the VIPs that `node` blocks while it is excluded: those of held groups that stay on its `lo`. The ports on
-/// which it receives packets for a VIP as a real server stay open.
+/// Returns the VIPs that `node` blocks while it is excluded from `set`: those of the set that stay on its `lo`. The
+/// ports on which it receives packets for a VIP as a real server stay open.
 #[must_use]
-pub fn blocked_vips(state: &State, node: NodeId) -> BlockedVips {
+pub fn blocked_vips(state: &State, node: NodeId, set: &SetName) -> BlockedVips {
     let Some(member) = state.member(node).filter(|member| member.is_director()) else {
         return BlockedVips::new();
     };
     let document = state.document();
     let document_index = DocumentIndex::new(document);
-    let responder_groups = document.held().filter(|vip| vip.attach == Attach::Responder);
+    let responder_groups = document.groups_in(set).filter(|vip| vip.attach == Attach::Responder);
     let mut blocked: BlockedVips =
         responder_groups.flat_map(Vip::served).map(|address| (address, BTreeMap::new())).collect();
     if !member.is_real_server() && !has_several_directors(state) {
@@ -46,7 +47,7 @@ pub fn blocked_vips(state: &State, node: NodeId) -> BlockedVips {
     }
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
-        if vip.is_routed() {
+        if vip.is_routed() || vip.failover_set != *set {
             continue;
         }
         let mut open_ports = Vec::new();

@@ -1,8 +1,11 @@
 //! Results of the items in the `track` section of `agent.toml`, and their effect on this director's ranking.
+//!
+//! The methods that rate the director describe the default failover set. `by_set.rs` selects the items of another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::director_ranking::Score;
+use lvsmesh_core::director_ranking::{Programs, Score};
+use lvsmesh_core::model::internal::SetName;
 
 use crate::config::Track;
 
@@ -25,14 +28,17 @@ impl Reading {
     }
 }
 
+/// By item name: the only failover sets for which the item counts. An item without an entry counts for all.
+pub(super) type ItemSets = BTreeMap<String, BTreeSet<SetName>>;
+
 /// The result of each tracked item, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tracked(pub BTreeMap<String, Reading>);
+pub struct Tracked(pub BTreeMap<String, Reading>, pub(super) ItemSets);
 
 impl Tracked {
     /// Creates a pending result for each name.
     pub fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
-        Self(names.map(|name| (name.clone(), Reading::Pending)).collect())
+        Self(names.map(|name| (name.clone(), Reading::Pending)).collect(), ItemSets::new())
     }
 
     /// Creates the results at startup, when mandatory items still make this director ineligible.
@@ -45,12 +51,13 @@ impl Tracked {
                 .iter()
                 .map(|(name, item)| (name.clone(), reading(item.mandatory)))
                 .collect(),
+            ItemSets::new(),
         )
     }
 
     /// Returns why this director is not eligible to hold the VIPs, if a mandatory item has not passed.
     pub(crate) fn ineligible_reason(&self) -> Option<String> {
-        self.0.iter().find_map(|(name, reading)| {
+        self.default_set_items().find_map(|(name, reading)| {
             let Reading::Excludes(reason) = reading else { return None };
             Some(reason.clone().unwrap_or_else(|| {
                 format!("the mandatory tracked item `{name}` has not passed yet")
@@ -59,15 +66,7 @@ impl Tracked {
     }
 
     pub(crate) fn has_pending_mandatory_item(&self) -> bool {
-        self.0.values().any(|reading| *reading == Reading::Excludes(None))
-    }
-
-    /// Sets the notify scripts whose repeated failures count as failing tracked items. Returns whether they changed.
-    pub(crate) fn set_failing_scripts(&mut self, scripts: BTreeMap<String, String>) -> bool {
-        let previous = self.0.clone();
-        self.0.retain(|name, _| !name.starts_with("notify.script."));
-        self.0.extend(scripts.into_iter().map(|(key, reason)| (key, Reading::Fails(reason))));
-        self.0 != previous
+        self.default_set_items().any(|(_, reading)| *reading == Reading::Excludes(None))
     }
 
     /// Returns why this director should relinquish the VIPs: the first unweighted or mandatory item that fails.
@@ -79,17 +78,18 @@ impl Tracked {
     /// Returns why this director should not receive the VIPs: a fault, or an item without a result.
     #[must_use]
     pub fn unready_reason(&self) -> Option<String> {
-        let pending = self.0.iter().find(|(_, reading)| reading.is_pending());
+        let pending = self.default_set_items().find(|(_, reading)| reading.is_pending());
         self.fault().or_else(|| {
             pending.map(|(name, _)| format!("the tracked program `{name}` has not passed yet"))
         })
     }
 
-    /// Returns one warning for each failing item, weighted or not.
+    /// Returns one warning for each failing item, weighted or not, in any failover set.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.fault_reasons()
-            .chain(self.priority_adjustments().filter_map(|(_, reason)| reason))
+        let all = self.select(|_| true);
+        all.fault_reasons()
+            .chain(all.priority_adjustments().filter_map(|(_, reason)| reason))
             .cloned()
             .collect()
     }
@@ -104,6 +104,15 @@ impl Tracked {
         self.0.iter().map(|(name, reading)| (name.clone(), failure(reading))).collect()
     }
 
+    /// Returns the combined result of the unweighted items.
+    pub(crate) fn programs(&self) -> Programs {
+        match self.fault() {
+            Some(fault) => Programs::Fail(fault),
+            None if self.unready_reason().is_some() => Programs::Unknown,
+            None => Programs::Pass,
+        }
+    }
+
     /// Returns the ranking score of a director with the configured `priority`.
     #[must_use]
     pub fn score(&self, priority: Option<u8>) -> Score {
@@ -116,7 +125,7 @@ impl Tracked {
     }
 
     fn fault_reasons(&self) -> impl Iterator<Item = &String> {
-        self.0.values().filter_map(|it| {
+        self.default_set_items().filter_map(|(_, it)| {
             if let Reading::Fails(reason) | Reading::Excludes(Some(reason)) = it {
                 Some(reason)
             } else {
@@ -126,7 +135,7 @@ impl Tracked {
     }
 
     fn priority_adjustments(&self) -> impl Iterator<Item = (i32, Option<&String>)> {
-        self.0.values().filter_map(|it| {
+        self.default_set_items().filter_map(|(_, it)| {
             if let Reading::Adds(weight, reason) = it {
                 Some((*weight, reason.as_ref()))
             } else {

@@ -6,6 +6,7 @@ use super::*;
 use crate::kernel_planner::internal::{
     Holdings, blocked_vips, is_forwarded_to, missing_role_warnings, undeclared_address_faults,
 };
+use crate::model::internal::SetName;
 
 /// Builds a document whose pool has .9 and `lvs-1`, which is only a director.
 fn document_with_lvs_1(forwarding: Forwarding) -> Document {
@@ -66,7 +67,10 @@ fn director_without_the_role_accepts_forwarded_packets_and_forwards_only_as_hold
         assert_eq!(standby.real_server.addresses, BTreeSet::from([ip(100)]));
         assert_eq!(standby.real_server.paths.tunnels.is_empty(), forwarding == Forwarding::Dr);
         assert_eq!(holder_weights(&fleet), [(ip(9), 1), (ip(101), 1)], "without a report");
-        assert!(blocked_vips(&fleet.state, LVS_1)[&ip(100)].contains_key(&Protocol::Tcp));
+        assert!(
+            blocked_vips(&fleet.state, LVS_1, &SetName::DEFAULT)[&ip(100)]
+                .contains_key(&Protocol::Tcp)
+        );
         assert_eq!(plan_node(&fleet.state, LVS_2, false).table.len(), 1, "not in the pool");
 
         let is_target = |node| is_forwarded_to(&fleet.state, fleet.state.member(node).unwrap());
@@ -120,7 +124,10 @@ fn sole_director_in_its_pool_becomes_a_real_server_only_when_a_second_director_j
     planner.update(&Arc::new(fleet.state.clone()), false);
     assert_eq!(planner.plan().table.len(), 1);
     assert_eq!(planner.plan().real_server, RealServerConfig::default());
-    assert!(blocked_vips(&fleet.state, LVS_1)[&ip(100)].is_empty(), "no port stays open");
+    assert!(
+        blocked_vips(&fleet.state, LVS_1, &SetName::DEFAULT)[&ip(100)].is_empty(),
+        "no port stays open"
+    );
 
     fleet.run_command(Command::Admit(candidate("lvs-2", 102, &[Role::Director])));
     assert!(planner.update(&Arc::new(fleet.state.clone()), false).others);

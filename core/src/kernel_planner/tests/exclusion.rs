@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::kernel_planner::internal::{Exclusion, blocked_vips};
+use crate::model::internal::SetName;
 use crate::time::Mono;
 
 fn responder_document() -> Document {
@@ -13,7 +14,9 @@ fn responder_document() -> Document {
 /// Returns one line for each blocked VIP, with its open ports.
 fn blocked_lines(document: Document, node: NodeId) -> Vec<String> {
     let mut lines = Vec::new();
-    for (address, open_ports) in blocked_vips(&TestFleet::new(document).state, node) {
+    for (address, open_ports) in
+        blocked_vips(&TestFleet::new(document).state, node, &SetName::DEFAULT)
+    {
         let mut words = vec![address.to_string()];
         for (protocol, ranges) in open_ports {
             words.push(protocol.name().to_owned());
@@ -49,6 +52,21 @@ fn director_blocks_the_held_vips_that_stay_on_its_loopback() {
     };
     for node in [LVS_1, LVS_2] {
         assert_eq!(blocked_lines(document.clone(), node), [""; 0], "the route is withdrawn");
+    }
+}
+
+#[test]
+fn director_blocks_only_the_vips_of_the_set_that_excludes_it() {
+    let mut document = responder_document();
+    let (failover_set, attach) = (SetName::new("db"), Attach::Responder);
+    document.vips.push(Vip { failover_set, attach, ..Vip::new("db", "eth0", 52, vec![ip(110)]) });
+    document.services.push(Service::new("db", "db", 80, "web"));
+    let state = TestFleet::new(document).state;
+    for node in [LVS_1, LVS_2] {
+        for (set, address) in [("default", ip(100)), ("db", ip(110))] {
+            let blocked = blocked_vips(&state, node, &SetName::new(set));
+            assert_eq!(Vec::from_iter(blocked.into_keys()), [address]);
+        }
     }
 }
 
