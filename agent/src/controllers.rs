@@ -25,6 +25,7 @@ pub mod membership;
 pub mod override_expiry;
 pub mod real_server_readiness;
 pub(crate) mod routing_rollback;
+pub(crate) mod set_authority;
 pub(crate) mod sole_voter_consent;
 pub mod uplinks;
 pub mod vip_handover;

@@ -25,6 +25,7 @@ pub mod peer_authentication;
 pub mod removal_detection;
 pub(crate) mod route_announcement_status;
 pub mod served_state;
+pub(crate) mod set_authority;
 pub mod status_report_store;
 pub mod status_reports;
 pub mod timeouts;

@@ -1,5 +1,5 @@
-//! Publishes services to the registries in `fleet.publish`. Runs on the leader, or on a director that holds the VIPs
-//! without a quorum. Each registry type has a module under `service_registration/`.
+//! Publishes services to the registries in `fleet.publish`. Runs on the leader, or without a quorum on each holder,
+//! for its own services. Each registry type has a module under `service_registration/`.
 //!
 //! [`lvsmesh_core::service_registration`] computes the desired entries, and this module reconciles each registry with
 //! them. Each registry has its own task, so a slow registry blocks nothing else.
@@ -27,6 +27,7 @@ use crate::external_clients::delivery_failures::{ClearOnDrop, DeliveryFailures};
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
+use crate::fleet::set_authority::{Scope, SetAuthority};
 use crate::lease::LeaseStatus;
 use crate::raft::{Applied, RaftStatus};
 use consul::Consul;
@@ -52,11 +53,16 @@ pub async fn run(
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    let context = RegistryContext { observer, failures, secrets };
-    let (raft_status, lease_status) = (fleet.raft.status.clone(), fleet.lease.outlook.clone());
+    let context =
+        RegistryContext { observer, failures, secrets, authority: fleet.serving.authority() };
+    let roles = Roles {
+        raft_status: fleet.raft.status.clone(),
+        lease_status: fleet.lease.outlook.clone(),
+        authority: fleet.serving.authority(),
+    };
     let state = fleet.serving.subscribe();
     shutdown
-        .run_until_cancelled(run_while_leader_or_holder(raft_status, lease_status, || {
+        .run_until_cancelled(run_while_leader_or_holder(roles, || {
             supervise_publishers(state.clone(), context.clone())
         }))
         .await;
@@ -68,6 +74,14 @@ struct RegistryContext {
     observer: Observer,
     failures: DeliveryFailures,
     secrets: Secrets,
+    authority: watch::Receiver<SetAuthority>,
+}
+
+/// The channels that decide whether this node publishes.
+struct Roles {
+    raft_status: watch::Receiver<RaftStatus>,
+    lease_status: watch::Receiver<LeaseStatus>,
+    authority: watch::Receiver<SetAuthority>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,16 +90,14 @@ enum Activity {
     Inactive,
 }
 
-/// Runs `controller` whenever this node is the leader or holds the VIPs without a lease, and drops it otherwise.
+/// Runs `controller` whenever this node is the leader or holds a set without one, and drops it otherwise.
 /// Returns when `controller` does, or when Raft or the lease thread has stopped.
 async fn run_while_leader_or_holder<F: Future<Output = ()>>(
-    mut raft_status: watch::Receiver<RaftStatus>,
-    mut lease_status: watch::Receiver<LeaseStatus>,
+    mut roles: Roles,
     controller: impl Fn() -> F,
 ) {
-    while wait_for_activity(&mut raft_status, &mut lease_status, Activity::Active).await {
-        let deactivated =
-            wait_for_activity(&mut raft_status, &mut lease_status, Activity::Inactive);
+    while wait_for_activity(&mut roles, Activity::Active).await {
+        let deactivated = wait_for_activity(&mut roles, Activity::Inactive);
         tokio::select! {
             biased;
             is_open = deactivated => if !is_open { return },
@@ -94,24 +106,26 @@ async fn run_while_leader_or_holder<F: Future<Output = ()>>(
     }
 }
 
-/// Waits until this node is `Active` or `Inactive`, as `expected`. Active means that it is the leader or holds the VIPs
-/// without a lease. Returns `false` if a channel closes first.
-async fn wait_for_activity(
-    raft_status: &mut watch::Receiver<RaftStatus>,
-    lease_status: &mut watch::Receiver<LeaseStatus>,
-    expected: Activity,
-) -> bool {
+/// Waits until this node is `Active` or `Inactive`, as `expected`. Active means that it is the leader, holds the
+/// default set without a lease, or holds a named set without a leader. Returns `false` if a channel closes first.
+async fn wait_for_activity(roles: &mut Roles, expected: Activity) -> bool {
+    let Roles { raft_status, lease_status, authority } = roles;
     loop {
         let is_leader = raft_status.borrow_and_update().settled;
         let holds_without_lease = lease_status.borrow_and_update().unleased.is_some();
-        let activity =
-            if is_leader || holds_without_lease { Activity::Active } else { Activity::Inactive };
+        let is_detached = authority.borrow_and_update().is_detached_holder;
+        let activity = if is_leader || holds_without_lease || is_detached {
+            Activity::Active
+        } else {
+            Activity::Inactive
+        };
         if activity == expected {
             return true;
         }
         let changed = tokio::select! {
             changed = raft_status.changed() => changed,
             changed = lease_status.changed() => changed,
+            changed = authority.changed() => changed,
         };
         if changed.is_err() {
             return false;
@@ -239,15 +253,19 @@ impl Publisher {
     ) -> Result<(), R::Error> {
         let mut ledger = Ledger::default();
         loop {
+            let authority = self.context.authority.borrow_and_update().clone();
             let mut observed = registry.list_entries().await?;
-            observed.retain(|entry| entry.fleet == self.fleet_name);
+            let scope = authority.scope(self.state.borrow().state.document());
+            observed.retain(|entry| {
+                entry.fleet == self.fleet_name && scope.has_service(&entry.service)
+            });
             if self.mode == Mode::Publish && !registry.renew(&observed).await? {
                 ledger = Ledger::default();
             }
             ledger.record_observed(observed);
             let renew_at = Instant::now() + self.publication.ttl / 3;
             while Instant::now() < renew_at {
-                let rejected_count = self.apply_changes(registry, &mut ledger).await?;
+                let rejected_count = self.apply_changes(registry, &mut ledger, &scope).await?;
                 *backoff = INITIAL_BACKOFF;
                 if self.mode == Mode::Deregister && rejected_count == 0 {
                     return Ok(());
@@ -255,6 +273,11 @@ impl Publisher {
                 let min_interval = sleep(MIN_PUBLISH_INTERVAL);
                 tokio::select! {
                     changed = self.state.changed() => if changed.is_err() { return Ok(()) },
+                    // Another holder may have changed the entries, so publish them all again.
+                    Ok(()) = self.context.authority.changed() => {
+                        ledger = Ledger::default();
+                        break;
+                    }
                     () = sleep_until(renew_at) => {}
                 }
                 min_interval.await;
@@ -268,13 +291,15 @@ impl Publisher {
         &mut self,
         registry: &mut R,
         ledger: &mut Ledger,
+        scope: &Scope,
     ) -> Result<usize, R::Error> {
         let state: Arc<State> = Arc::clone(&self.state.borrow_and_update().state);
-        let desired = if self.mode == Mode::Deregister {
+        let mut desired = if self.mode == Mode::Deregister {
             BTreeMap::new()
         } else {
             desired_entries(&state, &self.context.observer.verdict_facts(&state), &self.publication)
         };
+        desired.retain(|entry, _| scope.has_service(&entry.service));
         let registry_name = self.publication.registry.description();
         let mut rejections = Vec::new();
         for (service, change) in ledger.changes(&desired) {

@@ -17,8 +17,8 @@ use crate::controllers::failover_readiness;
 use crate::controllers::{
     auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
     failback, failover_trace, hash_scheduler_sync, local_journal_commit, mandatory_tracking,
-    membership, override_expiry, real_server_readiness, routing_rollback, sole_voter_consent,
-    uplinks, vip_handover,
+    membership, override_expiry, real_server_readiness, routing_rollback, set_authority,
+    sole_voter_consent, uplinks, vip_handover,
 };
 use crate::crash_guard::Guard;
 use crate::data_path::DataPath;
@@ -572,6 +572,8 @@ impl<'a> Wiring<'a> {
         };
         spawn.spawn_task("failover readiness", failover_readiness::run(prober, stop()));
         if self.is_director() {
+            let authority = set_authority::run(self.fleet(), observer.failover_state.clone());
+            spawn.spawn_task("set authority", self.until_shutdown(authority));
             spawn.spawn_task("data path", handles.data_path.clone().run(stop()));
             // On its own thread, because listing routes and addresses blocks.
             spawn.spawn_on_own_thread(

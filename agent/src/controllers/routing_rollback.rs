@@ -37,7 +37,7 @@ async fn publish_routing_state(
     reverted_revision: &watch::Sender<Option<u64>>,
 ) {
     let (mut applied, mut countdown) = (fleet.raft.state.clone(), Countdown::default());
-    // The revision whose deadline passed while this node was the holder, and the state to route by instead.
+    // The revision whose deadline passed while this node held a set, and the state to route by instead.
     let mut overdue: Option<(u64, Option<Arc<_>>)> = None;
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
@@ -47,7 +47,7 @@ async fn publish_routing_state(
             countdown.poll(raw_now(), state.pending_change(), None),
             Some(CountdownAction::Back(_))
         );
-        if expired && overdue.is_none() && fleet.serving.is_holder() {
+        if expired && overdue.is_none() && !fleet.held_sets().is_empty() {
             overdue = Some((revision, with_reverted_routing(&state).map(Arc::new)));
         }
         let reverted_state =

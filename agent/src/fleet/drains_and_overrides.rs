@@ -1,23 +1,50 @@
-//! Applies drains and overrides through the Raft log if possible, and otherwise only on the holder.
+//! Applies drains and overrides through the Raft log if possible, and otherwise only on the holders.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use lvsmesh_core::command::Command;
+use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
-use tokio::time::{Instant, timeout};
+use lvsmesh_proto::v1;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 use super::audit::audit_entry;
 use super::call_error::CallError;
 use super::handle::FleetHandle;
 use super::leader_forwarding::{CallContext, map_remote_status};
-use super::node_status::{NodeResponses, uncommitted_entries};
+use super::node_status::{
+    NodeResponses, holds_any_set, reported_set_holder, successful_responses, uncommitted_entries,
+};
 use crate::transport::channels::Channels;
 
+/// Maximum wait for the holder of a named set to notice that it has no leader.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// A response to a drain or an override.
+pub(crate) trait HasWarnings {
+    fn warnings_mut(&mut self) -> &mut Vec<String>;
+}
+
+impl HasWarnings for v1::DrainResponse {
+    fn warnings_mut(&mut self) -> &mut Vec<String> {
+        &mut self.warnings
+    }
+}
+
+impl HasWarnings for v1::SetOverrideResponse {
+    fn warnings_mut(&mut self) -> &mut Vec<String> {
+        &mut self.warnings
+    }
+}
+
 impl FleetHandle {
-    /// Like [`super::leader_forwarding::Leader::call`], but runs the call on the holder while the log cannot commit.
+    /// Like [`super::leader_forwarding::Leader::call`], but runs the call on each holder while the log cannot commit.
     pub(crate) async fn call_leader_or_holder<T, L, R>(
         &self,
         context: &CallContext,
@@ -25,6 +52,7 @@ impl FleetHandle {
         remote: impl Fn(Channels, SocketAddr) -> R,
     ) -> Result<T, CallError>
     where
+        T: HasWarnings,
         L: Future<Output = Result<T, CallError>>,
         R: Future<Output = Result<T, Status>>,
     {
@@ -32,11 +60,15 @@ impl FleetHandle {
             if self.membership.non_member().is_some() {
                 return None;
             }
-            if self.serving.is_local_only() {
-                return Some(local().await);
-            }
+            let is_local_only = self.serving.is_local_only();
             let has_leader =
                 self.raft.status.borrow().has_working_leader() && self.raft.fault().is_none();
+            if !context.forwarded && (is_local_only || !has_leader) && self.has_named_sets() {
+                return self.call_every_holder(context, &local, &remote).await;
+            }
+            if is_local_only {
+                return Some(local().await);
+            }
             if context.forwarded || has_leader {
                 return None;
             }
@@ -55,6 +87,62 @@ impl FleetHandle {
             }
             result => result,
         }
+    }
+
+    fn has_named_sets(&self) -> bool {
+        self.applied_state().document().named_sets().next().is_some()
+    }
+
+    /// Runs the call on the holder of every failover set. Returns `None` if none accepts it.
+    async fn call_every_holder<T, L, R>(
+        &self,
+        context: &CallContext,
+        local: impl Fn() -> L,
+        remote: impl Fn(Channels, SocketAddr) -> R,
+    ) -> Option<Result<T, CallError>>
+    where
+        T: HasWarnings,
+        L: Future<Output = Result<T, CallError>>,
+        R: Future<Output = Result<T, Status>>,
+    {
+        let (state, responses) = (self.applied_state(), self.query_directors().await);
+        let mut holders: Vec<Member> = Vec::new();
+        for (id, response) in successful_responses(&responses) {
+            if holds_any_set(response) || (id == self.identity.id && self.serving.is_local_only()) {
+                holders.extend(state.member(id).cloned());
+            }
+        }
+        let retry_until = context.deadline.min(Instant::now() + DETACH_TIMEOUT);
+        let (local, remote) = (&local, &remote);
+        let mut calls = Vec::new();
+        for Member { id, name, grpc, .. } in holders {
+            calls.push(async move {
+                loop {
+                    let result = if id != self.identity.id {
+                        timeout_at(context.deadline, remote(self.channels.clone(), grpc))
+                            .await
+                            .unwrap_or_else(|_| Err(Status::cancelled("")))
+                            .map_err(map_remote_status)
+                    } else if self.serving.is_local_only() {
+                        local().await
+                    } else {
+                        Err(CallError::NotLeader)
+                    };
+                    let is_too_early = matches!(result, Err(CallError::NotLeader));
+                    if !is_too_early || Instant::now() + RETRY_DELAY >= retry_until {
+                        return (name, result);
+                    }
+                    sleep(RETRY_DELAY).await;
+                }
+            });
+        }
+        let results = join_all(calls).await;
+        let document = state.document();
+        let unreached = document.failover_sets().into_iter().filter(|set| {
+            reported_set_holder(&responses, set).is_none() && responses.values().any(Result::is_err)
+        });
+        let unreached: Vec<String> = unreached.map(ToString::to_string).collect();
+        combine_results(results, &unreached)
     }
 
     /// Applies an operator's drain or override. Returns a warning unless it was committed.
@@ -90,6 +178,13 @@ impl FleetHandle {
             );
             return Ok(dropped.first().map(ToString::to_string));
         }
+        if self.has_named_sets() {
+            return Ok(Some(format!(
+                "Raft cannot commit changes, so for now {} applies this change locally; \
+                 it is lost there if that agent restarts before the change is committed",
+                self.identity.name
+            )));
+        }
         Ok(Some(format!(
             "Raft cannot commit changes, so for now this change applies only on the holder {}; \
              it is lost if that agent restarts before the change is committed",
@@ -115,7 +210,42 @@ impl FleetHandle {
     }
 }
 
-/// Returns the state that the holder serves: the replicated state plus the holder's uncommitted changes.
+/// Returns the first successful response with the warnings of all holders, or else the first error. Returns `None` if
+/// every holder left the call to a leader. `unreached_sets` may have a holder that did not respond.
+fn combine_results<T: HasWarnings>(
+    results: Vec<(String, Result<T, CallError>)>,
+    unreached_sets: &[String],
+) -> Option<Result<T, CallError>> {
+    let (mut first_response, mut first_error, mut warnings) = (None, None, Vec::new());
+    for (holder, result) in results {
+        match result {
+            Ok(mut response) => {
+                warnings.append(response.warnings_mut());
+                first_response = first_response.or(Some(response));
+            }
+            Err(CallError::NotLeader) => warnings
+                .push(format!("the holder {holder} applies this change only once it is committed")),
+            Err(error) => {
+                warnings.push(format!("the holder {holder} did not confirm this change: {error}"));
+                first_error = first_error.or(Some(error));
+            }
+        }
+    }
+    let Some(mut response) = first_response else { return first_error.map(Err) };
+    warnings.extend(unreached_sets.iter().map(|set| {
+        format!(
+            "no reachable director holds the failover set {set}, so this change may not apply to it"
+        )
+    }));
+    for warning in warnings {
+        if !response.warnings_mut().contains(&warning) {
+            response.warnings_mut().push(warning);
+        }
+    }
+    Some(Ok(response))
+}
+
+/// Returns the state that the holders serve: the replicated state plus their uncommitted changes.
 pub(crate) fn with_uncommitted_changes(
     mut state: Arc<State>,
     responses: &NodeResponses,
@@ -124,4 +254,36 @@ pub(crate) fn with_uncommitted_changes(
         Arc::make_mut(&mut state).apply_locally(entry.unix_ms, entry.command);
     }
     state
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn accepted(warnings: &[&str]) -> Result<v1::DrainResponse, CallError> {
+        let warnings = warnings.iter().map(|it| (*it).to_owned()).collect();
+        Ok(v1::DrainResponse { warnings, ..Default::default() })
+    }
+
+    fn combine(
+        results: [Result<v1::DrainResponse, CallError>; 2],
+        unreached_sets: &[String],
+    ) -> Option<Result<Vec<String>, CallError>> {
+        let results = ["lvs-1", "lvs-2"].map(str::to_owned).into_iter().zip(results).collect();
+        Some(combine_results(results, unreached_sets)?.map(|response| response.warnings))
+    }
+
+    #[test]
+    fn drain_without_the_log_reports_every_holder_that_lacks_it() {
+        let both = combine([accepted(&["last", "a"]), accepted(&["last", "b"])], &[]);
+        assert_eq!(both.unwrap().unwrap(), ["last", "a", "b"]);
+
+        let one = combine([Err(CallError::NotLeader), accepted(&[])], &["db".to_owned()]);
+        let warnings = one.unwrap().unwrap();
+        assert!(warnings[0].contains("lvs-1") && warnings[1].contains("set db"), "{warnings:?}");
+
+        let failed = combine([Err(CallError::NotLeader), Err(CallError::Stopping)], &[]);
+        assert!(matches!(failed, Some(Err(CallError::Stopping))));
+        assert!(combine([Err(CallError::NotLeader), Err(CallError::NotLeader)], &[]).is_none());
+    }
 }

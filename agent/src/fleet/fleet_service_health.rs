@@ -12,7 +12,7 @@ use lvsmesh_proto::internal::v1::{PathFault, SelfResponse};
 
 use super::fleet_view;
 use super::local_service_health::unattached_groups;
-use super::node_status::{NodeResponses, reported_holder, successful_responses};
+use super::node_status::{NodeResponses, holds_any_set, reported_holder, successful_responses};
 use super::route_announcement_status::{director_routes, forwarding_directors};
 
 /// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
@@ -81,11 +81,15 @@ pub(crate) fn path_faults_by_service<'a>(
     Fault::by_service(responses.flat_map(|it| it.path_faults.clone()).map(from_proto))
 }
 
-/// Returns the status of the node whose health checks are authoritative: the holder, or else the leader.
+/// Returns the status of the node whose health checks are authoritative: the default set's holder, the leader, or else
+/// a named set's holder that runs its own.
 pub(crate) fn health_checker_status(responses: &NodeResponses) -> Option<&SelfResponse> {
     let leaders =
         || successful_responses(responses).filter(|(id, response)| response.raft_leader == id.0);
     reported_holder(responses)
         .or_else(|| leaders().max_by_key(|(_, response)| response.raft_term))
+        .or_else(|| {
+            successful_responses(responses).find(|(_, it)| holds_any_set(it) && it.checks.is_some())
+        })
         .map(|(_, response)| response)
 }

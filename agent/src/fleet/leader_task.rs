@@ -1,8 +1,10 @@
 //! Helpers for controllers that run only while this node is the leader or holder, and propose their observations.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 
 use lvsmesh_core::command::Command;
+use lvsmesh_core::state::State;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -13,6 +15,11 @@ use crate::raft::{Applied, RaftHandle, RaftStatus};
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
     /// Proposes `command`, and waits until it is applied on this node or has failed.
     fn propose(&self, command: Command) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Returns the numbers of the events in `state` that this node must not report, because another holder does.
+    fn foreign_events(&self, _state: &State) -> BTreeSet<u64> {
+        BTreeSet::new()
+    }
 }
 
 impl Proposer for RaftHandle {
@@ -26,16 +33,21 @@ impl Proposer for ServedState {
     async fn propose(&self, command: Command) -> Result<(), String> {
         self.submit(command).await.map_err(|error| error.to_string())
     }
+
+    fn foreign_events(&self, state: &State) -> BTreeSet<u64> {
+        self.events_of_other_holders(state)
+    }
 }
 
 /// Runs `controller` on the served state while this node is the leader or holder, until `shutdown` is cancelled. The
-/// controller keeps running when a holder gains or loses its quorum.
+/// controller keeps running when a holder gains or loses its quorum. The holder of a named failover set counts only
+/// while it has no leader.
 pub(crate) async fn run_while_leader_or_holder<F: Future<Output = ()>>(
     serving: ServedState,
     shutdown: CancellationToken,
     controller: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
 ) {
-    run_while(ServedState::is_leader_or_holder, serving, shutdown, controller).await;
+    run_while(ServedState::is_leader_or_any_holder, serving, shutdown, controller).await;
 }
 
 /// Runs `controller` on the served state while `condition` is true, until `shutdown` is cancelled.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use lvsmesh_core::data_path::Fault;
-use lvsmesh_core::failover::FleetView;
+use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::health_probes::RoutedResults;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
@@ -78,6 +78,21 @@ impl FailoverState {
     pub(crate) fn view_of(&self, set: &SetName) -> Option<&FleetView> {
         if set.is_default() { Some(&self.view) } else { self.set_views.get(set) }
     }
+
+    /// Whether a majority of the voters is heard, including this node. That needs neither a leader nor a disk.
+    pub(crate) fn hears_majority(&self) -> bool {
+        let FleetView { voters, nodes, .. } = &self.view;
+        voters.iter().filter(|id| nodes.contains_key(*id)).count() > voters.len() / 2
+    }
+
+    /// Returns the named sets that another director reports holding.
+    pub(crate) fn sets_held_by_others(&self) -> BTreeSet<SetName> {
+        let is_held_by_other = |view: &FleetView| {
+            view.nodes.iter().any(|(id, node)| *id != self.own_id && node.hold != Hold::No)
+        };
+        let held = self.set_views.iter().filter(|(_, view)| is_held_by_other(view));
+        held.map(|(set, _)| set.clone()).collect()
+    }
 }
 
 /// Expiry times of the IPVS persistence templates that this agent's probes created, by service and real server.
@@ -99,6 +114,8 @@ pub struct Observer {
     pub(crate) receiving_groups: watch::Receiver<(BTreeSet<String>, Mono)>,
     pub(crate) failover_state: watch::Receiver<FailoverState>,
     pub(crate) check_progress: watch::Receiver<CheckProgress>,
+    /// This director's own health check results, by VIP group and by failover set.
+    pub(crate) probe_results: watch::Receiver<RoutedResults>,
     pub(crate) routes: watch::Receiver<OwnRoutes>,
     pub(crate) faults: NodeFaults,
     pub(crate) notify_results: watch::Receiver<NotifyResults>,
@@ -148,6 +165,7 @@ impl Observer {
             receiving_groups: senders.uplinks.receiving_groups.subscribe(),
             failover_state: senders.failover_state.subscribe(),
             check_progress: senders.check_progress.subscribe(),
+            probe_results: senders.routed_results.subscribe(),
             routes: senders.routes.subscribe(),
             faults: senders.faults.subscribe(),
             notify_results: senders.notify_results.subscribe(),

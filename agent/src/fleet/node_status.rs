@@ -56,6 +56,11 @@ pub(crate) fn holds_set(response: &SelfResponse, set: &SetName) -> bool {
     }
 }
 
+/// Whether the node that sent `response` holds the default set or a named one.
+pub(crate) fn holds_any_set(response: &SelfResponse) -> bool {
+    response.holding || response.sets.values().any(|state| state.holding)
+}
+
 /// Returns the node that reports itself as the holder of `set`.
 pub(crate) fn reported_set_holder<'a>(
     responses: &'a NodeResponses,
@@ -67,9 +72,9 @@ pub(crate) fn reported_set_holder<'a>(
     successful_responses(responses).find(|(_, response)| holds_set(response, set))
 }
 
-/// Returns the changes that the holder has applied locally but not yet committed to the Raft log.
+/// Returns the changes that the holders have applied locally but not yet committed to the Raft log.
 pub(crate) fn uncommitted_entries(responses: &NodeResponses) -> impl Iterator<Item = Entry> {
-    let holders = successful_responses(responses).filter(|(_, response)| response.holding);
+    let holders = successful_responses(responses).filter(|(_, response)| holds_any_set(response));
     holders.flat_map(|(_, response)| &response.uncommitted).filter_map(|it| decode_entry(it).ok())
 }
 
@@ -114,8 +119,10 @@ impl FleetHandle {
         // Standbys compare their health checks with the log, which may be behind the holder.
         let local_commands =
             uncommitted_entries(&responses).map(|entry| entry.command).collect::<Vec<_>>();
-        for wire in
-            responses.values_mut().flatten().filter_map(|response| response.opinion.as_mut())
+        for wire in responses
+            .values_mut()
+            .flatten()
+            .flat_map(|it| it.opinion.iter_mut().chain(it.set_opinions.values_mut()))
         {
             let mut health_view = HealthView::from(wire.clone());
             health_view.subtract_uncommitted_changes(&local_commands);
@@ -124,7 +131,7 @@ impl FleetHandle {
         responses
     }
 
-    /// Queries the directors, and returns the one that reports holding the VIPs.
+    /// Queries the directors, and returns the one that reports holding the default set.
     pub(crate) async fn find_holder(&self) -> Option<NodeId> {
         let responses = self.query_directors().await;
         responses

@@ -4,6 +4,7 @@
 //! log if it commits them promptly. Otherwise they go into a [`Journal`], which
 //! [`crate::controllers::local_journal_commit`] commits later.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,6 +16,8 @@ use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::set_authority::SetAuthority;
+use super::watch_channel::send_if_changed;
 use crate::lease::Tenure;
 use crate::raft::{Applied, ProposeError, RaftHandle};
 
@@ -37,6 +40,7 @@ pub struct ServedState {
     /// Whether this director announces routed VIP groups and has lost contact with the Raft log, so that it uses its
     /// own health check results.
     detached: watch::Sender<bool>,
+    authority: watch::Sender<SetAuthority>,
 }
 
 #[derive(Debug)]
@@ -68,6 +72,7 @@ impl ServedState {
             local_changes: Arc::new(Mutex::new(local)),
             served_state_tx,
             detached: watch::Sender::default(),
+            authority: watch::Sender::default(),
         }
     }
 
@@ -83,30 +88,47 @@ impl ServedState {
         Arc::clone(&self.served_state_tx.borrow().state)
     }
 
-    /// Whether this node holds the VIPs, or is about to.
+    /// Whether this node holds the default failover set, or is about to. The holder of a named set follows the leader.
     pub(crate) fn is_holder(&self) -> bool {
         *self.tenure.borrow() != Tenure::None
     }
 
-    /// Whether this director of routed VIP groups has lost contact with the Raft log.
+    /// Whether this director of routed VIP groups, or holder of a named set, has lost contact with the Raft log.
     pub(crate) fn is_detached(&self) -> bool {
-        *self.detached.borrow()
+        *self.detached.borrow() || self.is_detached_holder()
     }
 
+    fn is_detached_holder(&self) -> bool {
+        self.authority.borrow().is_detached_holder
+    }
+
+    /// Sets whether this director is detached for its routed VIP groups.
     pub(crate) fn set_detached(&self, detached: bool) {
-        if self
-            .detached
-            .send_if_modified(|current| std::mem::replace(current, detached) != detached)
-        {
-            let local = &mut *self.lock();
-            if !detached {
+        self.change_detachment(|| send_if_changed(&self.detached, detached));
+    }
+
+    pub(crate) fn authority(&self) -> watch::Receiver<SetAuthority> {
+        self.authority.subscribe()
+    }
+
+    pub(crate) fn set_authority(&self, authority: SetAuthority) {
+        self.change_detachment(|| send_if_changed(&self.authority, authority));
+    }
+
+    /// Runs `change`, and rebuilds the served state if that detaches or reattaches this node.
+    fn change_detachment(&self, change: impl FnOnce()) {
+        let local = &mut *self.lock();
+        let was_detached = self.is_detached();
+        change();
+        if self.is_detached() != was_detached {
+            if was_detached {
                 local.journal.forget_unconfirmed_failures(&local.replicated_state);
             }
             self.rebuild_served_state(local);
         }
     }
 
-    /// Whether this node may apply uncommitted commands: as the holder, or as a routed director cut off from Raft.
+    /// Whether this node may apply uncommitted commands: as the holder, or while it is detached.
     pub(crate) fn may_apply_locally(&self) -> bool {
         self.is_holder() || self.is_detached()
     }
@@ -131,25 +153,39 @@ impl ServedState {
         self.is_holder() || (is_established_leader && self.raft.fault().is_none())
     }
 
-    /// Whether this node is the holder and cannot commit to the log, so that changes apply only locally.
+    /// Whether this node acts on the served state: it expires overrides and sends notifications.
+    pub(crate) fn is_leader_or_any_holder(&self) -> bool {
+        self.is_leader_or_holder() || self.is_detached_holder()
+    }
+
+    /// Returns the numbers of the uncommitted events in `state` that the holder of another failover set reports.
+    pub(crate) fn events_of_other_holders(&self, state: &State) -> BTreeSet<u64> {
+        let scope = self.authority.borrow().scope(state.document());
+        let last_committed = self.raft.state.borrow().state.events().reported_state().last;
+        let uncommitted = state.events().after(last_committed);
+        uncommitted.filter(|event| !scope.has_event(event)).map(|event| event.number).collect()
+    }
+
+    /// Whether this node is a holder and cannot commit to the log, so that changes apply only locally.
     pub(crate) fn is_local_only(&self) -> bool {
         let is_stalled = {
             let local = self.lock();
             local.journal.first().is_some()
                 && local.journal_progressed_at.elapsed() >= STALL_TIMEOUT
         };
-        self.is_holder() && (is_stalled || !self.can_commit())
+        (self.is_holder() || self.is_detached_holder()) && (is_stalled || !self.can_commit())
     }
 
-    /// Waits until `condition`, such as [`Self::is_leader_or_holder`], returns `expected`.
+    /// Waits until `condition`, such as [`Self::runs_health_checks`], returns `expected`.
     pub(crate) async fn wait_until(&self, condition: fn(&Self) -> bool, expected: bool) {
-        let mut detached = self.detached.subscribe();
+        let (mut detached, mut authority) = (self.detached.subscribe(), self.authority());
         let (mut status, mut tenure) = (self.raft.status.clone(), self.tenure.clone());
         while condition(self) != expected {
             tokio::select! {
                 Ok(()) = status.changed() => {}
                 Ok(()) = tenure.changed() => {}
                 Ok(()) = detached.changed() => {}
+                Ok(()) = authority.changed() => {}
                 // Poll, because a hung log write triggers no notification.
                 () = sleep(Duration::from_secs(1)), if !expected => {}
                 else => std::future::pending().await,

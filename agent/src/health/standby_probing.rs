@@ -1,7 +1,8 @@
 //! Probes real servers from standbys, a tenth as often as the leader, to detect a director that is cut off before it
 //! holds the VIPs.
 //!
-//! With routed VIP groups the leader runs this task too, because a second opinion can override its own probes.
+//! With routed VIP groups or named failover sets the leader runs this task too, because a second opinion can override
+//! its own probes.
 //!
 //! Publishes a [`HealthView`] for this node's status, and the [`RoutedResults`] for its IPVS table and routes.
 
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::health_probes::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
-use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::model::{Document, Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,12 @@ use crate::raft::Applied;
 /// Interval between comparisons of the local results with the replicated state.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Probes while this director is a standby or the fleet has routed VIP groups, until `shutdown` is cancelled.
+/// Whether directors other than the leader forward traffic, so that each applies its own results.
+pub(crate) fn is_probed_by_every_director(document: &Document) -> bool {
+    document.vips.iter().any(|vip| vip.is_routed() || !vip.failover_set.is_default())
+}
+
+/// Probes while this director is a standby or every director probes, until `shutdown` is cancelled.
 pub async fn run(
     served_state: ServedState,
     resources: CheckResources,
@@ -56,9 +62,9 @@ async fn wait_for_probing_need(served_state: &ServedState, node_id: NodeId, want
     loop {
         let current = Arc::clone(&state.borrow_and_update().state);
         let is_director = current.member(node_id).is_some_and(Member::is_director);
-        let has_routed_groups = current.document().routed().next().is_some();
+        let all_probe = is_probed_by_every_director(current.document());
         let runs_checks = served_state.runs_health_checks();
-        if (is_director && (has_routed_groups || !runs_checks)) == wanted {
+        if (is_director && (all_probe || !runs_checks)) == wanted {
             return;
         }
         tokio::select! {

@@ -1,4 +1,4 @@
-//! Delivers events to the targets in `fleet.notifications`. Runs on the leader, or on the holder if there is no leader.
+//! Delivers events to the targets in `fleet.notifications`. Runs on the leader, or on each holder if there is none.
 //!
 //! Events and each target's delivery progress are in the replicated state. Progress is recorded with [`Command::Seen`],
 //! and [`Batcher`] decides when to send. Each target has its own task, so a slow target blocks nothing else.
@@ -190,15 +190,17 @@ impl<P: Proposer> TargetSender<P> {
 
     async fn send_batch(&self, batcher: &mut Batcher, state: &State, upto: u64) {
         let Some(progress) = state.events().reported_state().told.get(&self.name) else { return };
+        let target = self.name.clone();
         let Some(message) = Message::from_event_range(
             state,
             &self.observer.verdict_facts(state),
             progress.done,
             upto,
+            &self.proposer.foreign_events(state),
         ) else {
+            self.propose_fact(Fact::Sent { target, upto }).await;
             return;
         };
-        let target = self.name.clone();
         // Record the batch before sending, so that a new leader resends the same message instead of regrouping its
         // events.
         if progress.begun < upto && !self.propose_fact(Fact::Sending { target, upto }).await {

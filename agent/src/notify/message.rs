@@ -1,5 +1,6 @@
 //! A batch of events that is delivered as one notification.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::events::Event;
@@ -27,17 +28,20 @@ pub(crate) enum Delivery {
 }
 
 impl Message {
-    /// Builds a message from the events numbered above `done` and up to `upto`. Returns `None` if there are none.
+    /// Builds a message from the events numbered above `done` and up to `upto`, except those in `skipped`. Returns
+    /// `None` if there are none.
     pub(crate) fn from_event_range(
         state: &State,
         facts: &Facts,
         done: u64,
         upto: u64,
+        skipped: &BTreeSet<u64>,
     ) -> Option<Self> {
-        let events: Vec<&Event> =
+        let mut events: Vec<&Event> =
             state.events().after(done).take_while(|event| event.number <= upto).collect();
-        let (first, last) = (events.first()?, events.last()?);
-        let dropped_count = first.number.saturating_sub(done + 1);
+        let dropped_count = events.first()?.number.saturating_sub(done + 1);
+        events.retain(|event| !skipped.contains(&event.number));
+        let last = events.last()?;
         let fleet = state.fleet().to_owned();
         Some(Self {
             // The timestamp keeps IDs unique if a fleet is recreated with the same name and numbers events from 1

@@ -1,7 +1,7 @@
 //! Adds this director's local health check failures to the state that the reconciler applies.
 //!
-//! The failures come from this director's probes of routed pools. Events, notifications and service registration
-//! describe the whole fleet, so they do not see these failures.
+//! The failures come from this director's probes for routed groups and failover sets. Events, notifications and service
+//! registration describe the whole fleet, so they do not see these failures.
 
 use std::sync::Arc;
 

@@ -93,6 +93,7 @@ fn sample_publisher(
             failures: failures.clone(),
             secrets: Secrets::below("/".as_ref()),
             observer: Observer::default(),
+            authority: watch::channel(SetAuthority::default()).1,
         },
     }
 }
@@ -180,7 +181,13 @@ async fn only_leader_or_holder_without_lease_publishes() {
             std::future::pending::<()>().await;
         }
     };
-    tokio::spawn(run_while_leader_or_holder(raft_status_rx, lease_status_rx, controller));
+    let authority = watch::Sender::new(SetAuthority::default());
+    let roles = Roles {
+        raft_status: raft_status_rx,
+        lease_status: lease_status_rx,
+        authority: authority.subscribe(),
+    };
+    tokio::spawn(run_while_leader_or_holder(roles, controller));
     let mut wait_for_count = async |expected: u32| {
         let active_count_rx = active_count_rx.wait_for(|count| *count == expected);
         drop(timeout(Duration::from_secs(60), active_count_rx).await.expect("in time").unwrap());
@@ -193,4 +200,8 @@ async fn only_leader_or_holder_without_lease_publishes() {
     wait_for_count(1).await;
     lease_status.send_modify(|lease_status| lease_status.unleased = None);
     wait_for_count(0).await;
+    for is_detached in [true, false] {
+        authority.send_modify(|authority| authority.is_detached_holder = is_detached);
+        wait_for_count(is_detached.into()).await;
+    }
 }

@@ -10,6 +10,7 @@ use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::lease::{Profile, Span};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::convert::encode_entry_at;
@@ -31,6 +32,7 @@ use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
 use crate::fleet::served_state;
 use crate::fleet::served_state::ServedState;
+use crate::health::standby_probing::is_probed_by_every_director;
 use crate::health::track::by_set::unknown_set_warnings;
 use crate::health::track::item_status::{ItemDetails, item_statuses};
 use crate::health::track::results::Tracked;
@@ -100,6 +102,7 @@ impl LocalStatus for LocalNode {
             self.observer.check_progress.borrow().clone(),
             self.failover_readiness.borrow().clone(),
         );
+        let health_by_set = self.observer.probe_results.borrow().by_set.clone();
         let uncommitted = self.served_state.net_changes();
         let routes = self.observer.routes.borrow().clone();
         let local_changes_warning = (self.served_state.is_local_only()
@@ -231,6 +234,10 @@ impl LocalStatus for LocalNode {
             lease_keys: self.lease_keyring.in_force(),
             ending: self.certificate_expiry(),
             opinion: self.own_health_view().as_ref().map(Into::into),
+            set_opinions: health_by_set
+                .iter()
+                .map(|(set, view)| (set.as_str().to_owned(), view.into()))
+                .collect(),
             unheard: missing_listeners,
             checks: checks.to_proto(),
             refused: report.refused.iter().map(ToString::to_string).collect(),
@@ -270,7 +277,8 @@ impl LocalStatus for LocalNode {
         let unclaimable = self.node_report.borrow().unclaimable.clone();
         let connected = self.observer.uplink_reachability.borrow().clone();
         let programs = tracked.programs();
-        let real_servers = self.own_health_view().unwrap_or_default();
+        let by_set = self.observer.probe_results.borrow().by_set.get(&SetName::DEFAULT).cloned();
+        let real_servers = by_set.or_else(|| self.own_health_view()).unwrap_or_default();
         let score = tracked.score(self.current_config.borrow().track.priority);
         let incomplete = self.node_report.borrow().incomplete.clone();
         let drained = is_drained(&self.raft.state.borrow().state, self.identity.id);
@@ -306,11 +314,11 @@ impl LocalNode {
     }
 
     /// Returns how this node's health check results differ from the replicated ones. A leader's results can differ only
-    /// for routed VIP groups, where another director's result can override them.
+    /// with routed VIP groups or named sets, where another director's result can override them.
     fn own_health_view(&self) -> Option<HealthView> {
         let leading = self.raft.status.borrow().leading;
-        let has_routed_groups = self.raft.state.borrow().state.document().routed().next().is_some();
-        (has_routed_groups || !leading).then(|| self.health_view.borrow().clone())
+        let all_probe = is_probed_by_every_director(self.raft.state.borrow().state.document());
+        (all_probe || !leading).then(|| self.health_view.borrow().clone())
     }
 
     /// Returns the warning about certificates that expire soon.

@@ -1,8 +1,11 @@
-//! The pools that every director forwards to, because a service of a routed VIP group uses them.
+//! The pools that directors other than the leader forward to, and that every director therefore probes for itself.
+//!
+//! These are the pools of routed VIP groups. In a fleet with named failover sets, every group counts as routed here.
+//! That includes the default set's, because sets share pools and probes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Document, tiers};
+use crate::model::{Document, Vip, tiers};
 
 /// How routed VIP groups use a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,9 +16,15 @@ pub(crate) struct RoutedPool {
     pub(crate) has_unrouted_group: bool,
 }
 
+/// Returns the VIP groups whose pools every director probes for itself.
+pub(super) fn routed_groups(document: &Document) -> impl Iterator<Item = &Vip> {
+    let has_named_sets = document.named_sets().next().is_some();
+    document.vips.iter().filter(move |vip| has_named_sets || vip.is_routed())
+}
+
 /// Returns the pools that routed VIP groups use, by name, including sorry pools.
 pub(crate) fn routed_pools_by_name(document: &Document) -> BTreeMap<String, RoutedPool> {
-    let routed: BTreeSet<&String> = document.routed().map(|vip| &vip.name).collect();
+    let routed: BTreeSet<&String> = routed_groups(document).map(|vip| &vip.name).collect();
     let mut routed_pools = BTreeMap::<String, RoutedPool>::new();
     if routed.is_empty() {
         return routed_pools;

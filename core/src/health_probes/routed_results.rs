@@ -1,15 +1,16 @@
-//! Evaluates a director's own probe results for the routed VIP groups that it forwards.
+//! Evaluates a director's own probe results for the routed VIP groups and failover sets that it may forward.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{HealthViewTracker, ProbeScheduler};
+use super::routed_pools::routed_groups;
+use super::{HealthView, HealthViewTracker, ProbeScheduler};
 use crate::health::{Health, LocalFailures, Unhealthy};
-
+use crate::model::internal::SetName;
 use crate::time::Mono;
 
-/// One director's health check results for its routed VIP groups.
+/// One director's health check results for its routed VIP groups, or for all groups if there are named failover sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoutedResults {
     /// Real servers that get no new connections from this director.
@@ -19,6 +20,8 @@ pub struct RoutedResults {
     /// Groups with a pool whose real servers all fail this director's checks, regardless of the replicated health
     /// state.
     pub with_failed_pool: BTreeSet<String>,
+    /// The results in the pools of each failover set, including the default set. Empty without named sets.
+    pub by_set: BTreeMap<SetName, HealthView>,
 }
 
 /// Whether a director reaches the real servers of a VIP group. The group's worst pool decides.
@@ -52,7 +55,7 @@ impl HealthViewTracker {
         previous_failures: &LocalFailures,
         now: Mono,
     ) -> RoutedResults {
-        let vips = scheduler.state.iter().flat_map(|state| state.document().routed());
+        let vips = scheduler.state.iter().flat_map(|state| routed_groups(state.document()));
         let mut groups: BTreeMap<_, _> = vips.map(|vip| (vip.name.clone(), Reach::Good)).collect();
         let (mut pool_counts, mut failures) =
             (BTreeMap::<&str, PoolCounts<'_>>::new(), LocalFailures::new());
@@ -120,6 +123,26 @@ impl HealthViewTracker {
             .filter_map(|pool| scheduler.routed_pools.get(pool.as_str()))
             .flat_map(|pool| pool.groups.iter().cloned())
             .collect();
-        RoutedResults { failures: Arc::new(failures), groups, with_failed_pool }
+        let by_set = self.views_by_set(scheduler, now);
+        RoutedResults { failures: Arc::new(failures), groups, with_failed_pool, by_set }
+    }
+
+    fn views_by_set(&self, scheduler: &ProbeScheduler, now: Mono) -> BTreeMap<SetName, HealthView> {
+        let Some(state) = &scheduler.state else { return BTreeMap::new() };
+        let document = state.document();
+        let mut sets: Vec<SetName> = document.named_sets().cloned().collect();
+        if !sets.is_empty() {
+            sets.push(SetName::DEFAULT);
+        }
+        let mut views = BTreeMap::new();
+        for set in sets {
+            let groups: BTreeSet<String> =
+                document.groups_in(&set).map(|vip| vip.name.clone()).collect();
+            let view = self.view_of_pools(scheduler, now, |pool| {
+                scheduler.routed_pools.get(pool).is_some_and(|it| !it.groups.is_disjoint(&groups))
+            });
+            views.insert(set, view);
+        }
+        views
     }
 }

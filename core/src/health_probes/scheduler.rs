@@ -542,11 +542,6 @@ impl ProbeScheduler {
             .map(|(pool, address)| (&**pool, *address))
     }
 
-    /// Returns every probed real server, once per pool.
-    pub(super) fn real_servers(&self) -> impl Iterator<Item = SocketAddr> {
-        self.servers.keys().map(|(_, address)| *address)
-    }
-
     /// Returns the check settings of all scheduled probes.
     pub fn settings(&self) -> impl Iterator<Item = &Arc<model::Check>> {
         self.servers_by_query.keys().map(|query| &query.settings)

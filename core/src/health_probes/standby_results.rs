@@ -40,12 +40,24 @@ impl HealthViewTracker {
     /// change.
     pub fn update(&mut self, scheduler: &ProbeScheduler, now: Mono) -> HealthView {
         let mut previous = std::mem::take(&mut self.0);
-        let (mut missed, mut reached) = (BTreeMap::new(), BTreeMap::new());
-        for (pool, address, disagreement) in scheduler.disagreements() {
+        for (pool, address, _) in scheduler.disagreements() {
             let key = (pool.to_owned(), address);
             let since = previous.remove(&key).unwrap_or(now);
             self.0.insert(key, since);
-            if !self.is_disagreement_persistent(scheduler, pool, address, now) {
+        }
+        self.view_of_pools(scheduler, now, |_| true)
+    }
+
+    /// Returns the lasting differences in the pools that `includes` accepts.
+    pub(super) fn view_of_pools(
+        &self,
+        scheduler: &ProbeScheduler,
+        now: Mono,
+        includes: impl Fn(&str) -> bool,
+    ) -> HealthView {
+        let (mut missed, mut reached) = (BTreeMap::new(), BTreeMap::new());
+        for (pool, address, disagreement) in scheduler.disagreements() {
+            if !includes(pool) || !self.is_disagreement_persistent(scheduler, pool, address, now) {
                 continue;
             }
             match disagreement {
@@ -63,7 +75,8 @@ impl HealthViewTracker {
                 .first_key_value()
                 .map_or_else(String::new, |(address, reason)| format!("{address}: {reason}")),
         };
-        let probed = scheduler.real_servers().collect::<BTreeSet<SocketAddr>>().len();
+        let servers = scheduler.servers.keys().filter(|(pool, _)| includes(pool));
+        let probed = servers.map(|(_, address)| address).collect::<BTreeSet<_>>().len();
         HealthView { probed, missed: summarize(missed), reached: summarize(reached) }
     }
 

@@ -16,6 +16,7 @@ use crate::model::{
 use crate::state::State;
 use crate::time::Mono;
 
+mod failover_sets;
 mod routed;
 
 const UNPROBED: &str = "unprobed";

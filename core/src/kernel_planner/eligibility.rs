@@ -146,9 +146,12 @@ pub(super) fn assess_real_servers<'a>(
             }
         });
         let socket_addr = real_server.socket_addr();
-        let health_failure = state
-            .fault(&pool.name, socket_addr)
-            .or_else(|| routed_group.and(state.local_failure(&pool.name, socket_addr)));
+        // Without named sets, a held group follows the leader, which is its holder.
+        let local_failure = state.local_failure(&pool.name, socket_addr).filter(|_| {
+            routed_group.is_some()
+                || state.document().held().any(|it| !it.failover_set.is_default())
+        });
+        let health_failure = state.fault(&pool.name, socket_addr).or(local_failure);
         let verdict = active_override.map(|active_override| active_override.verdict);
         let effective_fault = health_failure.filter(|_| verdict != Some(Verdict::Up));
         let down_override = active_override.filter(|_| verdict == Some(Verdict::Down));

@@ -163,6 +163,20 @@ impl State {
         }
     }
 
+    /// Whether applying the drains and overrides in `changes` would leave the same ones in effect.
+    fn has_outcome_of(&self, changes: &[LocalChange]) -> bool {
+        let mut replayed = self.clone();
+        for change in changes.iter().filter(|it| drain_or_override_targets(&it.command).is_some()) {
+            replayed.apply_locally(change.unix_ms, change.command.clone());
+        }
+        let in_effect = |state: &Self| {
+            let drains = state.drains().map(|(place, _)| (place.clone(), None));
+            let overrides = state.overrides().map(|(place, it)| (place.clone(), Some(it.verdict)));
+            drains.chain(overrides).collect::<Vec<_>>()
+        };
+        in_effect(&replayed) == in_effect(self)
+    }
+
     pub(super) fn merge_journal(&mut self, Merge { journal, changes }: &Merge) {
         let mut last = self.last_merged(*journal);
         // If the journal has observations, replay it step by step: the holder has served that history and sent
@@ -188,6 +202,13 @@ impl State {
                 self.execute_command(command, *unix_ms);
                 self.commit_entry_events(AffectedPools::None, *unix_ms);
             }
+        }
+        // Without the log, a drain goes to the holder of every failover set, so several journals can have it.
+        if !dropped.is_empty()
+            && self.document().named_sets().next().is_some()
+            && self.has_outcome_of(changes)
+        {
+            dropped.clear();
         }
         // Emit these last, so that the other events keep the numbers under which the holder sent them.
         dropped.into_iter().for_each(|event| self.events.emit(event));

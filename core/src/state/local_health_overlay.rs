@@ -1,5 +1,5 @@
-//! Overlays a director's own health check results on the state, for routed VIP groups. The resulting view must never be
-//! stored or replicated.
+//! Overlays a director's own health check results on the state, for routed VIP groups and failover sets. The resulting
+//! view must never be stored or replicated.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,8 +24,7 @@ impl State {
         self.local_failures = failures;
     }
 
-    /// Returns why a real server fails this director's own health check. Affects only this director's routed VIP
-    /// groups.
+    /// Returns why a real server fails this director's own health check. Affects only this director's table.
     pub(crate) fn local_failure(&self, pool: &str, address: SocketAddr) -> Option<&Unhealthy> {
         self.local_failures.get(pool)?.get(&address)
     }

@@ -124,8 +124,8 @@ impl Journal {
         self.pending.retain(|pending| is_drain_or_override(&pending.command));
     }
 
-    /// Drops the failures in pools that only routed groups use. No other director confirmed them, and this director may
-    /// have been partitioned.
+    /// Drops the failures that need a second opinion. No other director confirmed them, and this director may have been
+    /// partitioned.
     pub fn forget_unconfirmed_failures(&mut self, replicated: &State) {
         let routed = routed_pools(replicated.document());
         self.pending.retain_mut(|pending| {

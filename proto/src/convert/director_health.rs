@@ -39,10 +39,8 @@ impl From<&internal::SelfResponse> for Fitness {
         if fitness.programs == Programs::Pass && !response.doubt.is_empty() {
             fitness.programs = Programs::Fail(response.doubt.clone());
         }
-        Self {
-            real_servers: response.opinion.clone().map(HealthView::from).unwrap_or_default(),
-            ..fitness
-        }
+        let opinion = response.set_opinions.get("").or(response.opinion.as_ref());
+        Self { real_servers: opinion.cloned().map(HealthView::from).unwrap_or_default(), ..fitness }
     }
 }
 

@@ -1,5 +1,6 @@
 use lvsmesh_core::model::TlsFiles;
 use lvsmesh_core::model::WebhookFormat;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -200,6 +201,7 @@ async fn url_file_is_reread_for_each_post_and_url_is_omitted_from_errors() {
         &lvsmesh_core::service_health::Facts::held(true),
         0,
         1,
+        &BTreeSet::new(),
     )
     .unwrap();
     let secrets = Secrets::below(directory.path());

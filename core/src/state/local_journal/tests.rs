@@ -6,7 +6,10 @@ use proptest::prelude::*;
 use super::*;
 use crate::command::{Apply, AuditRecord, Candidate, Drain, Override, Place, Verdict};
 use crate::events::Kind;
-use crate::model::{Check, CheckKind, Document, Mail, MailTls, NodeId, Pool, RealServer, Role};
+use crate::model::internal::SetName;
+use crate::model::{
+    Check, CheckKind, Document, Mail, MailTls, NodeId, Pool, RealServer, Role, Vip,
+};
 use crate::pki::join_tokens::JoinTokens;
 use crate::pki::operators::{Operator, OperatorRole};
 
@@ -262,6 +265,31 @@ fn merge_applies_only_net_effect_of_changes_whose_author_is_not_revoked() {
         (count_events(state, Kind::LocalChangeDropped), count_events(state, Kind::PoolShort)),
         (2, 0)
     );
+}
+
+#[test]
+fn drain_that_several_holders_journaled_is_not_reported_as_dropped() {
+    let mut holder = Holder::new();
+    let mut document = Document::clone(holder.replicated.document());
+    let vip = Vip::new("db", "eth0", 7, vec![server_addr(100).ip()]);
+    document.vips.push(Vip { failover_set: SetName::new("db"), ..vip });
+    let (author, message) = (String::new(), String::new());
+    let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+    holder.commit(1, Command::Apply(apply));
+    let journal = |id, commands: Vec<Command>| {
+        let (mut journal, mut view) = (Journal::new(id), holder.replicated.clone());
+        for command in commands {
+            journal.push(&holder.replicated, &mut view, 7, command);
+        }
+        Command::Merge(journal.merge())
+    };
+    let same = || vec![drain_command(3), drain_command(4), undrain_command(4)];
+    let merges = [journal(1, same()), journal(2, same()), journal(3, vec![drain_command(4)])];
+    let dropped = merges.map(|merge| {
+        holder.commit(8, merge);
+        count_events(&holder.replicated, Kind::LocalChangeDropped)
+    });
+    assert_eq!((dropped, holder.replicated.drains().count()), ([0, 0, 1], 1));
 }
 
 #[test]
