@@ -160,7 +160,7 @@ impl Notifier {
             backlog.take_if(|_| inputs.state.borrow_and_update().has_changed());
             let deadline = Instant::now() + COMMAND_TIMEOUT;
             if let Some(notice) = groups.next_for_claims(&self.hooks.holdable_vip_groups(), |vip| {
-                inputs.claim_and_eligibility(&vip.name)
+                inputs.claim_and_eligibility(&vip.name, &vip.failover_set)
             }) {
                 self.notify(&notice.arguments(), deadline).await;
             } else if self.subscriber.pools
@@ -243,8 +243,11 @@ impl Notifier {
         if let [kind, group, _, priority] = arguments.as_mut_slice()
             && kind == "INSTANCE"
         {
+            let set = self.hooks.read_director_state(|state| {
+                state.document().vip(group).map(|vip| vip.failover_set.clone()).unwrap_or_default()
+            });
             *group = config.instance(group).to_owned();
-            if let Some(effective_priority) = self.hooks.effective_priority() {
+            if let Some(effective_priority) = self.hooks.effective_priority(&set) {
                 *priority = effective_priority.to_string();
             }
         }

@@ -1,9 +1,10 @@
 //! Runs the `notify.script` entries of VIP groups, as each group's [`GroupScripts`] decides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::notify::hooks::{Action, GroupScripts, NotifyState, Observation, Trigger};
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
@@ -23,6 +24,7 @@ const GROUP_SCRIPT_SUBJECT: &str = "";
 struct Group {
     state_machine: GroupScripts,
     vrrp_priority: u8,
+    set: SetName,
     abort_handles_by_run_id: BTreeMap<u64, AbortHandle>,
 }
 
@@ -92,18 +94,18 @@ impl GroupScriptDriver {
 
     fn start_and_kill_scripts(&mut self, phase: Phase) {
         let config = Arc::clone(&self.inputs.config.borrow());
-        let priorities: BTreeMap<String, u8> = self.hooks.read_director_state(|state| {
-            state.document().held().map(|vip| (vip.name.clone(), vip.vrrp.priority)).collect()
-        });
-        for (name, priority) in &priorities {
-            self.groups.entry(name.clone()).or_default().vrrp_priority = *priority;
+        let mut holdable = BTreeSet::new();
+        for vip in self.hooks.holdable_vip_groups() {
+            let group = self.groups.entry(vip.name.clone()).or_default();
+            (group.vrrp_priority, group.set) = (vip.vrrp.priority, vip.failover_set);
+            holdable.insert(vip.name);
         }
         let mut triggers = triggers_by_group(&config);
         for (name, group) in &mut self.groups {
-            let (claim, is_eligible) = self.inputs.claim_and_eligibility(name);
+            let (claim, is_eligible) = self.inputs.claim_and_eligibility(name, &group.set);
             let state = match phase {
                 Phase::Suppressed => None,
-                _ if !priorities.contains_key(name) => {
+                _ if !holdable.contains(name) => {
                     (!self.inputs.has_routes(name)).then_some((NotifyState::Deleted, 0))
                 }
                 Phase::Running => claim.state(is_eligible),
@@ -111,7 +113,7 @@ impl GroupScriptDriver {
             };
             let observation = Observation {
                 state,
-                leased: self.inputs.has_lease(),
+                leased: self.inputs.may_repeat_ensure(&group.set),
                 scripts: &triggers.remove(name.as_str()).unwrap_or_default(),
                 wait: if phase == Phase::Stopped { Duration::ZERO } else { config.notify_wait },
             };
@@ -125,13 +127,14 @@ impl GroupScriptDriver {
                             .for_each(AbortHandle::abort);
                     }
                     Action::Start(run_id, script, group_state) => {
+                        let priority = self.hooks.effective_priority(&group.set);
                         let (name, result) = (
                             name.clone(),
                             run_script(
                                 self.hooks.clone(),
                                 script,
                                 group_state,
-                                group.vrrp_priority,
+                                priority.unwrap_or(group.vrrp_priority),
                             ),
                         );
                         group.abort_handles_by_run_id.insert(
@@ -148,6 +151,7 @@ impl GroupScriptDriver {
 
     fn publish_results(&self, config: &Config) {
         let mut penalties = BTreeMap::new();
+        let has_named_sets = self.groups.values().any(|group| !group.set.is_default());
         self.hooks.script_results.send_modify(|results| {
             results.current_failures.retain(|(_, subject), _| subject != GROUP_SCRIPT_SUBJECT);
             (results.awaiting_first_success, results.rerun_error) = (BTreeMap::new(), None);
@@ -163,7 +167,9 @@ impl GroupScriptDriver {
                         .clone()
                         .map(|reason| ((key.clone(), GROUP_SCRIPT_SUBJECT.to_owned()), reason)),
                 );
-                penalties.extend(state.penalty.map(|(reason, _)| (key.clone(), reason)));
+                let set =
+                    self.groups.get(group).filter(|_| has_named_sets).map(|it| it.set.clone());
+                penalties.extend(state.penalty.map(|(reason, _)| (key.clone(), (reason, set))));
                 match (script.ensure, state.succeeded) {
                     (None, _) => {}
                     (Some(_), true) => {
@@ -210,8 +216,7 @@ async fn run_script(
     let config = Arc::clone(&hooks.config.borrow());
     let ensure = config.notify_scripts.get(&script).and_then(|it| it.ensure);
     let time_limit = ensure.map_or(Duration::MAX, |it| it.timeout);
-    let (runner, priority) =
-        (Runner::in_run_dir(&config.run_dir), hooks.effective_priority().unwrap_or(priority));
+    let runner = Runner::in_run_dir(&config.run_dir);
     let result = match timeout(
         time_limit,
         runner.run_notify_script(&script, state.name(), priority),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::state::State;
@@ -12,6 +13,7 @@ use tokio::time::timeout;
 
 use super::Hooks;
 use crate::config::Config;
+use crate::fleet::set_authority::SetAuthority;
 use crate::health::track::results::Tracked;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
@@ -27,6 +29,7 @@ pub(super) struct Inputs {
     lease_status: watch::Receiver<LeaseStatus>,
     node_report: watch::Receiver<NodeReport>,
     tracked_items: watch::Receiver<Tracked>,
+    authority: watch::Receiver<SetAuthority>,
 }
 
 impl Inputs {
@@ -38,18 +41,20 @@ impl Inputs {
             lease_status: hooks.fleet.lease.outlook.clone(),
             node_report: hooks.node_report.clone(),
             tracked_items: hooks.tracked_items.subscribe(),
+            authority: hooks.fleet.serving.authority(),
         }
     }
 
     /// Waits for the node's initial eligibility. Until the kernel state has been read, an eligible node appears
-    /// ineligible.
+    /// ineligible. Does not wait for the items of single failover sets.
     pub(super) async fn wait_for_initial_eligibility(&mut self) {
-        drop(self.tracked_items.wait_for(|tracked| !tracked.has_pending_mandatory_item()).await);
-        if self.tracked_items.borrow().fault().is_none() {
+        drop(self.tracked_items.wait_for(|it| !it.common().has_pending_mandatory_item()).await);
+        if self.tracked_items.borrow().common().fault().is_none() {
             drop(
                 timeout(
                     STARTUP_TIMEOUT,
-                    self.node_report.wait_for(|report| report.ineligible.is_none()),
+                    self.node_report
+                        .wait_for(|it| it.ineligible.is_none() || !it.excluded_sets.is_empty()),
                 )
                 .await,
             );
@@ -64,15 +69,16 @@ impl Inputs {
             Ok(()) = self.lease_status.changed() => {}
             Ok(()) = self.node_report.changed() => {}
             Ok(()) = self.tracked_items.changed() => {}
+            Ok(()) = self.authority.changed() => {}
             else => std::future::pending().await,
         }
     }
 
     /// Returns the group's claim state, counting both addresses and routes, and whether this node is eligible to serve
     /// it.
-    pub(super) fn claim_and_eligibility(&self, group: &str) -> (Claim, bool) {
+    pub(super) fn claim_and_eligibility(&self, group: &str, set: &SetName) -> (Claim, bool) {
         let claim = self.lease_status.borrow().claims.get(group).copied();
-        let tracking_passes = self.tracked_items.borrow().fault().is_none();
+        let tracking_passes = self.tracked_items.borrow().of_set(set).fault().is_none();
         let (installed, report) = (self.has_routes(group), self.node_report.borrow());
         let is_unclaimable = report.unclaimable.contains_key(group);
         let claim = match claim {
@@ -81,15 +87,24 @@ impl Inputs {
             Some(claim) if matches!(claim, Claim::Held(_)) == installed => claim,
             Some(_) | None => Claim::Pending,
         };
-        (claim, tracking_passes && !is_unclaimable && report.ineligible.is_none())
+        // The set's mandatory items have not passed yet, or its VIPs are being unblocked.
+        if claim == Claim::Released && tracking_passes && report.excluded_sets.contains_key(set) {
+            return (Claim::Pending, false);
+        }
+        (claim, tracking_passes && !is_unclaimable && report.ineligible_for(set).is_none())
     }
 
     pub(super) fn has_routes(&self, group: &str) -> bool {
         self.groups_with_routes.borrow().contains(group)
     }
 
-    pub(super) fn has_lease(&self) -> bool {
-        self.lease_status.borrow().unleased.is_none()
+    /// Whether no director on the other side of a partition can repeat the `ensure` scripts of `set` as well.
+    pub(super) fn may_repeat_ensure(&self, set: &SetName) -> bool {
+        if set.is_default() {
+            self.lease_status.borrow().unleased.is_none()
+        } else {
+            self.authority.borrow().hears_majority
+        }
     }
 
     /// Waits until a stopping agent has removed its routes.
@@ -114,13 +129,18 @@ impl Hooks {
 
     /// Returns the VIP groups that this node may hold.
     pub(super) fn holdable_vip_groups(&self) -> Vec<Vip> {
-        self.read_director_state(|state| state.document().held().cloned().collect())
+        self.read_director_state(|state| {
+            let (document, own) = (state.document(), state.member(self.fleet.identity.id));
+            let mut sets = document.failover_sets();
+            sets.retain(|set| own.is_some_and(|own| document.may_hold(set, own)));
+            document.held().filter(|vip| sets.contains(&vip.failover_set)).cloned().collect()
+        })
     }
 
-    /// Returns `track.priority` adjusted by the weights of tracked items.
-    pub(super) fn effective_priority(&self) -> Option<u8> {
-        let configured = self.config.borrow().track.priority;
-        self.tracked_items.borrow().score(configured).effective()?.try_into().ok()
+    /// Returns `track.priority` adjusted by the weights of tracked items, both for `set`.
+    pub(super) fn effective_priority(&self, set: &SetName) -> Option<u8> {
+        let configured = self.config.borrow().track.priority_in(set);
+        self.tracked_items.borrow().of_set(set).score(configured).effective()?.try_into().ok()
     }
 
     /// Logs a script's result and counts a failure. Adds the script's name to the error.

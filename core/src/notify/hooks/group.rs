@@ -34,7 +34,7 @@ pub enum Trigger {
 pub struct Observation<'a> {
     /// The group's state and claim number, from [`Claim::state`](super::Claim::state).
     pub state: Option<(NotifyState, u64)>,
-    /// Whether this node has the lease.
+    /// Whether this node has the lease or, for a group in a named failover set, hears a majority of the voters.
     pub leased: bool,
     /// The group's scripts by name.
     pub scripts: &'a BTreeMap<String, Trigger>,
