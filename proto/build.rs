@@ -21,7 +21,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         "skip",
         "\
         ApplyResponse.confirms FailoverResponse.only_leadership PlannedNode.routed_connections_cut RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
-        PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions",
+        ListIpvsConnectionsResponse.other_sets ListIpvsResponse.groups ListIpvsResponse.other_sets \
+        PlannedNode.held_connections_cut PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions",
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,

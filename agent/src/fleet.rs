@@ -13,6 +13,7 @@ pub(crate) mod fitness_report;
 pub mod fleet_service_health;
 pub(crate) mod fleet_view;
 pub mod handle;
+pub(crate) mod held_sets;
 pub(crate) mod join_tracker;
 pub mod leader_forwarding;
 pub(crate) mod leader_task;

@@ -172,9 +172,12 @@ pub(super) fn stream_connections(fleet: &FleetHandle) -> Result<ConnectionStream
     let fleet = fleet.clone();
     // Read the file on a blocking thread, which waits for a slow reader and exits when the reader is gone.
     drop(tokio::task::spawn_blocking(move || {
-        let node = fleet.identity.name.clone();
-        let chunk =
-            |connections| v1::ListIpvsConnectionsResponse { node: node.clone(), connections };
+        let (node, other_sets) = (fleet.identity.name.clone(), fleet.other_set_names());
+        let chunk = |connections| v1::ListIpvsConnectionsResponse {
+            node: node.clone(),
+            connections,
+            other_sets: other_sets.clone(),
+        };
         let mut pending = Vec::new();
         for connection in connections {
             match connection {

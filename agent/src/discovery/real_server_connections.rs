@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::kernel_planner::service_keys;
-use lvsmesh_core::model::Protocol;
+use lvsmesh_core::model::{NodeId, Protocol};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_kernel::KernelError;
@@ -16,7 +16,9 @@ use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::held_sets::groups_by_ipvs_service;
 use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::node_status::reported_set_holder;
 use crate::lease::Tenure;
 
 pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
@@ -24,8 +26,8 @@ pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
     fn real_servers_in_use(&self) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
 }
 
-/// Reads the local IPVS table, which on the holder has all connections except those of routed VIP groups. The result is
-/// unknown while this node does not hold the VIPs.
+/// Reads the local IPVS table, and those of the directors that forward routed groups or hold other failover sets. The
+/// result is unknown while this node does not hold the default set, or another set has no holder.
 impl ConnectionTracker for FleetHandle {
     async fn real_servers_in_use(&self) -> Option<BTreeSet<SocketAddr>> {
         let is_holder = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
@@ -37,24 +39,50 @@ impl ConnectionTracker for FleetHandle {
             }
             Ok(_) | Err(_) => return None,
         };
-        let counters = listing.counters.into_iter();
+        let mut remote = routed_services_by_director(self)?;
+        let elsewhere = named_set_services_by_holder(self).await?;
+        // This node's entries for those are stale, or copies.
+        let counters = listing
+            .counters
+            .into_iter()
+            .filter(|((service, _), _)| !elsewhere.values().any(|keys| keys.contains(service)));
         let used = counters.filter(|((service, _), counters)| {
             // The kernel counts all UDP connections as inactive. Inactive TCP connections are closing.
             let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
             counters.active > 0 || (is_udp && counters.inactive > 0)
         });
-        Some(
-            used.map(|((_, real_server), _)| real_server)
-                .chain(servers_in_use_on_other_directors(self).await?)
-                .collect(),
-        )
+        let mut used: BTreeSet<SocketAddr> = used.map(|((_, server), _)| server).collect();
+        for (holder, keys) in elsewhere {
+            remote.entry(holder).or_default().extend(keys);
+        }
+        used.extend(servers_in_use_on_other_directors(self, &remote).await?);
+        Some(used)
     }
 }
 
-/// Returns the real servers that other directors have connections to for routed groups. Skips a drained or unreachable
-/// director if another is ready, because it then has no traffic.
-async fn servers_in_use_on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
-    const UDP: u32 = 17;
+/// The IPVS services that each other director forwards.
+type ServicesByDirector = BTreeMap<NodeId, BTreeSet<ServiceKey>>;
+
+/// Returns the services of the named sets that other directors hold, or `None` if a set with services has no holder.
+async fn named_set_services_by_holder(fleet: &FleetHandle) -> Option<ServicesByDirector> {
+    let (state, held) = (fleet.applied_state(), fleet.held_sets());
+    let mut groups = groups_by_ipvs_service(state.document());
+    groups.retain(|_, vip| !held.contains(&vip.failover_set));
+    let mut services = ServicesByDirector::new();
+    if groups.is_empty() {
+        return Some(services);
+    }
+    let responses = fleet.query_directors().await;
+    for (key, vip) in groups {
+        let (holder, _) = reported_set_holder(&responses, &vip.failover_set)?;
+        services.entry(holder).or_default().insert(key);
+    }
+    Some(services)
+}
+
+/// Returns the services of routed groups on the other directors. Skips a drained or unreachable director if another is
+/// ready, because it then has no traffic.
+fn routed_services_by_director(fleet: &FleetHandle) -> Option<ServicesByDirector> {
     let state = fleet.applied_state();
     let document = state.document();
     let routed = document
@@ -62,16 +90,30 @@ async fn servers_in_use_on_other_directors(fleet: &FleetHandle) -> Option<Vec<So
         .iter()
         .filter_map(|it| Some(service_keys(it, document.routed_group(it)?)));
     let keys: BTreeSet<ServiceKey> = routed.flatten().collect();
-    let mut others = BTreeMap::new();
+    let mut others = ServicesByDirector::new();
     for vip in document.routed() {
         let has_ready = directors(&state, vip)
             .any(|it| !it.drained && it.route.is_some_and(Route::is_dependable));
         for it in directors(&state, vip).filter(|it| it.member.id != fleet.identity.id) {
             let replaced = has_ready && (it.drained || it.route.is_none());
             if !replaced && it.route?.announcement != Announcement::Withdrawn {
-                others.insert(it.member.id, it.member);
+                others.entry(it.member.id).or_insert_with(|| keys.clone());
             }
         }
+    }
+    Some(others)
+}
+
+/// Returns the real servers that the directors have connections to in the given services.
+async fn servers_in_use_on_other_directors(
+    fleet: &FleetHandle,
+    services: &ServicesByDirector,
+) -> Option<Vec<SocketAddr>> {
+    const UDP: u32 = 17;
+    let state = fleet.applied_state();
+    let mut others = BTreeMap::new();
+    for id in services.keys() {
+        others.insert(*id, state.member(*id)?);
     }
     let context = CallContext::for_node(&fleet.identity.name);
     let tables = others.values().map(async |member| {
@@ -89,7 +131,8 @@ async fn servers_in_use_on_other_directors(fleet: &FleetHandle) -> Option<Vec<So
         )
     });
     let mut used = Vec::new();
-    for table in join_all(tables).await {
+    let tables = join_all(tables).await;
+    for (table, keys) in tables.into_iter().zip(services.values()) {
         for service in table?
             .iter()
             .filter(|it| ServiceKey::try_from(*it).is_ok_and(|key| keys.contains(&key)))

@@ -10,16 +10,21 @@ use tonic::{Code, Response, Status};
 use super::call_error::CallError;
 use super::handle::FleetHandle;
 use super::leader_forwarding::CallContext;
+use super::node_status::reported_set_holder;
 use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::one_line;
 
 impl FleetHandle {
-    /// Returns the member that a request addresses, or `None` for this node. An empty name selects the holder, or this
-    /// node if there is no holder.
+    /// Returns the member that a request addresses, or `None` for this node. An empty name selects the holder of the
+    /// first failover set that has a group, or this node if there is no holder.
     async fn resolve_target_node(&self, name: &str) -> Result<Option<Member>, CallError> {
         let state = Arc::clone(&self.raft.state.borrow().state);
         let member = match name {
-            "" => self.find_holder().await.and_then(|id| state.member(id)),
+            "" => {
+                let responses = self.query_directors().await;
+                let set = state.document().failover_sets().pop_first().cloned().unwrap_or_default();
+                reported_set_holder(&responses, &set).and_then(|(id, _)| state.member(id))
+            }
             name => Some(
                 state
                     .member_by_name(name)

@@ -7,9 +7,6 @@ use lvsmesh_core::events::Event;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, NodeId, tiers};
 
-use super::handle::FleetHandle;
-use crate::lease::Tenure;
-
 /// This director's duties. The default describes a fleet without named sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SetAuthority {
@@ -90,16 +87,6 @@ impl Scope {
         } else {
             true
         }
-    }
-}
-
-impl FleetHandle {
-    /// Returns the failover sets that this node holds or is about to, including the default set.
-    pub(crate) fn held_sets(&self) -> BTreeSet<SetName> {
-        let mut tenures = self.lease.set_tenures.borrow().clone();
-        tenures.insert(SetName::DEFAULT, *self.lease.tenure.borrow());
-        tenures.retain(|_, tenure| *tenure != Tenure::None);
-        tenures.into_keys().collect()
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::held_sets::groups_by_ipvs_service;
 use crate::fleet::local_service_health::ProbeTemplates;
 use crate::node::owned_kernel_objects::OwnerRecord;
 
@@ -36,11 +37,15 @@ pub async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallErr
     subtract_probe_templates(&mut listing, &kernel.probe_templates.borrow());
     let owned = kernel.owner_record.load().map(|owned| owned.services).unwrap_or_default();
     let (major, minor, patch) = info.version;
+    let state = kernel.fleet.applied_state();
+    let groups = groups_by_ipvs_service(state.document());
     Ok(v1::ListIpvsResponse {
         node: kernel.fleet.identity.name.clone(),
         version: format!("{major}.{minor}.{patch}"),
         connection_table_size: info.connection_table_size,
         services: services_to_proto(&listing, &owned),
+        other_sets: kernel.fleet.other_set_names(),
+        groups: groups.iter().map(|(key, vip)| (key.to_string(), vip.name.clone())).collect(),
     })
 }
 

@@ -387,6 +387,7 @@ impl Control for MockAgent {
         let piece = |port| v1::ListIpvsConnectionsResponse {
             node: node.clone(),
             connections: vec![connection(port)],
+            other_sets: Vec::new(),
         };
         let pieces = tokio_stream::iter([Ok(piece(1)), Ok(piece(2))]);
         let stream: Self::ListIpvsConnectionsStream = Box::pin(pieces);

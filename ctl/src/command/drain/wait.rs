@@ -119,8 +119,8 @@ pub(in crate::command) async fn wait_until_drained(
     }
 }
 
-/// Counts connections to the `drained` real servers on the holder and on the directors of routed VIP groups. Skips
-/// other directors, whose entries are stale because the VIPs have moved away.
+/// Counts connections to the `drained` real servers on the holders and on the directors of routed VIP groups. Skips
+/// other entries, which are stale because the VIPs have moved away.
 async fn count_fleet_connections(
     client: &Client,
     drained: &BTreeSet<&str>,
@@ -146,6 +146,7 @@ async fn count_fleet_connections(
         table.services.retain(|it| {
             ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == is_routed
         });
+        remove_services_of_other_holders(&mut table, &status.vips);
         Some(count_table_connections(&table, drained, services))
     };
     let uncounted_directors = unknown_directors.update(&groups, Instant::now());
@@ -175,8 +176,10 @@ async fn count_fleet_connections(
             .collect();
     }
     let includes_unsynced = !sync && counts.iter().any(OpenConnections::may_have_connections);
-    if let Some(held) = status.vips.iter().find(|vip| vip.routed.is_none()) {
-        counts.push(count_on_node(&held.holder, false).await?);
+    let held = status.vips.iter().filter(|vip| vip.routed.is_none());
+    let holders: BTreeSet<&str> = held.map(|vip| vip.holder.as_str()).collect();
+    for holder in holders {
+        counts.push(count_on_node(holder, false).await?);
     }
     counts.retain(OpenConnections::may_have_connections);
     let directors: BTreeSet<&str> = counts.iter().map(|it| it.director_names.as_str()).collect();
@@ -187,6 +190,17 @@ async fn count_fleet_connections(
         includes_unsynced,
         uncounted_directors,
     })
+}
+
+/// Removes the services of the VIP groups that another director holds.
+fn remove_services_of_other_holders(table: &mut v1::ListIpvsResponse, vips: &[v1::VipStatus]) {
+    let v1::ListIpvsResponse { node, services, groups, .. } = table;
+    let elsewhere: BTreeSet<&String> =
+        vips.iter().filter(|vip| vip.holder != *node).map(|vip| &vip.name).collect();
+    services.retain(|service| {
+        let group = ServiceKey::try_from(service).ok().and_then(|key| groups.get(&key.to_string()));
+        group.is_none_or(|group| !elsewhere.contains(group))
+    });
 }
 
 /// Formats the counts, such as `12 connections and 3 persistence templates on lvs-1`.
@@ -293,6 +307,34 @@ mod tests {
             unknown.set_has_unsynced_connections("lvs-1", has_connections);
             let uncounted = unknown.update(&[&group], start + ROUTE_EXPIRY);
             assert_eq!(uncounted.contains("lvs-1"), has_connections);
+        }
+    }
+
+    #[test]
+    fn each_service_is_counted_only_on_the_holder_of_its_group() {
+        let vips = [("web", "lvs-1"), ("db", "lvs-2")].map(|(name, holder)| v1::VipStatus {
+            name: name.into(),
+            holder: holder.into(),
+            ..Default::default()
+        });
+        let service = |port| v1::IpvsService {
+            protocol: 6,
+            address: "192.0.2.9".into(),
+            port,
+            ..Default::default()
+        };
+        let group = |port, name: &str| {
+            (ServiceKey::try_from(&service(port)).unwrap().to_string(), name.to_owned())
+        };
+        for (node, expected) in [("lvs-1", [80, 25]), ("lvs-2", [3306, 25])] {
+            let mut table = v1::ListIpvsResponse {
+                node: node.into(),
+                services: [80, 3306, 25].map(service).into(),
+                groups: [group(80, "web"), group(3306, "db")].into(),
+                ..Default::default()
+            };
+            remove_services_of_other_holders(&mut table, &vips);
+            assert_eq!(table.services.iter().map(|it| it.port).collect::<Vec<_>>(), expected);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use super::node_selection::{NodeSelection, query_all_directors};
+use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
@@ -32,17 +32,19 @@ impl Conns {
                 .await?;
             let mut combined = v1::ListIpvsConnectionsResponse::default();
             while let Some(chunk) = client.next_message(&mut stream).await? {
-                combined.node = chunk.node;
+                (combined.node, combined.other_sets) = (chunk.node, chunk.other_sets);
                 combined.connections.extend(chunk.connections);
             }
             Ok::<_, Failure>(combined)
         };
         if !self.node_selection.all {
             let response = fetch_connections(self.node_selection.node.clone()).await?;
+            let warning =
+                other_sets_warning(&self.node_selection.node, &response.node, &response.other_sets);
             return format_output(format, &response, || {
                 render::connections(&response.connections, self.persistent_conn)
             })
-            .map(Outcome::success);
+            .map(|text| Outcome::success(text).with_warnings(&warning));
         }
         let (responses, unreachable) = query_all_directors(&client, fetch_connections).await?;
         let nodes = PerNode::from_iter(&responses);

@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::merge_director_tables::merge_tables;
-use super::node_selection::{NodeSelection, query_all_directors};
+use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
 use crate::client::{Client, RetryPolicy};
 use crate::error::Failure;
 use crate::options::Options;
@@ -101,10 +101,11 @@ async fn show_table(
     let (client, format) = (options.client()?, options.format());
     if !selection.all {
         let response = fetch_table(&client, selection.node.clone()).await?;
+        let warning = other_sets_warning(&selection.node, &response.node, &response.other_sets);
         return format_output(format, &render::in_order(&response), || {
             render::listing(&response, view)
         })
-        .map(Outcome::success);
+        .map(|text| Outcome::success(text).with_warnings(&warning));
     }
     let (tables, unreachable) =
         query_all_directors(&client, async |node| fetch_table(&client, node).await).await?;

@@ -173,6 +173,7 @@ mod tests {
             version: "1.2.1".into(),
             connection_table_size: 4096,
             services: vec![service],
+            ..ListIpvsResponse::default()
         }
     }
 

@@ -25,6 +25,23 @@ pub(crate) struct NodeSelection {
     pub(super) all: bool,
 }
 
+/// Returns the warning that `node` lacks the traffic of `other_sets`, unless the user `requested` that node by name.
+pub(super) fn other_sets_warning(
+    requested: &str,
+    node: &str,
+    other_sets: &[String],
+) -> Vec<String> {
+    if !requested.is_empty() || other_sets.is_empty() {
+        return Vec::new();
+    }
+    let noun = if other_sets.len() == 1 { "set" } else { "sets" };
+    vec![format!(
+        "this shows only {node}, which does not hold the failover {noun} {}; \
+         `lvsctl vip status` shows the other holders",
+        other_sets.join(", ")
+    )]
+}
+
 /// Directors that did not respond, as `NAME: REASON` lines.
 #[derive(Debug, Default)]
 pub(super) struct UnreachableDirectors(Vec<String>);
@@ -81,4 +98,17 @@ pub(super) async fn query_all_directors<A>(
         });
     }
     Ok((responses, UnreachableDirectors(unreachable)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_node_warns_about_the_sets_that_it_does_not_hold() {
+        let sets = ["db".to_owned()];
+        assert!(other_sets_warning("", "lvs-1", &sets)[0].contains("failover set db"));
+        assert!(other_sets_warning("lvs-1", "lvs-1", &sets).is_empty());
+        assert!(other_sets_warning("", "lvs-1", &[]).is_empty());
+    }
 }

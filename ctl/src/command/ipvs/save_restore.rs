@@ -6,6 +6,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::list::fetch_table;
+use super::node_selection::other_sets_warning;
 use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -62,7 +63,7 @@ pub(crate) struct Restore {
 
 impl Save {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let response = fetch_table(&options.client()?, self.node).await?;
+        let response = fetch_table(&options.client()?, self.node.clone()).await?;
         let render::Saved { text: lines, unsaid: unsaved, refused } =
             render::save(&response, self.foreign);
         let json = Json {
@@ -77,7 +78,12 @@ impl Save {
         let outcome = Outcome {
             stderr: refused.iter().map(format_note).collect(),
             ..Outcome::success(format_output(options.format(), &json, || lines.clone())?)
-        };
+        }
+        .with_warnings(&other_sets_warning(
+            &self.node,
+            &response.node,
+            &response.other_sets,
+        ));
         if unsaved.is_empty() {
             return Ok(outcome);
         }

@@ -179,7 +179,10 @@ fn director_rows(sample: &WatchTrafficResponse) -> Vec<Row> {
             false => (1, "unavailable"),
             true if worst == Some(Announcement::Withdrawn) => (1, "! withdrawn"),
             true if worst == Some(Announcement::Spare) => (1, "! spare"),
-            true if holders.contains(&it.director.as_str()) => (2, "▲ holds the VIPs"),
+            true if holders.contains(&it.director.as_str()) => {
+                let holds_all = holders.iter().all(|holder| *holder == it.director);
+                (2, if holds_all { "▲ holds the VIPs" } else { "▲ holds VIPs" })
+            }
             true if worst.is_some() => (2, "▲ announces"),
             true => (2, "ready"),
         };

@@ -37,6 +37,7 @@ fn table_with_services(services: Vec<IpvsService>) -> ListIpvsResponse {
         version: "1.2.1".into(),
         connection_table_size: 4096,
         services,
+        ..ListIpvsResponse::default()
     }
 }
 

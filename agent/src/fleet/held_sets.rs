@@ -1,0 +1,46 @@
+//! The failover sets that this node holds, and the IPVS services that belong to each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lvsmesh_core::kernel_planner::service_keys;
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, Vip};
+use lvsmesh_core::plan::ServiceKey;
+
+use super::handle::FleetHandle;
+use crate::lease::Tenure;
+
+impl FleetHandle {
+    /// Returns the failover sets that this node holds or is about to, including the default set.
+    pub(crate) fn held_sets(&self) -> BTreeSet<SetName> {
+        let mut tenures = self.lease.set_tenures.borrow().clone();
+        tenures.insert(SetName::DEFAULT, *self.lease.tenure.borrow());
+        tenures.retain(|_, tenure| *tenure != Tenure::None);
+        tenures.into_keys().collect()
+    }
+
+    /// Returns the names of the sets that this node does not hold. Empty in a fleet without named sets.
+    pub(crate) fn other_set_names(&self) -> Vec<String> {
+        let (state, held) = (self.applied_state(), self.held_sets());
+        let sets = state.document().failover_sets();
+        if sets.iter().all(|set| set.is_default()) {
+            return Vec::new();
+        }
+        sets.into_iter().filter(|set| !held.contains(*set)).map(ToString::to_string).collect()
+    }
+}
+
+/// Returns the VIP group of each IPVS service that a failover set's holder forwards. Empty without named sets.
+pub(crate) fn groups_by_ipvs_service(document: &Document) -> BTreeMap<ServiceKey, &Vip> {
+    let mut by_service = BTreeMap::new();
+    if document.named_sets().next().is_none() {
+        return by_service;
+    }
+    let groups: BTreeMap<&String, &Vip> = document.held().map(|vip| (&vip.name, vip)).collect();
+    for service in &document.services {
+        if let Some(&vip) = groups.get(&service.vip) {
+            by_service.extend(service_keys(service, vip).into_iter().map(|key| (key, vip)));
+        }
+    }
+    by_service
+}
