@@ -47,6 +47,7 @@ pub fn assemble(
 ) -> Document {
     let Draft { mut fleet, mut groups, mut entries } = draft;
     fleet.name.clone_from(&settings.fleet);
+    drop_repeated_addresses(&mut groups, outcomes);
     let mut orphans = find_orphan_addresses(&groups, &entries, settings);
     if !settings.routed {
         let orphans = std::mem::take(&mut orphans);
@@ -77,6 +78,27 @@ pub fn assemble(
     pools.sort_by_key(|pool| sorry_pools.contains(&pool.name));
     report.prepend_remarks(behaviour_differences::document_remarks(&built.document));
     built.document
+}
+
+/// Keeps only the first listing of each address, which gets the address's services. Drops a group that has no other.
+fn drop_repeated_addresses(groups: &mut Vec<Group>, outcomes: &mut Outcomes) {
+    let mut owners: BTreeMap<IpAddr, String> = BTreeMap::new();
+    groups.retain_mut(|group| {
+        let mut last_reason = None;
+        group.addresses.retain(|&(address, id)| {
+            let Some(owner) = owners.get(&address) else {
+                owners.insert(address, group.name.clone());
+                return true;
+            };
+            let reason = format!("{address} is already listed in {owner}");
+            outcomes.mark_unsupported(id, format!("address skipped: {reason}"));
+            last_reason = Some(reason);
+            false
+        });
+        let Some(reason) = last_reason.filter(|_| group.addresses.is_empty()) else { return true };
+        outcomes.mark_unsupported(group.origin, format!("VIP group skipped: {reason}"));
+        false
+    });
 }
 
 /// Returns the IDs of the statements that define the document's VIP groups, addresses, services and real servers.

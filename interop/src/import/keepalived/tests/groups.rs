@@ -53,6 +53,30 @@ fn identical_virtual_servers_on_several_addresses_become_one_service() {
 }
 
 #[test]
+fn vip_that_is_listed_twice_keeps_its_services() {
+    let other_instance = |addresses: &str| {
+        INSTANCE_CONF.replace("V {", "W {").replace("id 7", "id 8").replace("10.0.0.2", addresses)
+    };
+    for instances in [
+        INSTANCE_CONF.replace("10.0.0.1", "10.0.0.1\n 10.0.0.1"),
+        INSTANCE_CONF.replace("10.0.0.2", "10.0.0.2\n 10.0.0.1"),
+        INSTANCE_CONF.to_owned() + &other_instance("10.0.0.4"),
+        INSTANCE_CONF.to_owned() + &other_instance(""),
+    ] {
+        let imported =
+            import_conf(&(instances + &virtual_server_conf("10.0.0.1", 80, "10.0.0.11")));
+        let report = imported.report.text();
+        assert_eq!(
+            describe_services(&imported.document),
+            ["v-80 on [10.0.0.1] to v-80"],
+            "{report}"
+        );
+        assert!(report.contains("skipped: 10.0.0.1 is already listed in V"), "{report}");
+        assert_eq!(imported.report.errors, [""; 0], "{report}");
+    }
+}
+
+#[test]
 fn same_fwmark_in_ipv4_and_ipv6_becomes_two_services() {
     let instance_conf = |name: &str, vrid: u8, addresses: &str| {
         format!(
