@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
+use lvsmesh_core::model::internal::SetName;
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Scripts or tracked items, by name.
 pub type Entries = BTreeMap<String, Entry>;
@@ -19,7 +20,7 @@ pub struct AgentFile {
     pub interfaces: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
     pub checks: Section,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "deserialize_track")]
     pub track: Section,
     #[serde(skip_serializing_if = "is_default")]
     pub notify: Section,
@@ -30,6 +31,7 @@ pub struct AgentFile {
 #[serde(default)]
 pub struct Section {
     /// This director's base priority, to which tracking weights are added.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Addresses from which a health check's `source` selects.
     #[serde(skip_serializing_if = "is_default")]
@@ -43,6 +45,13 @@ pub struct Section {
     /// Keys set directly in the section: the default `user` and timing of its entries, and `notify.command`.
     #[serde(flatten)]
     pub usual: Entry,
+    /// The base priority by failover set: the table form of the key `priority`. Empty if `priority` is set.
+    #[serde(
+        rename(serialize = "priority"),
+        skip_deserializing,
+        skip_serializing_if = "is_default"
+    )]
+    pub set_priorities: BTreeMap<String, u8>,
     #[serde(skip_serializing_if = "is_default")]
     pub commands: BTreeMap<String, Vec<String>>,
     /// Instance names passed to notify scripts, by VIP group.
@@ -91,6 +100,8 @@ pub struct Entry {
     pub weight: Option<i32>,
     /// Whether the director may hold the VIPs only while this tracked item passes.
     pub mandatory: Option<bool>,
+    /// The failover sets for which this tracked item counts. `None` means all.
+    pub sets: Option<Vec<String>>,
     /// If set, the notify script is retried and repeated while this machine is master.
     pub ensure: Option<String>,
 }
@@ -106,6 +117,30 @@ pub enum User {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+/// Reads the `track` section, whose `priority` is a number or a table by failover set.
+fn deserialize_track<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Section, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a priority, or a table of priorities by failover set")]
+    enum Priority {
+        All(u8),
+        BySet(BTreeMap<String, u8>),
+    }
+    #[derive(Deserialize)]
+    struct Track {
+        priority: Option<Priority>,
+        #[serde(flatten)]
+        section: Section,
+    }
+
+    let Track { priority, mut section } = Track::deserialize(deserializer)?;
+    match priority {
+        Some(Priority::All(priority)) => section.priority = Some(priority),
+        Some(Priority::BySet(priorities)) => section.set_priorities = priorities,
+        None => {}
+    }
+    Ok(section)
 }
 
 impl AgentFile {
@@ -127,5 +162,24 @@ impl Section {
         [&self.script, &self.process, &self.file, &self.interface, &self.port]
             .into_iter()
             .flat_map(BTreeMap::keys)
+    }
+
+    /// Returns the section's scripts and tracked items.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        [&self.script, &self.process, &self.file, &self.interface, &self.port]
+            .into_iter()
+            .flat_map(BTreeMap::values)
+    }
+
+    /// Returns the director's base priority in `set`.
+    pub(crate) fn priority_in(&self, set: &SetName) -> Option<u8> {
+        self.priority.or_else(|| self.set_priorities.get(&set.to_string()).copied())
+    }
+}
+
+impl Entry {
+    /// Whether this tracked item names `set`, or no sets at all.
+    pub(crate) fn counts_for(&self, set: &SetName) -> bool {
+        self.sets.as_ref().is_none_or(|names| names.iter().any(|name| SetName::new(name) == *set))
     }
 }

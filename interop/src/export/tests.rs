@@ -315,6 +315,8 @@ fn sample_vip_group() -> Vip {
         preference: vec!["lvs-1".into(), "lvs-2".into()],
         vrrp,
         routed: Default::default(),
+        failover_set: Default::default(),
+        directors: Vec::new(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Attach, Document, Pool, PoolSource};
 
 pub(super) fn document_remarks(document: &Document) -> Vec<String> {
@@ -51,20 +52,24 @@ pub(super) fn standby_remark(document: &Document) -> Option<String> {
     })
 }
 
-/// Returns a remark if the VIP groups prefer different directors, because one director will hold them all.
-pub(super) fn conflicting_preferences_remark(document: &Document) -> Option<String> {
-    let groups_preferring = |name: Option<&String>| {
-        let groups = document.vips.iter().filter(|vip| vip.preference.first() == name);
-        groups.map(|vip| vip.name.as_str()).collect::<Vec<_>>()
+/// Returns a remark for each failover set whose groups prefer different directors, because one will hold them all.
+pub(super) fn conflicting_preferences_remarks(document: &Document) -> Vec<String> {
+    let remark_for = |set: &SetName| {
+        let groups_preferring = |name: Option<&String>| {
+            let groups = document.groups_in(set).filter(|vip| vip.preference.first() == name);
+            groups.map(|vip| vip.name.as_str()).collect::<Vec<_>>()
+        };
+        let mut preferred = document.groups_in(set).filter_map(|vip| vip.preference.first());
+        let first_director = preferred.next()?;
+        let other_director = preferred.find(|name| *name != first_director)?;
+        Some(format!(
+            "the VIP groups prefer different directors, but one director holds them all: `{first_director}` is \
+             preferred by {}, `{other_director}` by {}",
+            abbreviate_list(&groups_preferring(Some(first_director))),
+            abbreviate_list(&groups_preferring(Some(other_director)))
+        ))
     };
-    let mut preferred = document.vips.iter().filter_map(|vip| vip.preference.first());
-    let first_director = preferred.next()?;
-    let other_director = preferred.find(|name| *name != first_director)?;
-    Some(format!(
-        "the VIP groups prefer different directors, but one director holds them all: `{first_director}` is preferred by {}, `{other_director}` by {}",
-        abbreviate_list(&groups_preferring(Some(first_director))),
-        abbreviate_list(&groups_preferring(Some(other_director)))
-    ))
+    document.failover_sets().into_iter().filter_map(remark_for).collect()
 }
 
 /// Joins up to three names and counts the rest: `a`, `a, b`, `a, b, c and 7 more`.
@@ -111,11 +116,11 @@ mod tests {
                 let preference = names.split_whitespace().map(str::to_owned).collect();
                 Vip { preference, ..Vip::new(&format!("v{vrid}"), "eth0", vrid, Vec::new()) }
             });
-            conflicting_preferences_remark(&Document {
+            conflicting_preferences_remarks(&Document {
                 vips: vips.collect(),
                 ..Document::default()
             })
-            .unwrap_or_default()
+            .concat()
         };
         assert_eq!(remark_for(["a b", "a", ""]), "");
         assert_eq!(

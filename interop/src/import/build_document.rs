@@ -230,6 +230,8 @@ fn build_vips_and_services(
                 interface: group.interface.clone(),
                 attach: Attach::default(),
                 preference: group.preference.clone(),
+                failover_set: group.failover_set.clone(),
+                directors: group.directors.clone(),
                 garp: group.garp,
                 arbiters: Vec::new(),
                 prefixes: addresses

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Fleet, Garp, Pool, RealServer, Service, VipRoute, VipRule, Vrrp};
 
 /// The parsed input of one import, from which the document is built.
@@ -35,6 +36,9 @@ pub struct Group {
     pub garp: Garp,
     /// Directors, most preferred first.
     pub preference: Vec<String>,
+    pub failover_set: SetName,
+    /// The only directors that may hold the group. Empty allows all.
+    pub directors: Vec<String>,
     /// ID of the statement that defines the group.
     pub origin: usize,
 }
@@ -54,6 +58,8 @@ impl Group {
             rules: Vec::new(),
             garp: Garp::default(),
             preference: Vec::new(),
+            failover_set: SetName::DEFAULT,
+            directors: Vec::new(),
             origin,
         }
     }

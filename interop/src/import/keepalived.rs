@@ -4,6 +4,7 @@ mod agent_configs;
 mod behaviour_differences;
 mod check_sources;
 mod director_roles;
+mod failover_sets;
 mod interpret;
 mod keywords;
 mod lex;
@@ -15,6 +16,7 @@ mod skipped_statements;
 mod source_positions;
 mod sources_and_labels;
 mod syntax_tree;
+mod track_section;
 mod translate_virtual_servers;
 
 use std::sync::Arc;
@@ -90,7 +92,7 @@ pub fn import(
         .into_iter()
         .map(|(id, note)| format!("{}: {note}", positions.describe(id)));
     report.prepend_behaviour_differences(
-        super::behaviour_differences::conflicting_preferences_remark(&document)
+        super::behaviour_differences::conflicting_preferences_remarks(&document)
             .into_iter()
             .chain(differences)
             .collect(),
@@ -128,6 +130,7 @@ fn import_trees(
         &mut outcomes,
         &mut report,
     );
+    track_section::build_track_sections(&mut directors, &mut outcomes);
     let mut document = assemble(draft, settings, &mut outcomes, &mut report);
     sources_and_labels::add_advert_sources(&directors, &mut document, &mut outcomes, &mut report);
     sources_and_labels::add_labels(&directors, &mut document, &mut outcomes, &mut report);

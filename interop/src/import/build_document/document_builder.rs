@@ -124,7 +124,7 @@ impl BuiltDocument {
     }
 
     /// Adds the fwmark services. They have no address, so each goes to the first VIP group that serves its address
-    /// family. Any such group works, because all groups fail over together.
+    /// family. Any group of the right failover set works, but the input does not say which set that is.
     pub(super) fn add_fwmark_services(
         &mut self,
         entries: &[Entry],
@@ -135,8 +135,7 @@ impl BuiltDocument {
         for entry in entries.iter().filter(|entry| entry.address.is_none()) {
             let serves_family = |vip: &&Vip| vip.served().any(|it| it.is_ipv6() == entry.ipv6);
             let mut candidates = self.document.vips.iter().filter(serves_family);
-            let (first, is_ambiguous) = (candidates.next().cloned(), candidates.next().is_some());
-            let Some(vip) = first else {
+            let Some(vip) = candidates.next().cloned() else {
                 let family = if entry.ipv6 { "IPv6" } else { "IPv4" };
                 let reason = format!(
                     "a fwmark service needs a VIP group, and none has an {family} address: name the \
@@ -146,10 +145,17 @@ impl BuiltDocument {
                 outcomes.mark_unsupported(entry.listen, reason);
                 continue;
             };
-            if is_ambiguous {
-                let name = &vip.name;
+            let other_sets: Vec<_> = candidates.map(|other| &other.failover_set).collect();
+            let name = &vip.name;
+            if other_sets.iter().any(|set| **set != vip.failover_set) {
                 let reason = format!(
-                    "the service was assigned to VIP group {name}; all VIP groups fail over together"
+                    "the service was assigned to VIP group {name} and follows its holder: check its `vip`, and use a \
+                     separate mark for each failover set"
+                );
+                outcomes.mark_behaviour_change(entry.listen, reason);
+            } else if !other_sets.is_empty() {
+                let reason = format!(
+                    "the service was assigned to VIP group {name}; the other candidates move with it"
                 );
                 outcomes.mark_changed(entry.listen, reason);
             }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::model::{CheckKind, Document, Vip};
 
 use super::interpret::{
-    DirectorConfig, Listen, VirtualServerConfig, VrrpInstance, format_agent_duration,
+    DirectorConfig, Listen, TrackedItem, VirtualServerConfig, VrrpInstance, format_agent_duration,
     insert_placeholders,
 };
 use super::syntax_tree::Node;
@@ -58,10 +58,10 @@ pub(super) fn track_local_real_servers(
         server.listen_targets.as_slice(),
         server.real_servers.as_slice(),
     ) {
-        ([(Listen::Address(_, port), _)], [real_server])
+        ([(Listen::Address(vip, port), _)], [real_server])
             if real_server.port.is_none_or(|it| it == *port) && server.sorry_server.is_none() =>
         {
-            Some((real_server.address, *port))
+            Some((*vip, real_server.address, *port))
         }
         _ => None,
     };
@@ -90,7 +90,7 @@ pub(super) fn track_local_real_servers(
             else {
                 continue;
             };
-            let Some((address, port)) = sole_real_server(&server) else { continue };
+            let Some((vip, address, port)) = sole_real_server(&server) else { continue };
             let reason = format!(
                 "each file has a different single real server on port {port}, assumed to be the director itself: no \
                  service is created, and the holder serves the VIP directly and tracks that server"
@@ -99,16 +99,11 @@ pub(super) fn track_local_real_servers(
             if let Some(block) = nodes.iter().find(|node| node.id == server.statement_id) {
                 skip_service_notifications(block, outcomes);
             }
-            let mut used_names: object_names::UsedNames =
-                director.tracked_items.names().map(|name| (name.clone(), 1)).collect();
             for check in server.real_servers.iter().flat_map(|real_server| &real_server.checks) {
                 if let Some((_, id)) = check.source_address {
                     outcomes.mark_unsupported(id, "a tracked port has no source address setting");
                 }
-                let (settings, name) = (
-                    &check.settings,
-                    object_names::unique_name(&format!("server-{port}"), "", &mut used_names),
-                );
+                let (settings, name) = (&check.settings, format!("server-{port}"));
                 let entry = Entry {
                     interval: Some(format_agent_duration(settings.interval)),
                     timeout: Some(format_agent_duration(settings.timeout)),
@@ -117,13 +112,13 @@ pub(super) fn track_local_real_servers(
                     ..check.script.clone().unwrap_or_default()
                 };
                 if settings.kind == CheckKind::Command {
-                    director.tracked_items.script.insert(name, entry);
+                    let item = TrackedItem { kind: "track_script", name, entry };
+                    director.local_server_checks.push((vip, item));
                 } else if settings.kind.connects() {
                     let address = std::net::SocketAddr::new(address, settings.port.unwrap_or(port));
-                    director
-                        .tracked_items
-                        .port
-                        .insert(name, Entry { address: Some(address.to_string()), ..entry });
+                    let entry = Entry { address: Some(address.to_string()), ..entry };
+                    let item = TrackedItem { kind: "track_port", name, entry };
+                    director.local_server_checks.push((vip, item));
                     if settings.kind != CheckKind::Tcp {
                         outcomes.mark_behaviour_change(
                             check.statement_id,
@@ -174,12 +169,7 @@ pub(super) fn build_agent_files(
     let mut checks = Section { script: checks.clone(), ..Section::default() };
     checks.script.retain(|name, _| used_commands.contains(name));
     // The VRRP priority is needed only for tracking weights and for notify scripts, which get it as an argument.
-    let has_weights = |track: &Section| {
-        [&track.script, &track.process, &track.file, &track.interface]
-            .into_iter()
-            .flat_map(BTreeMap::values)
-            .any(|it| it.weight.is_some())
-    };
+    let has_weights = |track: &Section| track.entries().any(|it| it.weight.is_some());
     let needs_priority = directors.iter().any(|it| {
         has_weights(&it.tracked_items) || it.notify_fifo.is_some() || !it.notify_scripts.is_empty()
     });
@@ -187,6 +177,11 @@ pub(super) fn build_agent_files(
     let file = |(index, director): (usize, &DirectorConfig)| {
         let mut roles = vec!["director".to_owned()];
         roles.extend(is_real_server[index].then(|| "realserver".to_owned()));
+        let mut track = director.tracked_items.clone();
+        if !needs_priority {
+            track.priority = None;
+            track.set_priorities.clear();
+        }
         let file = AgentFile {
             name: director.name.clone(),
             roles,
@@ -195,10 +190,7 @@ pub(super) fn build_agent_files(
                 source_addresses: director.source_addresses.clone(),
                 ..checks.clone()
             },
-            track: Section {
-                priority: director.tracked_items.priority.filter(|_| needs_priority),
-                ..director.tracked_items.clone()
-            },
+            track,
             notify: build_notify_section(director, document),
         };
         let base_name = director.name.clone().unwrap_or_else(|| format!("director-{}", index + 1));

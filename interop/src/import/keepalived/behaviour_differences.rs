@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{CheckKind, Document, NoQuorum};
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{CheckKind, Document, Forwarding, NoQuorum};
 
 use super::interpret::DirectorConfig;
 use crate::agent_config::Section;
@@ -12,8 +13,9 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     if document.vips.is_empty() {
         return Vec::new();
     }
-    let mut remarks = Vec::new();
-    if document.fleet.no_quorum == NoQuorum::Auto {
+    let mut remarks = named_sets_remarks(directors, document);
+    let has_named_sets = !remarks.is_empty();
+    if document.fleet.no_quorum == NoQuorum::Auto && !has_named_sets {
         remarks.push(
             "two directors lose quorum when one fails: `fleet.no_quorum: auto` lets the other hold the VIPs; with a third voter, use `strict`"
                 .to_owned(),
@@ -27,20 +29,22 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
                 .to_owned(),
         );
     }
-    if has_holder && directors.len() == 1 {
+    if has_holder && directors.len() == 1 && !has_named_sets {
         remarks.push(
             "a single file does not describe the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
         );
     }
     remarks.extend(advert_interface_remarks(directors));
-    remarks.extend(ineffective_weights_remark(directors));
+    let sets = document.failover_sets().into_iter();
+    remarks
+        .extend(sets.filter_map(|set| ineffective_weights_remark(directors, set, has_named_sets)));
     if directors.iter().any(|it| !it.notify_scripts.is_empty()) {
         remarks.push(
             "a notify script waits up to `notify.wait` (1s) for that of the previous state"
                 .to_owned(),
         );
     }
-    if document.fleet.no_quorum == NoQuorum::VrrpFallback {
+    if document.fleet.no_quorum == NoQuorum::VrrpFallback && !has_named_sets {
         remarks.push("`fleet.no_quorum: vrrp-fallback` lets the last surviving director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
     }
     let tracked: BTreeSet<&String> =
@@ -75,17 +79,53 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     remarks
 }
 
-/// Returns a remark if tracking weights can never overcome the preferred director's lead in priority.
-fn ineffective_weights_remark(directors: &[DirectorConfig]) -> Option<String> {
+/// Returns the remarks on named failover sets, of which there is at least one if the document has such a set.
+fn named_sets_remarks(directors: &[DirectorConfig], document: &Document) -> Vec<String> {
+    let names: Vec<&str> = document.named_sets().map(SetName::as_str).collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let mut remarks = vec![format!(
+        "failover sets that move independently of the default set: {}. They have no lease, so a split segment can \
+         have two holders, as with keepalived, and `fleet.no_quorum` must be `auto` or `vrrp-fallback`",
+        abbreviate_list(&names)
+    )];
+    if directors.len() == 1 {
+        remarks.push(
+            "a single file does not describe the other directors, so the failover sets are guessed from `state` and \
+             `priority`: import all with --node NAME=FILE, or check `vips[].failover_set` and set `vips[].preference`"
+                .to_owned(),
+        );
+    }
+    let keeps_vip = document.services.iter().any(|it| it.forwarding != Forwarding::Nat);
+    if document.fleet.ipvs.sync.is_some() && keeps_vip {
+        remarks.push(
+            "if a director is also a real server, remove `fleet.ipvs.sync` or `vips[].failover_set`: such a director \
+             cannot have both"
+                .to_owned(),
+        );
+    }
+    remarks
+}
+
+/// Returns a remark if tracking weights can never overcome the lead in priority of the preferred director of `set`.
+fn ineffective_weights_remark(
+    directors: &[DirectorConfig],
+    set: &SetName,
+    has_named_sets: bool,
+) -> Option<String> {
     let weights = |track: &Section| -> Vec<i32> {
         let entries = [&track.script, &track.process, &track.interface].into_iter().flatten();
         // A tracked file's weight is multiplied by the file's value, so it can reach either extreme.
-        let files = track.file.values().filter(|it| it.weight.is_some()).flat_map(|_| [-254, 254]);
-        entries.filter_map(|(_, it)| it.weight).chain(files).collect()
+        let files = track.file.values().filter(|it| it.weight.is_some() && it.counts_for(set));
+        let weights = entries.filter_map(|(_, it)| it.weight.filter(|_| it.counts_for(set)));
+        weights.chain(files.flat_map(|_| [-254, 254])).collect()
     };
     let mut by_priority: Vec<(i32, Vec<i32>)> = directors
         .iter()
-        .filter_map(|it| Some((it.tracked_items.priority?.into(), weights(&it.tracked_items))))
+        .filter_map(|it| {
+            Some((it.tracked_items.priority_in(set)?.into(), weights(&it.tracked_items)))
+        })
         .collect();
     by_priority.sort();
     let (priority, master_weights) =
@@ -97,8 +137,10 @@ fn ineffective_weights_remark(directors: &[DirectorConfig]) -> Option<String> {
             priority + backup_weights.iter().filter(|it| **it > 0).sum::<i32>()
         })
         .max()?;
+    let subject =
+        if has_named_sets { format!("failover set {set}") } else { "the VIPs".to_owned() };
     (master_min >= backup_max).then(|| format!(
-        "the weights can never move the VIPs: the master keeps at least {master_min}, a backup reaches {backup_max}"
+        "the weights can never move {subject}: the master keeps at least {master_min}, a backup reaches {backup_max}"
     ))
 }
 

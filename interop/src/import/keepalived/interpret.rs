@@ -27,7 +27,7 @@ pub(super) use mail::MailSettings;
 pub(super) use notify::NotifyScript;
 pub(super) use real_server::RealServerConfig;
 pub(super) use script::insert_placeholders;
-pub(super) use track::format_agent_duration;
+pub(super) use track::{TrackedItem, Tracking, format_agent_duration};
 pub(super) use virtual_server::{Netmask, VirtualServerConfig};
 pub(super) use vrrp::VrrpInstance;
 
@@ -41,8 +41,10 @@ pub(super) struct DirectorConfig {
     pub name: Option<String>,
     pub main_file_name: String,
     pub is_name_guessed: bool,
-    /// The items that the director's VRRP instances track.
+    /// The `track` section of the director's `agent.toml`. Empty until the failover sets are known.
     pub tracked_items: Section,
+    /// The checks of real servers that are the director itself, each with the VIP of its virtual server.
+    pub local_server_checks: Vec<(std::net::IpAddr, TrackedItem)>,
     /// The source addresses of the director's health checks.
     pub source_addresses: Vec<std::net::IpAddr>,
     pub notify_scripts: Vec<NotifyScript>,
@@ -162,8 +164,11 @@ fn collect_scripts_and_tracking(
     let instances =
         director.instances.iter().filter_map(|it| Some((it, *by_id.get(&it.statement_id)?)));
     let instances: Vec<(&VrrpInstance, &Node)> = instances.collect();
-    director.tracked_items = track::build_track_section(&blocks, &instances, outcomes);
+    let mut tracking = track::parse_tracking(&blocks, &instances, outcomes);
     director.notify_scripts = notify::parse_instance_scripts(&blocks, &instances, outcomes);
+    for instance in &mut director.instances {
+        instance.tracking = tracking.remove(&instance.statement_id).unwrap_or_default();
+    }
     for server in &mut director.virtual_servers {
         for real_server in &mut server.real_servers {
             real_server.checks.retain_mut(|check| check.resolve_references(&blocks, outcomes));

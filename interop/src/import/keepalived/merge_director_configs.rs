@@ -11,7 +11,8 @@ use lvsmesh_core::model::{
     Vrrp, text,
 };
 
-use super::interpret::{DirectorConfig, VrrpInstance};
+use super::failover_sets::{self, Instances, Placement};
+use super::interpret::{DirectorConfig, Tracking, VrrpInstance};
 use super::source_positions::SourcePositions;
 use super::translate_virtual_servers;
 use crate::import::intermediate_model::{Draft, Entry, Group};
@@ -30,9 +31,10 @@ pub(super) fn merge_into_draft(
     let mut groups: Vec<MergedGroup> = Vec::new();
     let mut entries = MergedServices::default();
     for (director_index, director) in directors.iter().enumerate() {
-        for instance in &director.instances {
+        for (instance_index, instance) in director.instances.iter().enumerate() {
             let member = GroupMember {
                 director_index,
+                instance_index,
                 priority: instance.vrrp.priority,
                 preempt_delay: instance.preempt_delay,
                 director_name: director.name.clone(),
@@ -45,16 +47,17 @@ pub(super) fn merge_into_draft(
             }
         }
     }
+    assign_failover_sets(&mut groups, directors, &entries.entries, outcomes);
     if has_several_directors {
         report_missing_instances(directors, &groups, report);
     }
     let mut fleet = translate_virtual_servers::build_fleet_settings(directors, positions, outcomes);
-    fleet.failback = derive_failback(&groups, outcomes);
+    fleet.failback = derive_failback(&groups, has_several_directors, outcomes);
     let mut groups: Vec<Group> = groups.into_iter().flat_map(MergedGroup::into_groups).collect();
-    if has_several_directors {
-        // As with keepalived, a director must keep serving when the others fail.
+    if has_several_directors || groups.iter().any(|group| !group.failover_set.is_default()) {
+        // As with keepalived, a director must keep serving when the others fail. Named sets need this too.
         fleet.no_quorum =
-            if directors.len() == 2 { NoQuorum::Auto } else { NoQuorum::VrrpFallback };
+            if directors.len() <= 2 { NoQuorum::Auto } else { NoQuorum::VrrpFallback };
         for group in groups.iter_mut().filter(|group| group.vrrp.priority < 2) {
             // A holder without a quorum advertises a lower priority than this, so it must be at least 2.
             group.vrrp.priority = 2;
@@ -63,15 +66,36 @@ pub(super) fn merge_into_draft(
     Draft { fleet, groups, entries: entries.entries }
 }
 
+/// Sets the placement of each group, and the failover set of each director's instances.
+fn assign_failover_sets(
+    groups: &mut [MergedGroup],
+    directors: &mut [DirectorConfig],
+    entries: &[Entry],
+    outcomes: &mut Outcomes,
+) {
+    let instances: Vec<Instances<'_>> = groups.iter().map(|it| it.instances(directors)).collect();
+    let placements = failover_sets::place_groups(&instances, directors, entries, outcomes);
+    for (group, placement) in groups.iter_mut().zip(placements) {
+        for member in &group.members {
+            let instance = &mut directors[member.director_index].instances[member.instance_index];
+            instance.failover_set.clone_from(&placement.failover_set);
+        }
+        group.placement = placement;
+    }
+}
+
 /// Derives `fleet.failback` from the preemption settings. Ignores the lowest-priority directors, which preempt no
 /// other.
-fn derive_failback(groups: &[MergedGroup], outcomes: &mut Outcomes) -> Failback {
+fn derive_failback(
+    groups: &[MergedGroup],
+    has_several_directors: bool,
+    outcomes: &mut Outcomes,
+) -> Failback {
     let mut candidates = groups.iter().flat_map(|group| {
         let lowest = group.members.iter().map(|member| member.priority).min();
-        let outranking = group
-            .members
-            .iter()
-            .filter(move |it| group.members.len() == 1 || Some(it.priority) > lowest);
+        let may_be_master = !has_several_directors && !group.placement.has_unknown_master;
+        let outranking =
+            group.members.iter().filter(move |it| may_be_master || Some(it.priority) > lowest);
         outranking.map(move |member| (member, group))
     });
     let Some((first, group)) = candidates.next() else { return Failback::Never };
@@ -139,11 +163,15 @@ struct MergedGroup {
     /// The first director's instance, extended with the addresses and unicast peers of the others.
     instance: VrrpInstance,
     members: Vec<GroupMember>,
+    /// The default until all files are merged.
+    placement: Placement,
 }
 
 /// A director that has a VRRP instance for a VIP group.
 struct GroupMember {
     director_index: usize,
+    /// The index in the director's instances.
+    instance_index: usize,
     priority: u8,
     preempt_delay: Option<Duration>,
     director_name: Option<String>,
@@ -167,7 +195,11 @@ fn merge_instance(
             && group.members.iter().all(|other| other.director_index != member.director_index)
     };
     let Some(group) = groups.iter_mut().find(is_same_group) else {
-        groups.push(MergedGroup { instance: instance.clone(), members: vec![member] });
+        groups.push(MergedGroup {
+            instance: instance.clone(),
+            members: vec![member],
+            placement: Placement::default(),
+        });
         return;
     };
     group.members.push(member);
@@ -265,6 +297,8 @@ fn merge_instance(
 fn shared_settings(instance: &VrrpInstance) -> VrrpInstance {
     let mut shared = VrrpInstance {
         preempt_delay: None,
+        starts_as_master: false,
+        tracking: Tracking::default(),
         advert_source: None,
         statement_id: 0,
         ..instance.clone()
@@ -277,15 +311,20 @@ fn shared_settings(instance: &VrrpInstance) -> VrrpInstance {
 }
 
 impl MergedGroup {
+    fn instances<'a>(&self, directors: &'a [DirectorConfig]) -> Instances<'a> {
+        let instance_of = |member: &GroupMember| {
+            let director = member.director_index;
+            (director, &directors[director].instances[member.instance_index])
+        };
+        self.members.iter().map(instance_of).collect()
+    }
+
     /// Returns one draft group for the instance's interface, and one for each other interface of its addresses.
-    fn into_groups(mut self) -> Vec<Group> {
-        // Highest priority first. Ties keep the order of the files.
-        self.members.sort_by_key(|member| std::cmp::Reverse(member.priority));
+    fn into_groups(self) -> Vec<Group> {
         let mut vrrp = self.instance.vrrp.clone();
-        vrrp.priority =
-            self.members.first().map_or(vrrp.priority, |member| member.priority).min(254);
-        let preference: Vec<String> =
-            self.members.into_iter().filter_map(|member| member.director_name).collect();
+        let highest = self.members.iter().map(|member| member.priority).max();
+        vrrp.priority = highest.unwrap_or(vrrp.priority).min(254);
+        let Placement { failover_set, directors, preference, .. } = self.placement;
         let VrrpInstance { name, interface, addresses, garp, statement_id, routes, rules, .. } =
             self.instance;
         let prefixes = addresses.iter().filter_map(|it| Some((it.address, it.prefix?))).collect();
@@ -296,7 +335,13 @@ impl MergedGroup {
         let mut groups: Vec<Group> = Vec::new();
         if addresses.is_empty() {
             let base = Group::with_defaults(&name, &interface, vrrp.vrid, statement_id);
-            groups.push(Group { vrrp: vrrp.clone(), preference: preference.clone(), ..base });
+            groups.push(Group {
+                vrrp: vrrp.clone(),
+                preference: preference.clone(),
+                failover_set: failover_set.clone(),
+                directors: directors.clone(),
+                ..base
+            });
         }
         for address in addresses {
             let address_interface = address.interface.unwrap_or_else(|| interface.clone());
@@ -325,6 +370,8 @@ impl MergedGroup {
                     excluded: address.is_excluded.then_some(address.address).into_iter().collect(),
                     garp,
                     preference: preference.clone(),
+                    failover_set: failover_set.clone(),
+                    directors: directors.clone(),
                     origin: statement_id,
                 }),
             }
@@ -345,8 +392,14 @@ fn report_missing_instances(
         if group.members.len() < directors.len() {
             let name = &group.instance.name;
             let (defined_in, total) = (group.members.len(), directors.len());
+            let allowed = &group.placement.directors;
+            let consequence = if allowed.is_empty() {
+                String::new()
+            } else {
+                format!(": `vips[].directors` lets only {} hold it", allowed.join(", "))
+            };
             report.remark(format!(
-                "vrrp_instance {name} is defined in only {defined_in} of {total} imported files"
+                "vrrp_instance {name} is defined in only {defined_in} of {total} imported files{consequence}"
             ));
         }
     }

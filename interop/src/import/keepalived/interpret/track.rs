@@ -7,9 +7,8 @@ use lvsmesh_core::model::text;
 
 use super::vrrp::VrrpInstance;
 use super::{script, value};
-use crate::agent_config::{Entry, Section};
+use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::object_names;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
@@ -79,20 +78,34 @@ impl<'a> TopLevelBlocks<'a> {
     }
 }
 
-/// Builds the `track` section. All VIP groups fail over together, so it has the items of all instances.
-pub(super) fn build_track_section(
+/// What can move an instance, besides its own interface and its priority.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tracking {
+    /// The name and statement ID of the instance's sync group.
+    pub sync_group: Option<(String, usize)>,
+    /// What the instance and its sync group track, including the other interfaces that they use.
+    pub items: Vec<TrackedItem>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TrackedItem {
+    /// The tracking keyword, or `track_port` for the port of a local real server.
+    pub kind: &'static str,
+    pub name: String,
+    pub entry: Entry,
+}
+
+/// Returns the tracking of each instance, by its statement ID.
+pub(super) fn parse_tracking(
     blocks: &TopLevelBlocks<'_>,
     instances: &[(&VrrpInstance, &Node)],
     outcomes: &mut Outcomes,
-) -> Section {
-    let mut tracked: BTreeMap<(&str, &str), Entry> = BTreeMap::new();
-    // Tracked items per failover unit: a sync group, or an instance that is in none.
-    let mut units: BTreeMap<usize, BTreeSet<(&str, &str)>> = BTreeMap::new();
-    let (mut priority, mut first_interfaces) = (None, BTreeMap::new());
+) -> BTreeMap<usize, Tracking> {
+    let mut by_instance: BTreeMap<usize, Tracking> = BTreeMap::new();
+    let mut first_interfaces = BTreeMap::new();
     for &(instance, block) in instances {
         let group = blocks.find_sync_group(&instance.name);
-        let unit = units.entry(group.unwrap_or(block).id).or_default();
-        unit.insert(("track_interface", &instance.interface));
+        let mut items = Vec::new();
         for list in group.into_iter().chain([block]).flat_map(|it| &it.children) {
             let Some(&(kind, definitions)) =
                 TRACK_KINDS.iter().find(|(it, _)| *it == list.keyword())
@@ -113,11 +126,9 @@ pub(super) fn build_track_section(
                     continue;
                 };
                 if entry.weight.is_some() {
-                    priority = priority.or(Some(instance.vrrp.priority));
                     report_weight_behaviour_change(line, instance, group, outcomes);
                 }
-                unit.insert((kind, line.keyword()));
-                tracked.entry((kind, line.keyword())).or_insert(entry);
+                items.push(TrackedItem { kind, name: line.keyword().to_owned(), entry });
             }
         }
         // keepalived enters FAULT when any interface of an instance, or of its sync group, is down.
@@ -133,45 +144,24 @@ pub(super) fn build_track_section(
             .chain(sync_group_interfaces)
             .map(String::as_str)
         {
-            unit.insert(("track_interface", name));
-            tracked.entry(("track_interface", name)).or_insert_with(|| Entry {
-                interface: Some(name.to_owned()),
-                ..polling_entry(0, 0)
-            });
+            let entry = Entry { interface: Some(name.to_owned()), ..polling_entry(0, 0) };
+            items.push(TrackedItem { kind: "track_interface", name: name.to_owned(), entry });
         }
+        let sync_group = group.map(|it| (it.value(1).unwrap_or_default().to_owned(), it.id));
+        by_instance.insert(instance.statement_id, Tracking { sync_group, items });
     }
-    if let Some((id, _)) = units.iter().find(|(_, unit)| Some(*unit) != units.values().next()) {
-        outcomes.mark_behaviour_change(*id, "the instances have different interfaces or tracking, and keepalived moved them independently; all VIP groups of a fleet move together");
-    }
+    let items = by_instance.values().flat_map(|tracking| &tracking.items);
+    let tracked: BTreeSet<(&str, &str)> = items.map(|it| (it.kind, it.name.as_str())).collect();
     for node in blocks.nodes {
         let kind =
             TRACK_KINDS[..2].iter().find(|(_, definitions)| definitions.contains(&node.keyword()));
-        if kind.is_some_and(|(kind, _)| {
-            !tracked.contains_key(&(*kind, node.value(1).unwrap_or_default()))
-        }) {
+        if kind
+            .is_some_and(|(kind, _)| !tracked.contains(&(*kind, node.value(1).unwrap_or_default())))
+        {
             outcomes.set(node.id, Outcome::Idle, "no vrrp_instance tracks it");
         }
     }
-    let first = instances.first().map(|(instance, _)| instance.vrrp.priority);
-    let mut section = Section { priority: priority.or(first), ..Section::default() };
-    let mut used_names = object_names::UsedNames::new();
-    for ((kind, item_name), mut entry) in tracked {
-        match (entry.weight, units.iter().find(|(_, unit)| !unit.contains(&(kind, item_name)))) {
-(Some(_), _) => {}
-(None, None) => entry.mandatory = Some(true),
-(None, Some((id, _))) => outcomes.mark_behaviour_change(*id, format!(
-                "`{item_name}` is not mandatory, because this instance does not track it: a director on which it \
-                     fails holds the VIPs if no other is healthier")),
-}
-        let entries = match kind {
-            "track_script" => &mut section.script,
-            "track_process" => &mut section.process,
-            "track_file" => &mut section.file,
-            _ => &mut section.interface,
-        };
-        entries.insert(object_names::unique_name(item_name, "track", &mut used_names), entry);
-    }
-    section
+    by_instance
 }
 
 fn report_weight_behaviour_change(

@@ -4,10 +4,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::document::limits;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{
     Auth, Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
+use super::track::Tracking;
 use super::{garp, inherited_flags, routing, value};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
@@ -32,6 +34,11 @@ pub(crate) struct VrrpInstance {
     pub garp: Garp,
     /// Delay before the instance preempts a master of lower priority. `None` if it never preempts.
     pub preempt_delay: Option<Duration>,
+    /// Whether the instance has `state MASTER` or priority 255.
+    pub starts_as_master: bool,
+    pub tracking: Tracking,
+    /// The default set until the files of all directors are merged.
+    pub failover_set: SetName,
     pub routes: Vec<VipRoute>,
     pub rules: Vec<VipRule>,
     /// The address in `mcast_src_ip` or `unicast_src_ip`, and its statement ID.
@@ -43,6 +50,21 @@ impl VrrpInstance {
     /// Returns the first address on the instance's own interface, or else its first address.
     pub(crate) fn main_address(&self) -> Option<IpAddr> {
         self.addresses.iter().min_by_key(|it| it.interface.is_some()).map(|it| it.address)
+    }
+
+    /// Returns the name and statement ID of the instance's sync group, or its own if it is in none.
+    pub(crate) fn unit(&self) -> (&str, usize) {
+        match &self.tracking.sync_group {
+            Some((name, id)) => (name.as_str(), *id),
+            None => (self.name.as_str(), self.statement_id),
+        }
+    }
+
+    /// Returns the kind, name and weight of the instance's own interface and of each item that it tracks.
+    pub(crate) fn dependencies(&self) -> impl Iterator<Item = (&str, &str, Option<i32>)> {
+        let items = self.tracking.items.iter();
+        std::iter::once(("track_interface", self.interface.as_str(), None))
+            .chain(items.map(|item| (item.kind, item.name.as_str(), item.entry.weight)))
     }
 }
 
@@ -216,6 +238,9 @@ pub(super) fn parse_instance(
         addresses,
         garp: garp.into_garp(),
         preempt_delay,
+        starts_as_master: !starts_as_backup,
+        tracking: Tracking::default(),
+        failover_set: SetName::DEFAULT,
         routes,
         rules,
         advert_source,

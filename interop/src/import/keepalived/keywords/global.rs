@@ -30,7 +30,7 @@ pub(super) const TOP_LEVEL: &[Keyword] = &[
     changed("local_address_group", "source NAT uses the holder's own address")
         .with_list()
         .forks_only(),
-    changed("vrrp_sync_group", "all VIP groups of a fleet always move together")
+    imported("vrrp_sync_group", "its VIP groups are in one failover set")
         .with_block(Context::SyncGroup),
     imported("vrrp_script", "`track.script` in `agent.toml`").with_block(Context::VrrpScript),
     imported("vrrp_track_process", "`track.process` in `agent.toml`")

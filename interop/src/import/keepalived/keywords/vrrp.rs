@@ -7,6 +7,7 @@ const ALERTS_NOTE: &str =
     "all recipients get all events; each event is sent once per fleet, not once per director";
 const TRACKING_NOTE: &str =
     "failover depends only on the Raft-backed VIP lease, which a failed node loses";
+const SYNC_WEIGHTS_NOTE: &str = "tracking weights always count for the whole failover set";
 const PROCESS_NOTE: &str = "`track.process` in `agent.toml`";
 const GARP_NOTE: &str = "the holder sends gratuitous ARP on its own schedule";
 const GARP_INTERVAL_NOTE: &str = "set `vips[].garp.interval` for each VIP group of the interface";
@@ -155,9 +156,9 @@ pub(super) const TRACK: &[Keyword] = &[
 ];
 
 pub(super) const SYNC_GROUP: &[Keyword] = &[
-    changed("group", "all VIP groups of a fleet always move together").with_list(),
-    not_needed("global_tracking", TRACKING_NOTE),
-    not_needed("sync_group_tracking_weight", TRACKING_NOTE),
+    imported("group", "`vips[].failover_set`").with_list(),
+    not_needed("global_tracking", SYNC_WEIGHTS_NOTE),
+    not_needed("sync_group_tracking_weight", SYNC_WEIGHTS_NOTE),
 ];
 
 pub(super) const GARP_GROUP: &[Keyword] = &[

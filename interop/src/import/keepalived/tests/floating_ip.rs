@@ -84,7 +84,7 @@ fn a_weight_that_cannot_move_the_vip_is_reported() {
 }
 
 #[test]
-fn an_unweighted_script_is_mandatory_if_every_instance_tracks_it() {
+fn an_unweighted_script_is_mandatory_for_the_instances_that_track_it() {
     let mandatory_and_warned = |text: String| {
         let imported = import_pair(&text, "");
         (
@@ -98,7 +98,7 @@ fn an_unweighted_script_is_mandatory_if_every_instance_tracks_it() {
     );
     assert_eq!(
         mandatory_and_warned(conf_with_tracked_script(0) + &instance_conf(2, "")),
-        (None, true)
+        (Some(true), false)
     );
 }
 

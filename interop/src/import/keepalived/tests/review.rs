@@ -55,9 +55,10 @@ fn no_quorum_policy_depends_on_the_number_of_directors() {
 }
 
 #[test]
-fn instances_with_different_masters_are_reported() {
+fn sync_group_with_different_masters_is_reported() {
+    let group = "vrrp_sync_group g {\n group {\n a\n b\n }\n}\n";
     let [east, west] = [(200, 150), (150, 200)]
-        .map(|(a, b)| instance_conf("a", 9, a, "") + &instance_conf("b", 10, b, ""));
+        .map(|(a, b)| instance_conf("a", 9, a, "") + &instance_conf("b", 10, b, "") + group);
     let remarks = remarks_text(&import_directors(&[&east, &west]));
     assert!(
         remarks.starts_with("behaves differently")
