@@ -1,5 +1,6 @@
 //! `lvsctl export`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use lvsmesh_core::model::{Document, Peers};
@@ -99,10 +100,13 @@ fn render_export(
 }
 
 /// Fails if VIP groups list preferred directors and `node` is not among them, because its priority would be undefined.
+/// A director that a group's `directors` lists is accepted too.
 fn check_preferred_director(document: &Document, node: &str) -> Result<(), Failure> {
-    let preferred: Vec<&str> =
-        document.vips.iter().flat_map(|vip| &vip.preference).map(String::as_str).collect();
-    if preferred.is_empty() || preferred.contains(&node) {
+    let mut seen = BTreeSet::new();
+    let names = document.vips.iter().flat_map(|vip| &vip.preference).map(String::as_str);
+    let preferred: Vec<&str> = names.filter(|name| seen.insert(*name)).collect();
+    let is_listed = document.vips.iter().flat_map(|vip| &vip.directors).any(|name| name == node);
+    if preferred.is_empty() || preferred.contains(&node) || is_listed {
         return Ok(());
     }
     Err(Failure::new(

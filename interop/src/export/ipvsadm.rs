@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, Listen, NodeId, PoolSource, Role};
 use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
@@ -56,11 +57,16 @@ pub fn table(document: &Document) -> Table {
         lease: unspecified,
     };
     let mut state = State::init(document.fleet.name.clone(), director);
+    let mut document = document.clone();
+    for vip in &mut document.vips {
+        vip.failover_set = SetName::DEFAULT;
+        vip.directors.clear();
+    }
     // The result can be ignored: a rejected document is not stored, so the planner returns an empty table.
     let _outcome = state.apply(
         1,
         Command::Apply(Apply {
-            document: document.clone(),
+            document,
             expected_revision: None,
             author: String::new(),
             message: String::new(),

@@ -1,6 +1,7 @@
 //! Exports a document as one director's keepalived.conf, for keepalived 2.2.7 and later.
 
 mod check;
+mod failover_sets;
 mod scripts;
 mod writer;
 
@@ -18,6 +19,7 @@ use lvsmesh_core::kernel_planner::Interfaces;
 use super::Exported;
 use super::firewall_notes::{notrack_note, source_nat_note};
 use crate::agent_config::AgentFile;
+use failover_sets::may_hold;
 use writer::{Writer, format_seconds, quote_if_needed};
 
 /// Inputs of an export that are not in the document.
@@ -36,6 +38,7 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     });
     let node = node
         .or(context.agent.name.as_deref())
+        .or_else(|| document.held().flat_map(|vip| &vip.directors).next().map(String::as_str))
         .or_else(|| context.directors.keys().next().map(String::as_str));
     let other_directors = context.directors.iter().filter(|(name, _)| Some(name.as_str()) != node);
     let other_directors: Option<Vec<&[IpAddr]>> = (!context.directors.is_empty())
@@ -49,29 +52,38 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     for vip in document.routed() {
         out.add_note(format!("VIP group {}: keepalived has no routed VIPs; its virtual servers are exported, but you must add and announce its addresses, and set the IPVS sysctls", vip.name));
     }
-    for vip in Interfaces(context.agent.interfaces.clone())
-        .vips(&document.vips)
-        .iter()
-        .filter(|vip| !vip.is_routed())
-    {
-        let mut vip = vip.clone();
-        if let Peers::Unicast(entries) = &mut vip.vrrp.peers {
-            entries.retain(|peer| {
-                !context.directors.iter().any(|(name, own_addresses)| {
-                    Some(name.as_str()) == node && own_addresses.contains(peer)
-                })
-            });
+    let local_vips = Interfaces(context.agent.interfaces.clone()).vips(&document.vips);
+    let own_addresses = node.and_then(|node| context.directors.get(node));
+    let own_addresses = own_addresses.map(Vec::as_slice).unwrap_or_default();
+    // The default set comes first, which is how an import recognizes it.
+    for set in document.failover_sets() {
+        let vips = local_vips.iter().filter(|vip| !vip.is_routed() && vip.failover_set == *set);
+        if !may_hold(document, set, node) {
+            for vip in vips {
+                out.add_note(format!(
+                    "VIP group {}: omitted with its services, because `directors` excludes this director",
+                    vip.name
+                ));
+            }
+            continue;
         }
-        let own_addresses = node.and_then(|node| context.directors.get(node));
-        let source = out
-            .select_advert_source(&mut vip, own_addresses.map(Vec::as_slice).unwrap_or_default());
-        out.write_vrrp_instance(document, &vip, node, source, other_directors.as_deref());
+        out.write_sync_group(document, set);
+        for mut vip in vips.cloned() {
+            if let Peers::Unicast(entries) = &mut vip.vrrp.peers {
+                entries.retain(|peer| !own_addresses.contains(peer));
+            }
+            let source = out.select_advert_source(&mut vip, own_addresses);
+            out.write_vrrp_instance(document, &vip, node, source, other_directors.as_deref());
+        }
     }
     for service in &document.services {
         let (Some(vip), Some(pool)) = (document.vip(&service.vip), document.pool(&service.pool))
         else {
             continue;
         };
+        if !vip.is_routed() && !may_hold(document, &vip.failover_set, node) {
+            continue;
+        }
         match &service.listen {
             Listen::Port { protocol, port } => {
                 for address in service.served(vip) {
@@ -194,7 +206,11 @@ impl Writer {
             }
             if let Some(sync) = &ipvs.sync {
                 let lvsmesh_core::model::Sync { interface, id, group, port, ttl, maxlen } = sync;
-                let instance = document.held().next().map(|vip| quote_if_needed(out.instance_name(&vip.name)));
+                // Without `inst`, keepalived runs the master and the backup daemon, as named sets need.
+                let vip = document.held().next().filter(|vip| {
+                    document.named_sets().next().is_none() && may_hold(document, &vip.failover_set, node)
+                });
+                let instance = vip.map(|vip| quote_if_needed(out.instance_name(&vip.name)));
                 let instance_arg = instance.map(|name| format!(" inst {name}")).unwrap_or_default();
                 let maxlen = maxlen.map(|length| format!(" maxlen {length}")).unwrap_or_default();
                 out.write_line(format_args!(
@@ -253,15 +269,8 @@ impl Writer {
         source: Option<IpAddr>,
         other_directors: Option<&[&[IpAddr]]>,
     ) {
-        let rank = vip.preference.iter().position(|name| Some(name.as_str()) == node);
-        let rank = rank.unwrap_or(vip.preference.len());
-        let priority_offset = u8::try_from(rank).unwrap_or(u8::MAX);
         let (vrrp, name) = (&vip.vrrp, quote_if_needed(self.instance_name(&vip.name)));
-        let priority = self
-            .agent_file
-            .track
-            .priority
-            .unwrap_or(vrrp.priority.saturating_sub(priority_offset).max(1));
+        let priority = self.instance_priority(document, vip, node);
         if vrrp.checksum == Checksum::Plain && vrrp.version == VrrpVersion::V3 {
             self.add_note(format!("VIP group {}: with keepalived 2.2.8 or later, add v3_checksum_as_v2 to its vrrp_instance", vip.name));
         }
@@ -312,7 +321,7 @@ impl Writer {
                     vip.rules.iter().for_each(|it| out.write_line(it));
                 });
             }
-            out.write_instance_scripts(&vip.name, priority);
+            out.write_instance_scripts(document, vip, priority);
             // keepalived's adverts list addresses of only one family.
             let (advertised, excluded): (Vec<IpAddr>, Vec<IpAddr>) =
                 vip.addresses.iter().partition(|it| {

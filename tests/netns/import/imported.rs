@@ -172,6 +172,7 @@ track.script.proxy = { command = ["/bin/sh", "-c", "test -e /run/a || exit 1"], 
 track.process.nginx = { process = "nginx", arguments = ["-c"], match = "initial", quorum = 2 }
 track.file.off = { path = "/run/off" }
 track.interface.up = { interface = "lo" }
+track.interface.own = { interface = "eth0" }
 notify.instances.web = "VI_1"
 notify.script.role = { vip = "web", command = ["/bin/echo", "{instance}", "{state}"], user = "root" }
 notify.script.rs = { service = "[192.168.3.100]:tcp:80", real_server = "[192.168.3.3]:tcp:80", command = ["/bin/echo", "{state}"], user = "root" }
@@ -202,7 +203,12 @@ services: [{ name: web, vip: web, port: 80, pool: web }]";
         ..Document::vip_only()
     };
     let dual = Document { addresses: format!("{VIP}, 'fd00::100/64'"), ..Document::vip_only() };
+    let extra_vip_groups =
+        "  - { name: db, addresses: [192.168.3.110], interface: eth0, vrrp: { vrid: 52 } }\n"
+            .into();
+    let sync_group = Document { extra_vip_groups, ..Document::vip_only() };
     for (document, expected) in [
+        (sync_group, "vrrp_sync_group default"),
         (unicast, "unicast_peer {\n        192.168.3.102\n    }"),
         (vmac, "use_vmac"),
         (dual, "fd00::100/64"),

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::model::{By, Check, Document, text};
+use lvsmesh_core::model::{By, Check, Document, Vip, text};
 
+use super::failover_sets::is_tracked_by;
 use super::writer::{Writer, format_seconds, quote_if_needed};
 use crate::agent_config::{Entries, Entry, Section, User};
 
@@ -184,17 +185,26 @@ impl Writer {
         }
     }
 
-    pub(super) fn write_instance_scripts(&mut self, group: &str, priority: u8) {
+    pub(super) fn write_instance_scripts(&mut self, document: &Document, vip: &Vip, priority: u8) {
+        let group = vip.name.as_str();
         let (track, notify) = (self.agent_file.track.clone(), self.agent_file.notify.clone());
         let track_lists = [
-            ("script", &collect_section_scripts(&track, &[])),
-            ("process", &track.process),
-            ("file", &track.file),
-            ("interface", &track.interface),
+            ("script", collect_section_scripts(&track, &[])),
+            ("process", track.process),
+            ("file", track.file),
+            ("interface", track.interface),
         ];
-        for (kind, entries) in track_lists.into_iter().filter(|(_, entries)| !entries.is_empty()) {
+        for (kind, mut entries) in track_lists {
+            // keepalived always tracks the instance's own interface, and rejects it in the list.
+            entries.retain(|_, entry| {
+                is_tracked_by(entry, document, &vip.failover_set)
+                    && entry.interface.as_ref() != Some(&vip.interface)
+            });
+            if entries.is_empty() {
+                continue;
+            }
             self.write_block(format_args!("track_{kind}"), |out| {
-                for (name, entry) in entries {
+                for (name, entry) in &entries {
                     let name = quote_if_needed(entry.interface.as_ref().unwrap_or(name));
                     out.write_line(format_args!(
                         "{name} weight {}",

@@ -1,0 +1,79 @@
+//! Exports failover sets: the instances that one director gets, their priorities and their sync groups.
+
+use std::collections::BTreeSet;
+
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, Vip};
+
+use super::writer::{Writer, quote_if_needed};
+use crate::agent_config::Entry;
+
+/// Whether director `node` may hold `set`. An unknown director may.
+pub(super) fn may_hold(document: &Document, set: &SetName, node: Option<&str>) -> bool {
+    let allows = |vip: &Vip| {
+        vip.directors.is_empty()
+            || node.is_none_or(|node| vip.directors.iter().any(|it| it == node))
+    };
+    document.groups_in(set).all(allows)
+}
+
+/// Returns the preferred directors of `set`, best first. The first group that names a director decides its rank.
+fn preference<'a>(document: &'a Document, set: &'a SetName) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
+    let names = document.groups_in(set).flat_map(|vip| &vip.preference).map(String::as_str);
+    names.filter(|name| seen.insert(*name)).collect()
+}
+
+/// Whether a tracked item counts for `set`. As in the agent, one that names an unknown set counts for all.
+pub(super) fn is_tracked_by(entry: &Entry, document: &Document, set: &SetName) -> bool {
+    let is_unknown = |name: &String| document.groups_in(&SetName::new(name)).next().is_none();
+    entry.counts_for(set) || entry.sets.iter().flatten().any(is_unknown)
+}
+
+impl Writer {
+    /// Returns the priority of the instance for `vip` on director `node`.
+    pub(super) fn instance_priority(
+        &mut self,
+        document: &Document,
+        vip: &Vip,
+        node: Option<&str>,
+    ) -> u8 {
+        let order = preference(document, &vip.failover_set);
+        if let Some(priority) = self.agent_file.track.priority_in(&vip.failover_set) {
+            let has_same_order = |set: &SetName| preference(document, set) == order;
+            if self.agent_file.track.priority.is_none()
+                || document.failover_sets().into_iter().all(has_same_order)
+            {
+                return priority;
+            }
+            self.add_note(
+                "track.priority: one number cannot give the failover sets their different orders, so the priorities \
+                 follow `preference`; check the tracking weights"
+                    .to_owned(),
+            );
+        }
+        let rank = order.iter().position(|name| Some(*name) == node).unwrap_or(order.len());
+        vip.vrrp.priority.saturating_sub(u8::try_from(rank).unwrap_or(u8::MAX)).max(1)
+    }
+
+    /// Writes a `vrrp_sync_group` if `set` has several groups. keepalived rejects a sync group with one instance.
+    pub(super) fn write_sync_group(&mut self, document: &Document, set: &SetName) {
+        let instances: Vec<String> = document
+            .groups_in(set)
+            .map(|vip| quote_if_needed(self.instance_name(&vip.name)))
+            .collect();
+        if instances.len() < 2 {
+            return;
+        }
+        let track = &self.agent_file.track;
+        let has_weights =
+            track.entries().any(|it| it.weight.is_some() && is_tracked_by(it, document, set));
+        self.write_block(format_args!("vrrp_sync_group {set}"), |out| {
+            out.write_block("group", |out| instances.iter().for_each(|name| out.write_line(name)));
+            if has_weights {
+                // Without this, keepalived ignores the weighted items of a sync group's instances.
+                out.write_line("sync_group_tracking_weight");
+            }
+        });
+    }
+}
