@@ -1,5 +1,6 @@
 //! Importing from keepalived, and replacing it.
 
+mod active_active;
 mod differential;
 mod imported;
 mod interchange;

@@ -1,5 +1,6 @@
 mod check_sources;
 mod escapes;
+mod failover_sets;
 mod floating_ip;
 mod full_nat;
 mod groups;
