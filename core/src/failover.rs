@@ -3,15 +3,23 @@
 //! [`FleetView`] is the live fleet. The [`Controller`] of each voter acts on it, and a [`Handover`] carries out a
 //! planned move. `status`, `can-stop`, `node remove`, `failover` and `simulate` query the same view, and the simulator
 //! drives the same state machines as the agent. See `docs/adr/0009-without-a-quorum.md`.
+//!
+//! A view and a controller cover one failover set: see [`FleetView::of_set`].
 
 mod controller;
 mod handover;
 mod outage;
 mod posture;
 mod reports;
+mod sets;
 #[cfg(test)]
 mod tests;
 mod view;
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::sets::{SetConfig, SetReport};
+}
 
 pub use controller::{Controller, DISK_TEST_INTERVAL, Decision, Local, Rival, TICK};
 pub use handover::{Handover, Progress, Refusal, Step};

@@ -35,6 +35,9 @@
 //! | [`Fallback`](crate::vrrp::Fallback), in `group/unleased.rs` | without a lease: whether to take over or keep it |
 //! | the claim, in `group/claim.rs` | what the kernel has, and what is sent when |
 //!
+//! Only the default failover set follows the lease. The groups of a named set are always held without one: `named_set.rs`
+//! derives the set's tenure and heartbeats from them, and `set_move.rs` hands the set over (ADR 0016).
+//!
 //! The engine only schedules emissions. The caller must read the clock and ask
 //! [`Engine::may_emit_until`](internal::Engine::may_emit_until) immediately before each (ADR 0002 rule 4).
 
@@ -42,8 +45,11 @@ mod context;
 mod effect;
 mod engine;
 mod group;
+mod heartbeat;
 mod input;
+mod named_set;
 mod schedule;
+mod set_move;
 mod settings;
 mod tenure;
 #[cfg(test)]
@@ -54,8 +60,11 @@ pub mod internal {
     pub use super::effect::{AdvertFault, AdvertKind, Effect, Event, GroupEffect};
     pub use super::engine::Engine;
     pub use super::group::{Group, GroupState, UnrelatedRouter};
+    pub use super::heartbeat::Heartbeat;
     pub use super::input::{
         AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert,
     };
+    pub use super::named_set::SetStatus;
+    pub use super::set_move::MoveError;
     pub use super::tenure::Tenure;
 }

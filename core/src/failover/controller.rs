@@ -28,6 +28,8 @@ const RETURN_DELAY: Duration = Duration::from_secs(10);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A log counts as lagging if it lacks an entry that was committed this long ago.
 const MAX_LOG_LAG: Duration = Duration::from_secs(3);
+/// A director of a named set ranks lower once it has lacked another node's revision for this long.
+const MAX_REVISION_LAG: Duration = Duration::from_secs(10);
 
 /// Another fleet member that sends VRRP adverts below the group's configured priority, compared with this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,9 +74,34 @@ pub struct Decision {
     pub posture: Posture,
     /// Whether this node's Raft log is lagging.
     pub lagging: bool,
+    /// The value for [`SetReport::is_outdated`](super::internal::SetReport::is_outdated).
+    pub is_outdated: bool,
 }
 
-/// The failover state machine of one voter.
+/// Measures for how long a counter has been behind that of another node.
+#[derive(Clone, Copy, Debug)]
+struct Lag {
+    /// A value that this node has not reached, and when that value was first seen.
+    missing: Option<(u64, Mono)>,
+}
+
+impl Lag {
+    fn measure(
+        &mut self,
+        now: Mono,
+        view: &FleetView,
+        own_node: &NodeView,
+        counter: fn(&NodeView) -> u64,
+    ) -> Duration {
+        let (own, newest) =
+            (counter(own_node), view.nodes.values().map(counter).max().unwrap_or(0));
+        let still_missing = self.missing.filter(|(value, _)| own < *value);
+        self.missing = (own < newest).then(|| still_missing.unwrap_or((newest, now)));
+        self.missing.map_or(Duration::ZERO, |(_, since)| now.since(since))
+    }
+}
+
+/// The failover state machine of one voter, for one failover set.
 #[derive(Clone, Debug)]
 pub struct Controller {
     local_id: NodeId,
@@ -89,8 +116,8 @@ pub struct Controller {
     lease_last_held_at: Option<Mono>,
     /// When this node last held the lease during a handover that goes through another voter or an election.
     indirect_move_at: Option<Mono>,
-    /// A commit index that this node has not reached, and when that index was first seen.
-    missing_commit: Option<(u64, Mono)>,
+    commit_lag: Lag,
+    revision_lag: Lag,
 }
 
 impl Controller {
@@ -109,7 +136,8 @@ impl Controller {
             outranked_by_rival_at: None,
             lease_last_held_at: None,
             indirect_move_at: None,
-            missing_commit: None,
+            commit_lag: Lag { missing: None },
+            revision_lag: Lag { missing: None },
         }
     }
 
@@ -128,17 +156,23 @@ impl Controller {
         let unknown = NodeView::default();
         let own_node = view.nodes.get(&self.local_id).unwrap_or(&unknown);
         self.record_director_states(now, view);
-        if own_node.hold == Hold::Leased {
+        let is_in_charge = view.is_in_charge(own_node);
+        if is_in_charge {
             self.lease_last_held_at = Some(now);
         }
         // Rotate through the targets, because the best director may lose every election, for example with a slow disk.
         let last_failure = |planned: &Move| self.damping.last_failed_move_at(now, planned.to);
-        let better = if own_node.hold == Hold::Leased {
-            view.moves_to_better_directors(self.local_id).min_by_key(last_failure)
+        let better = if is_in_charge {
+            let better = view.moves_to_better_directors(self.local_id).min_by_key(last_failure);
+            better.or_else(|| view.placement_move(self.local_id))
         } else {
             None
         };
-        let mut posture = Posture { preemptive: view.preemptive, ..Posture::default() };
+        let mut posture = Posture {
+            preemptive: view.preemptive,
+            standby_position: view.standby_position(self.local_id),
+            ..Posture::default()
+        };
         if view.preemptive && view.policy == Policy::Vrrp && view.directors.contains(&self.local_id)
         {
             self.adjust_penalty(
@@ -148,17 +182,25 @@ impl Controller {
                 better.is_some(),
             );
             posture.penalty = self.advertised_penalty;
-            posture.defers = self.should_defer_to_rival(now, local.rival);
+            posture.defers = view.set.is_default() && self.should_defer_to_rival(now, local.rival);
             let actual_penalty =
                 Penalty::from_fitness(&own_node.fitness, local.deaf).max(self.advertised_penalty);
             posture.preempts =
                 self.may_preempt_holder(now, view, own_node).then_some(actual_penalty);
-            posture.takeover = self.takeover_rules(now, view, own_node, local.leader);
+            let leader = local.leader.filter(|_| view.set.is_default());
+            posture.takeover = self.takeover_rules(now, view, own_node, leader);
         }
-        let start = self.plan_move(now, own_node, better);
+        let start = self.plan_move(now, is_in_charge, better);
         posture.defers |= own_node.hold != Hold::Leased
             && self.indirect_move_at.is_some_and(|at| now.since(at) < ELECTION_TIMEOUT);
-        Decision { start, posture, lagging: self.is_log_lagging(now, view, own_node) }
+        let commit_lag = self.commit_lag.measure(now, view, own_node, |node| node.commit);
+        let revision_lag = self.revision_lag.measure(now, view, own_node, |node| node.revision);
+        Decision {
+            start,
+            posture,
+            lagging: commit_lag >= MAX_LOG_LAG,
+            is_outdated: revision_lag >= MAX_REVISION_LAG,
+        }
     }
 
     /// Records the directors' recoveries and scores, and whether the last move has completed.
@@ -178,16 +220,16 @@ impl Controller {
                 true => self.damping.record_recovery(now, *id),
                 false => {}
             }
-            if *id != self.local_id && node.hold == Hold::Leased {
+            if *id != self.local_id && view.is_in_charge(node) {
                 self.damping.confirm_move(*id);
                 self.indirect_move_at = None;
             }
         }
     }
 
-    fn plan_move(&mut self, now: Mono, own_node: &NodeView, better: Option<Move>) -> Option<Move> {
+    fn plan_move(&mut self, now: Mono, is_in_charge: bool, better: Option<Move>) -> Option<Move> {
         let mut start = None;
-        if own_node.hold != Hold::Leased || self.move_in_progress.is_some() {
+        if !is_in_charge || self.move_in_progress.is_some() {
             self.damping.released();
         } else if self
             .damping
@@ -196,9 +238,7 @@ impl Controller {
             self.move_in_progress = better.as_ref().map(|it| it.route);
             start = better;
         }
-        if own_node.hold == Hold::Leased
-            && self.move_in_progress.is_some_and(|route| route != Route::Direct)
-        {
+        if is_in_charge && self.move_in_progress.is_some_and(|route| route != Route::Direct) {
             self.indirect_move_at = Some(now);
         }
         start
@@ -280,7 +320,7 @@ impl Controller {
             && !view.holders().any(|(_, holder)| ranks_below(holder))
     }
 
-    /// Returns, for each VIP group, whether this node may take it over without a lease while a Raft leader exists.
+    /// Returns, for each VIP group, whether this node may take it over without a lease while heartbeats arrive.
     fn takeover_rules(
         &self,
         now: Mono,
@@ -309,10 +349,10 @@ impl Controller {
         }
         // The report may be the last one from the previous holder.
         let outdated = self.lease_last_held_at.is_some_and(|at| now.since(at) < REPORT_TTL);
-        if holder.hold != Hold::Leased || holder.lowered || outdated {
+        if !view.is_in_charge(holder) || holder.lowered || outdated {
             return for_all_groups(Takeover::IfAdvertsStop);
         }
-        // Under a lease, all groups stay on one director.
+        // Under a lease and in a named set, all groups stay on one director.
         let no_better = holder.yielding
             || serves_less(own_node, holder)
             || !own_node.fitness.unclaimable.is_empty();
@@ -323,13 +363,5 @@ impl Controller {
             false => Takeover::IfAdvertsStop,
         };
         view.groups.iter().map(|group| (group.clone(), takeover(group))).collect()
-    }
-
-    fn is_log_lagging(&mut self, now: Mono, view: &FleetView, own_node: &NodeView) -> bool {
-        let newest = view.nodes.values().map(|node| node.commit).max().unwrap_or(0);
-        let still_missing = self.missing_commit.filter(|(index, _)| own_node.commit < *index);
-        self.missing_commit =
-            (own_node.commit < newest).then(|| still_missing.unwrap_or((newest, now)));
-        self.missing_commit.is_some_and(|(_, since)| now.since(since) >= MAX_LOG_LAG)
     }
 }

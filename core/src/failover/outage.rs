@@ -75,7 +75,12 @@ impl FleetView {
         if self.may_be_second_holder(lost, holder) {
             return Some(Outage::SecondHolder);
         }
+        let needs_no_election = !self.set.is_default();
+        if needs_no_election && lost != holder_id {
+            return None;
+        }
         if loss == Loss::Stop
+            && !needs_no_election
             && lost == holder_id
             && holder.hold == Hold::Unleased
             && self.is_electable(holder_id)

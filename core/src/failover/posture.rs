@@ -59,6 +59,8 @@ pub struct Posture {
     pub(super) takeover: BTreeMap<String, Takeover>,
     /// Whether all members send fitness reports, and preempt a faulty holder under `vrrp-fallback`.
     pub(super) preemptive: bool,
+    /// In a named failover set: how many standbys take over before this one.
+    pub(crate) standby_position: Option<u8>,
 }
 
 impl Posture {
@@ -88,6 +90,7 @@ impl Posture {
                 .preempts
                 .map_or(0, |own| own.priority(configured).unwrap_or(configured)),
             takeover: self.takeover.get(group).copied().unwrap_or_default(),
+            standby_position: self.standby_position,
         }
     }
 }

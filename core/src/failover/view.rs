@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::sets::SetReport;
 use crate::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
-use crate::kernel_planner::election_rank;
 use crate::model::NodeId;
+use crate::model::internal::SetName;
 use crate::state::State;
 use crate::version::Feature;
 use crate::vrrp::no_quorum_fallback::Policy;
@@ -15,7 +16,7 @@ pub enum Hold {
     /// The node holds no VIPs.
     #[default]
     No,
-    /// The node holds some or all groups without a lease, as `no_quorum` allows.
+    /// The node holds some or all groups without a lease: as `no_quorum` allows, or in a named failover set.
     Unleased,
     /// The node holds the VIPs under a lease.
     Leased,
@@ -48,17 +49,24 @@ pub struct NodeView {
     pub awaiting_first_advert: BTreeSet<String>,
     /// Whether the node has restarted, and neither votes nor campaigns yet.
     pub is_waiting_to_vote: bool,
+    /// The document revision that the node has applied.
+    pub revision: u64,
+    /// The node's state in each named failover set. The other fields describe the default set, except that those with
+    /// VIP groups list the groups of all sets.
+    pub sets: BTreeMap<SetName, SetReport>,
 }
 
 /// The live state of the fleet, built from the nodes' reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FleetView {
+    /// The failover set that the view describes.
+    pub set: SetName,
     /// The nodes that have reported. The state of any other node is unknown.
     pub nodes: BTreeMap<NodeId, NodeView>,
     pub voters: BTreeSet<NodeId>,
-    /// The voting directors, the most preferred first.
+    /// The voting directors that may hold the set, the most preferred first.
     pub directors: Vec<NodeId>,
-    /// The VIP groups that need a holder.
+    /// The set's VIP groups.
     pub groups: Vec<String>,
     /// The VIP groups with explicit `arbiters`.
     pub arbitrated: BTreeSet<String>,
@@ -109,28 +117,14 @@ fn voting_directors(state: &State, voters: &BTreeSet<NodeId>) -> impl Iterator<I
 }
 
 impl FleetView {
-    /// Builds the view from the replicated `state` and the reports in `nodes`.
+    /// Builds the default set's view from the replicated `state` and the reports in `nodes`.
     #[must_use]
     pub fn new(
         state: &State,
         voters: &BTreeSet<NodeId>,
         nodes: BTreeMap<NodeId, NodeView>,
     ) -> Self {
-        let mut directors: Vec<NodeId> = voting_directors(state, voters).collect();
-        directors.sort_by_cached_key(|id| election_rank(state, *id).0);
-        let held = || state.document().held();
-        Self {
-            nodes,
-            voters: voters.clone(),
-            directors,
-            groups: held().map(|vip| vip.name.clone()).collect(),
-            arbitrated: held()
-                .filter(|vip| !vip.arbiters.is_empty())
-                .map(|vip| vip.name.clone())
-                .collect(),
-            policy: policy(state, voters),
-            preemptive: state.allows(Feature::FitnessReports),
-        }
+        Self::of_set(state, voters, &SetName::DEFAULT, nodes)
     }
 
     /// Returns the nodes that hold VIPs. There may be several under a policy other than `strict`.
@@ -184,6 +178,10 @@ impl FleetView {
         self.are_mutually_reachable(first, second, |node| &node.unreachable)
     }
 
+    pub(super) fn has_datagram_link(&self, first: NodeId, second: NodeId) -> bool {
+        self.are_mutually_reachable(first, second, |node| &node.unheard)
+    }
+
     fn can_write_log(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.fitness.log.is_none())
     }
@@ -194,9 +192,7 @@ impl FleetView {
 
     /// Returns whether a majority would acknowledge the lease heartbeats of `id`. That needs neither gRPC nor a disk.
     pub(super) fn can_renew_lease(&self, id: NodeId) -> bool {
-        self.voter_majority_satisfies(|voter| {
-            self.are_mutually_reachable(id, voter, |node| &node.unheard)
-        })
+        self.voter_majority_satisfies(|voter| self.has_datagram_link(id, voter))
     }
 
     /// Returns whether node `id` can win an election and a lease.
@@ -231,6 +227,13 @@ impl FleetView {
     pub(super) fn moves_to_better_directors(&self, holder: NodeId) -> impl Iterator<Item = Move> {
         self.ranked().into_iter().filter_map(move |(to, other)| {
             let deficit = self.deficit(self.nodes.get(&holder)?, other)?;
+            if !self.set.is_default() {
+                return self.can_hand_over(holder, to).then_some(Move {
+                    to,
+                    route: Route::Direct,
+                    deficit,
+                });
+            }
             if self.is_electable(to) {
                 return Some(Move { to, route: self.route(holder, to), deficit });
             }
@@ -255,6 +258,9 @@ impl FleetView {
     /// Returns the director that `leader` hands over to when it stops, or when an operator names no target.
     #[must_use]
     pub fn best_other(&self, leader: NodeId) -> Option<NodeId> {
+        if !self.set.is_default() {
+            return self.best_other_in_named_set(leader);
+        }
         let others = self
             .ranked()
             .into_iter()

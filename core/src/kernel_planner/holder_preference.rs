@@ -2,22 +2,49 @@
 
 use std::collections::BTreeSet;
 
+use crate::model::internal::SetName;
 use crate::model::{Member, NodeId};
 use crate::state::State;
 
+/// Returns the `preference` lists of the set's VIP groups, in group order.
+fn preference_lists<'a>(state: &'a State, set: &'a SetName) -> impl Iterator<Item = &'a [String]> {
+    let groups = state.document().vips.iter().filter(move |vip| vip.failover_set == *set);
+    groups.map(|vip| vip.preference.as_slice()).filter(|list| !list.is_empty())
+}
+
+/// Returns the directors that may hold `set`, the most preferred first: those in its groups' `preference` lists, then
+/// the rest by ID. The groups move together, so the first list that names a director decides its rank.
+///
+/// Without any list, the order is rotated by the set's position, so that sets start on different directors.
+#[must_use]
+pub fn set_directors<'a>(state: &'a State, set: &SetName) -> Vec<&'a Member> {
+    let document = state.document();
+    let preferred =
+        preference_lists(state, set).flatten().filter_map(|name| state.member_by_name(name));
+    let mut seen: BTreeSet<NodeId> = BTreeSet::new();
+    let mut directors: Vec<&Member> = preferred
+        .chain(state.members())
+        .filter(|member| document.may_hold(set, member) && seen.insert(member.id))
+        .collect();
+    if !set.is_default() && preference_lists(state, set).next().is_none() {
+        let position =
+            document.failover_sets().into_iter().take_while(|other| *other < set).count();
+        let steps = position.checked_rem(directors.len()).unwrap_or(0);
+        directors.rotate_left(steps);
+    }
+    directors
+}
+
 /// Returns the node's election rank (lower is preferred) and whether the node is only a witness.
 ///
-/// Directors rank first: those in the VIP groups' `preference` lists, in group order, then the rest by ID. All VIP
-/// groups move together, so the first list that names a node decides its rank. Witnesses follow, by ID. A non-member is
-/// a witness with the last rank.
+/// The directors of the default failover set rank first, in order of preference. Other directors follow, and then
+/// witnesses, each by ID. A non-member is a witness with the last rank.
 #[must_use]
 pub fn election_rank(state: &State, node: NodeId) -> (u8, bool) {
-    let preferred = state.document().vips.iter().flat_map(|vip| &vip.preference);
-    let preferred = preferred.filter_map(|name| state.member_by_name(name));
-    let mut seen: BTreeSet<NodeId> = BTreeSet::new();
-    let directors = preferred
-        .chain(state.members())
-        .filter(|member| member.is_director() && seen.insert(member.id));
+    let holders = set_directors(state, &SetName::DEFAULT);
+    let is_other_director =
+        |member: &&Member| member.is_director() && holders.iter().all(|it| it.id != member.id);
+    let directors = holders.iter().copied().chain(state.members().filter(is_other_director));
     let witnesses = state.members().filter(|member| !member.is_director());
     let rank = directors.chain(witnesses).position(|member| member.id == node);
     (
@@ -26,29 +53,30 @@ pub fn election_rank(state: &State, node: NodeId) -> (u8, bool) {
     )
 }
 
-/// Returns the directors that are preferred over `holder`, most preferred first. A director is preferred if every VIP
-/// group with a `preference` list ranks it before the holder. The result is empty if no group has a list.
+/// Returns the directors that are preferred over the `holder` of the default failover set, most preferred first.
 #[must_use]
 pub fn preferred_directors(state: &State, holder: NodeId) -> Vec<&Member> {
+    preferred_directors_in(state, &SetName::DEFAULT, holder)
+}
+
+/// Returns the directors that are preferred over the `holder` of `set`, most preferred first. A director is preferred
+/// if every VIP group with a `preference` list ranks it before the holder. The result is empty if no group has a list.
+#[must_use]
+pub fn preferred_directors_in<'a>(
+    state: &'a State,
+    set: &SetName,
+    holder: NodeId,
+) -> Vec<&'a Member> {
     let Some(holder) = state.member(holder) else { return vec![] };
     let position_in = |preference: &[String], name: &str| {
         preference.iter().position(|entry| entry == name).unwrap_or(usize::MAX)
     };
-    let preference_lists: Vec<&[String]> = state
-        .document()
-        .vips
-        .iter()
-        .map(|vip| vip.preference.as_slice())
-        .filter(|preference| !preference.is_empty())
-        .collect();
+    let preference_lists: Vec<&[String]> = preference_lists(state, set).collect();
     let outranks_holder = |member: &&Member| {
         !preference_lists.is_empty()
             && preference_lists
                 .iter()
                 .all(|list| position_in(list, &member.name) < position_in(list, &holder.name))
     };
-    let mut preferred: Vec<&Member> =
-        state.members().filter(|member| member.is_director()).filter(outranks_holder).collect();
-    preferred.sort_by_key(|member| election_rank(state, member.id).0);
-    preferred
+    set_directors(state, set).into_iter().filter(outranks_holder).collect()
 }

@@ -2,9 +2,13 @@
 
 use std::net::IpAddr;
 
+use super::heartbeat::Heartbeat;
 use super::input::{AddressClaim, GroupId};
+use super::set_move::MoveError;
 use super::tenure::Tenure;
 use crate::lease;
+use crate::model::NodeId;
+use crate::model::internal::SetName;
 use crate::vrrp::foreign_master_coexistence::State;
 use crate::vrrp::{Advert, Mismatch};
 
@@ -15,10 +19,20 @@ pub enum Effect {
     /// groups' own effects follow.
     Lease(lease::Effect),
     Group(GroupId, GroupEffect),
-    /// Whether VIPs may now be claimed. The guard and the next run need to know.
+    /// Whether VIPs of any failover set may now be claimed. The guard and the next run need to know.
     Holding(bool),
-    /// The tenure has changed. The reconciler programs and removes the IPVS table accordingly.
+    /// The default set's tenure has changed. The reconciler programs and removes the IPVS table accordingly.
     Tenure(Tenure),
+    /// The tenure of a named set has changed.
+    SetTenure(SetName, Tenure),
+    /// Send an authenticated heartbeat to this director.
+    Heartbeat(NodeId, Heartbeat),
+    /// The result of [`Input::MoveSet`](super::input::Input::MoveSet).
+    MoveEnded {
+        set: SetName,
+        to: NodeId,
+        result: Result<(), MoveError>,
+    },
     /// The reported state of a group has changed.
     StatusChanged,
 }
@@ -59,7 +73,7 @@ pub enum AdvertKind {
     Holder,
     /// Makes another master yield before a claim. Needs a valid lease.
     Contest,
-    /// Preempts an unfit holder, or tells the other routers that this node leaves. Needs no permission.
+    /// Preempts another master without a lease, or tells the other routers that this node leaves. Needs no permission.
     Notice,
 }
 

@@ -7,6 +7,7 @@ use super::context::Context;
 use super::effect::Effect;
 use super::group::Group;
 use super::input::{GroupId, Input, Link};
+use super::named_set::NamedSets;
 use super::settings::NodeSettings;
 use super::tenure::TenureState;
 use crate::lease::{self, Lease, LeaseConfig, Standing};
@@ -30,11 +31,12 @@ pub struct Engine {
     pub(super) groups: BTreeMap<GroupId, Group>,
     pub(super) settings: NodeSettings,
     pub(super) tenure: TenureState,
+    pub(super) named: NamedSets,
     /// This node's eligibility and election rank, before the engine adjusts them.
     pub(super) reported_standing: Standing,
     /// When the caller should next run the engine. A much later step shows a stall.
     next_step_due_at: Mono,
-    last_timer_at: Mono,
+    pub(super) last_timer_at: Mono,
     /// The result of [`Self::deadline`], which visits every group, if no step has run since it was computed.
     cached_deadline: Option<Mono>,
     /// The release margin of the timing profile, and the one in use.
@@ -55,6 +57,7 @@ impl Engine {
             groups: BTreeMap::new(),
             settings: NodeSettings::initial(config.timing.longest().promise),
             tenure: TenureState::default(),
+            named: NamedSets::default(),
             reported_standing: Standing::default(),
             next_step_due_at: Mono(u64::MAX),
             last_timer_at: Mono(0),
@@ -79,6 +82,11 @@ impl Engine {
         self.groups.values()
     }
 
+    /// Returns the groups of the default set, which follow the lease.
+    pub fn default_groups(&self) -> impl Iterator<Item = &Group> {
+        self.groups().filter(|group| group.is_in_default_set())
+    }
+
     /// Returns when the last announcement of any group was scheduled.
     #[must_use]
     pub fn last_announced_at(&self) -> Option<Mono> {
@@ -91,6 +99,7 @@ impl Engine {
     pub fn may_emit_until(&self, id: GroupId, now: Mono) -> Option<Mono> {
         let group = self.groups.get(&id).filter(|group| group.is_serving())?;
         self.leased_until(now)
+            .filter(|_| group.is_in_default_set())
             .or_else(|| group.fallback().may_emit(now).then(|| now.after(UNLEASED_FILTER_TIMEOUT)))
     }
 
@@ -111,6 +120,7 @@ impl Engine {
         groups
             .chain(self.tenure.renewed_at)
             .chain(self.stall_check_at())
+            .chain(self.named_sets_deadline())
             .fold(self.lease.deadline(), Mono::min)
     }
 
@@ -132,18 +142,25 @@ impl Engine {
             Input::RemoveGroup(id) => {
                 self.with_group(id, now, out, Group::resign);
                 self.groups.remove(&id);
+                self.index_named_sets();
                 self.update_release_margin(now, out);
             }
             Input::NoQuorumPolicy { policy, rank, other_directors } => {
-                (self.settings.policy, self.settings.rank) = (policy, rank);
-                self.settings.other_directors = other_directors;
+                let set = &mut self.settings.default_set;
+                (set.policy, set.rank, set.other_directors) = (policy, rank, other_directors);
                 self.apply_settings(now, out);
                 self.update_release_margin(now, out);
             }
             Input::Posture(posture) => {
-                self.settings.posture = posture;
+                self.settings.default_set.posture = posture;
                 self.apply_settings(now, out);
             }
+            Input::NamedSets(configs) => self.configure_named_sets(now, configs, out),
+            Input::SetPosture(set, posture) => self.set_named_posture(now, &set, posture, out),
+            Input::Revision(revision) => self.named.revision = revision,
+            Input::SetTableReady { set, epoch } => self.named.record_table_ready(&set, epoch),
+            Input::Heartbeat(heartbeat) => self.receive_heartbeat(now, &heartbeat, out),
+            Input::MoveSet { set, to } => self.begin_move(now, set, to, out),
             Input::DownGroups(groups) => {
                 self.settings.down_groups = groups;
                 self.apply_settings(now, out);
@@ -167,7 +184,7 @@ impl Engine {
                 });
             }
             Input::OtherMaster => {
-                self.for_each_group(now, out, |group, _| {
+                self.for_each_default_group(now, out, |group, _| {
                     group.record_other_master(now);
                     group.reassert(now);
                 });
@@ -175,30 +192,38 @@ impl Engine {
             Input::AddressRemoved => self.for_each_group(now, out, |group, _| group.reassert(now)),
             Input::Suspended => {
                 self.step_lease(now, lease::Input::Suspended, out);
-                self.step_fallbacks(now, FallbackInput::Suspended, out);
+                self.for_each_group(now, out, |group, context| {
+                    group.step_fallback(FallbackInput::Suspended, context);
+                });
             }
             Input::Stop => self.stop(now, out),
         }
         self.update_tenure(now, out);
+        self.update_named_tenures(now, out);
         self.update_election_rank(now, out);
         if is_timer {
+            self.send_heartbeats(now, out);
             self.last_timer_at = now;
             self.cached_deadline = Some(self.compute_deadline());
             self.next_step_due_at = self.deadline().max(now);
         }
     }
 
-    /// Tells the groups if this step is late by more than a quarter of a promise. With a lease, its expiry shows a
-    /// stall.
+    /// Tells the groups if this step is late by more than a quarter of a promise. A lease shows a stall to the
+    /// default set by expiring.
     fn notice_stall(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let (stall, promise) = (now.since(self.next_step_due_at), self.lease.span().promise);
         self.next_step_due_at = self.next_step_due_at.max(now);
-        if stall <= promise / 4 || self.tenure.has_lease {
+        if stall <= promise / 4 {
             return;
         }
-        let mut has_restarted = false;
+        let (has_lease, mut has_restarted) = (self.tenure.has_lease, false);
         self.for_each_group(now, out, |group, context| {
-            has_restarted |= group.on_stall(stall, context);
+            if !group.is_in_default_set() {
+                group.on_stall(stall, context);
+            } else if !has_lease {
+                has_restarted |= group.on_stall(stall, context);
+            }
         });
         if has_restarted {
             self.lease.delay_campaign(now, promise);
@@ -207,7 +232,8 @@ impl Engine {
 
     /// Returns a time between the last heartbeat and a takeover, if that has not passed. Only a timer can show a stall.
     fn stall_check_at(&self) -> Option<Mono> {
-        let promise = self.lease.promise().filter(|_| self.settings.policy == Policy::Vrrp)?;
+        let promise =
+            self.lease.promise().filter(|_| self.settings.default_set.policy == Policy::Vrrp)?;
         Some(promise.until.before(self.lease.span().promise / 2))
             .filter(|at| *at > self.last_timer_at)
     }
@@ -238,7 +264,7 @@ impl Engine {
         if !std::mem::replace(&mut self.settings.is_stopping, true) || self.tenure.has_lease {
             self.step_lease(now, lease::Input::Abdicate { successor: None }, out);
         }
-        self.for_each_group(now, out, |group, context| {
+        self.for_each_default_group(now, out, |group, context| {
             if group.is_held_without_lease() {
                 group.send_priority_zero(context);
             }
@@ -254,14 +280,19 @@ impl Engine {
         link: Option<Link>,
         out: &mut Vec<Effect>,
     ) {
-        if self.groups.contains_key(&id) {
-            self.with_group(id, now, out, |group, context| group.reconfigure(vip, link, context));
+        let old_set = self.groups.get(&id).map(|group| group.vip().failover_set.clone());
+        let has_lease = self.tenure.has_lease && vip.failover_set.is_default();
+        if old_set.is_some() {
+            self.with_group(id, now, out, |group, context| {
+                group.reconfigure(vip, link, has_lease, context);
+            });
         } else {
             self.groups.insert(id, Group::new(vip, link, &self.settings, now));
         }
         // The margin must be set before any of the new VIPs is added to an interface.
         self.update_release_margin(now, out);
-        if self.tenure.has_lease {
+        self.place_in_named_set(now, id, old_set.as_ref(), out);
+        if has_lease {
             let is_alone = self.is_only_possible_holder(now);
             self.with_group(id, now, out, |group, context| {
                 group.on_lease_acquired(is_alone, context);
@@ -270,10 +301,14 @@ impl Engine {
         out.push(Effect::StatusChanged);
     }
 
-    fn apply_settings(&mut self, now: Mono, out: &mut Vec<Effect>) {
+    pub(super) fn apply_settings(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let Standing { eligible, witness, .. } = self.reported_standing;
         let is_voter = self.settings.voters.contains(&self.lease.id());
-        self.settings.is_eligible = eligible && !witness && is_voter && !self.settings.is_stopping;
+        let may_hold = is_voter && !self.settings.is_stopping;
+        self.settings.default_set.is_eligible = may_hold && eligible && !witness;
+        for (name, settings) in &mut self.settings.named_sets {
+            settings.is_eligible = may_hold && self.named.is_eligible(name);
+        }
         self.for_each_group(now, out, Group::apply_settings);
         out.push(Effect::StatusChanged);
     }
@@ -281,8 +316,8 @@ impl Engine {
     /// Sets how long before lease expiry the VIPs are released. Time is needed to remove addresses, or to switch to
     /// holding without a lease. Otherwise the holder can wait for a renewal until expiry (ADR 0002 rule 5).
     fn update_release_margin(&mut self, now: Mono, out: &mut Vec<Effect>) {
-        let needs_margin = self.settings.policy != Policy::Strict
-            || self.groups().any(|group| group.vip().attach == Attach::Address);
+        let needs_margin = self.settings.default_set.policy != Policy::Strict
+            || self.default_groups().any(|group| group.vip().attach == Attach::Address);
         let (configured, in_use) = &mut self.release_margins;
         let margin = if needs_margin { *configured } else { Duration::ZERO };
         if std::mem::replace(in_use, margin) != margin {
@@ -304,10 +339,11 @@ impl Engine {
         for (id, group) in &mut self.groups {
             let context = &mut Context { now, settings: &self.settings, id: *id, out };
             group.record_poll(polled_at, context);
-            if let Some(input) = lease_input {
+            if let Some(input) = lease_input.filter(|_| group.is_in_default_set()) {
                 group.step_fallback(input, context);
             }
         }
+        self.run_named_set_timers(now, polled_at, out);
         let in_turn =
             self.groups.range(self.next_group..).chain(self.groups.range(..self.next_group));
         let due =
@@ -323,16 +359,28 @@ impl Engine {
         self.last_announced_at_by_ifindex = last_announced_at;
     }
 
+    /// Passes an input that concerns the lease to the groups of the default set.
     pub(super) fn step_fallbacks(
         &mut self,
         now: Mono,
         input: FallbackInput,
         out: &mut Vec<Effect>,
     ) {
-        self.for_each_group(now, out, |group, context| group.step_fallback(input, context));
+        self.for_each_default_group(now, out, |group, context| group.step_fallback(input, context));
     }
 
-    pub(super) fn for_each_group(
+    pub(super) fn for_each_default_group(
+        &mut self,
+        now: Mono,
+        out: &mut Vec<Effect>,
+        mut action: impl FnMut(&mut Group, &mut Context<'_>),
+    ) {
+        for (id, group) in self.groups.iter_mut().filter(|(_, group)| group.is_in_default_set()) {
+            group.change(&mut Context { now, settings: &self.settings, id: *id, out }, &mut action);
+        }
+    }
+
+    fn for_each_group(
         &mut self,
         now: Mono,
         out: &mut Vec<Effect>,
@@ -343,7 +391,7 @@ impl Engine {
         }
     }
 
-    fn with_group(
+    pub(super) fn with_group(
         &mut self,
         id: GroupId,
         now: Mono,

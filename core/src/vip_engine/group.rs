@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `claim.rs` | claiming and releasing, and the adverts and announcements of a claimed group |
 //! | `leased.rs`, `unleased.rs` | the decisions with and without a lease |
+//! | `named_set.rs` | handovers and contests in a named failover set, and changes of set |
 //! | `addresses.rs` | individual addresses that another host or program uses |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
@@ -15,6 +16,7 @@ mod adverts;
 mod claim;
 mod fence;
 mod leased;
+mod named_set;
 mod routers;
 mod shared_vrid;
 mod status;
@@ -57,6 +59,9 @@ pub struct Group {
     is_down: bool,
     /// Whether the egress filter is to drop this standby's answers for the VIPs.
     is_fenced: bool,
+    /// Whether the last change of the configuration moved the group to another failover set, in which this node has
+    /// not served it yet.
+    has_changed_set: bool,
 }
 
 impl Group {
@@ -73,7 +78,7 @@ impl Group {
         let mut fallback = Fallback::new(config, now);
         for input in [
             FallbackInput::Stance(settings.takeover_policy(&vip)),
-            FallbackInput::Fit(settings.is_eligible && !is_down),
+            FallbackInput::Fit(settings.of(&vip).is_eligible && !is_down),
         ] {
             let _none_while_idle = fallback.step(now, input);
         }
@@ -90,22 +95,36 @@ impl Group {
             leased_priority,
             is_down,
             is_fenced: false,
+            has_changed_set: false,
         };
         group.update_local_conflict(settings);
         group
     }
 
     /// Changes the configuration or the link. A claimed group stays claimed unless the change rules that out.
-    pub(super) fn reconfigure(&mut self, vip: Vip, link: Option<Link>, context: &mut Context<'_>) {
-        let old = std::mem::replace(self, Self::new(vip, link, context.settings, context.now));
+    /// `has_lease` is whether this node has a lease that covers the group after the change.
+    pub(super) fn reconfigure(
+        &mut self,
+        vip: Vip,
+        link: Option<Link>,
+        has_lease: bool,
+        context: &mut Context<'_>,
+    ) {
+        let mut old = std::mem::replace(self, Self::new(vip, link, context.settings, context.now));
+        self.has_changed_set = old.vip.failover_set != self.vip.failover_set;
+        if !self.is_in_default_set() {
+            let _never_an_effect =
+                old.coexist.step(context.now, foreign_master_coexistence::Input::Lost);
+            old.leased_since = None;
+        }
         let virtual_router = |vip: &Vip| (vip.interface.clone(), vip.vrrp.vrid, vip.is_ipv6_only());
         let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);
         self.routers.other_masters = old.routers.other_masters;
         // Under `strict` a standby may claim without probes, although the holder has left an address to another host.
-        let may_skip_probes =
-            !matches!(old.claim, Claim::Released) || context.settings.policy == Policy::Strict;
+        let may_skip_probes = !matches!(old.claim, Claim::Released)
+            || context.settings.of(&self.vip).policy == Policy::Strict;
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
         if old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip) {
             // Unicast adverts have shown nothing about the VRID, and are not affected by it.
@@ -126,12 +145,19 @@ impl Group {
             self.addresses.conflicts = old.addresses.conflicts;
             self.routers.learned_member_sources = old.routers.learned_member_sources;
         }
+        if self.has_changed_set {
+            self.coexist.require_probes();
+        }
+        let hands_back =
+            self.begin_named_hand_back(&old.vip, context.now) || self.coexist.should_hand_back();
         if link.is_none() || self.is_virtual_mac_unavailable() {
             self.release(context);
-        } else if was_claimed && self.coexist.should_hand_back() {
+        } else if was_claimed && hands_back {
             context.report(Event::HandedBack);
             self.send_priority_zero(context);
             self.release(context);
+        } else if self.has_changed_set {
+            self.enter_new_set(has_lease, context);
         } else if was_held_without_lease && old.link.is_some() {
             self.fallback = old.fallback;
             self.apply_settings(context);

@@ -1,10 +1,13 @@
 //! The inputs of the VIP engine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::heartbeat::Heartbeat;
 use crate::failover::Posture;
+use crate::failover::internal::SetConfig;
 use crate::lease;
+use crate::model::internal::SetName;
 use crate::model::{NodeId, Vip};
 use crate::packet::arp::Mac;
 use crate::time::Mono;
@@ -43,8 +46,27 @@ pub enum Input {
         rank: u8,
         other_directors: BTreeSet<NodeId>,
     },
-    /// The advert priority penalty and takeover rules from the failover controller.
+    /// The advert priority penalty and takeover rules from the default set's failover controller.
     Posture(Posture),
+    /// The named failover sets. A set must be configured before its groups. One that is no longer listed lasts until
+    /// its groups have left it.
+    NamedSets(BTreeMap<SetName, SetConfig>),
+    /// Like [`Self::Posture`], for a named set. Ignored if the set is unknown.
+    SetPosture(SetName, Posture),
+    /// The document revision whose groups have all been passed to the engine.
+    Revision(u64),
+    /// The IPVS table is programmed for this tenure of a named set.
+    SetTableReady {
+        set: SetName,
+        epoch: u64,
+    },
+    /// An authenticated heartbeat from another director.
+    Heartbeat(Heartbeat),
+    /// Hands a named set over. [`Effect::MoveEnded`](super::effect::Effect::MoveEnded) follows.
+    MoveSet {
+        set: SetName,
+        to: NodeId,
+    },
     /// The groups that this node cannot currently serve.
     DownGroups(BTreeSet<String>),
     /// All IP addresses of all members.
@@ -55,7 +77,7 @@ pub enum Input {
     LocalVrrpDaemon(bool),
     /// The interfaces of the named groups have received frames since the given time.
     FramesReceived(BTreeSet<String>, Mono),
-    /// Another director has reported that it held VIPs at the same time as this node.
+    /// Another director has reported that it held the default set at the same time as this node.
     OtherMaster,
     /// Another program has removed a VIP from its interface.
     AddressRemoved,

@@ -1,11 +1,12 @@
-//! The settings that all VIP groups of a node share.
+//! The settings that the VIP groups of a node, or of one failover set, share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::input::{Link, LocalAddresses};
 use crate::failover::Posture;
+use crate::model::internal::SetName;
 use crate::model::{NodeId, Vip};
 use crate::vrrp::no_quorum_fallback::{
     FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
@@ -16,21 +17,50 @@ use crate::vrrp::no_quorum_fallback::{
 const CONFLICT_GRACE_MS: [u64; 4] = [100, 200, 500, 1000];
 
 #[derive(Clone, Debug)]
-pub(super) struct NodeSettings {
+pub(super) struct SetSettings {
     pub(super) policy: Policy,
     /// This node's position among the directors; 0 is the most preferred.
     pub(super) rank: u8,
     /// The other voting directors.
     pub(super) other_directors: BTreeSet<NodeId>,
+    /// Whether this node may hold the set without a lease.
+    pub(super) is_eligible: bool,
+    pub(super) posture: Posture,
+    /// Whether this node holds a named set, and preempts a lower-ranked member that has another of its groups.
+    pub(super) gathers_groups: bool,
+}
+
+impl SetSettings {
+    /// Returns the settings to use until the fleet's are known: not eligible.
+    pub(super) fn initial(policy: Policy) -> Self {
+        Self {
+            policy,
+            rank: u8::MAX,
+            other_directors: BTreeSet::new(),
+            is_eligible: false,
+            posture: Posture::default(),
+            gathers_groups: false,
+        }
+    }
+
+    /// Returns how many standbys of a named set take over before this one.
+    pub(super) fn standby_position(&self) -> u8 {
+        self.posture.standby_position.unwrap_or(self.rank)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct NodeSettings {
+    pub(super) default_set: SetSettings,
+    pub(super) named_sets: BTreeMap<SetName, SetSettings>,
+    /// For a group whose set has not been configured.
+    unknown_set: SetSettings,
     pub(super) voters: BTreeSet<NodeId>,
     /// The longest promise that this node may request.
     pub(super) promise: Duration,
-    /// Whether this node may hold VIPs without a lease.
-    pub(super) is_eligible: bool,
     pub(super) is_stopping: bool,
     /// Groups that this node cannot serve even if it is eligible.
     pub(super) down_groups: BTreeSet<String>,
-    pub(super) posture: Posture,
     pub(super) member_addresses: BTreeSet<IpAddr>,
     /// The VIPs that other programs on this machine have.
     pub(super) local_addresses: LocalAddresses,
@@ -41,55 +71,88 @@ impl NodeSettings {
     /// Returns the settings to use until the fleet's are known: the strict policy, and not eligible.
     pub(super) fn initial(promise: Duration) -> Self {
         Self {
-            policy: Policy::Strict,
-            rank: u8::MAX,
-            other_directors: BTreeSet::new(),
+            default_set: SetSettings::initial(Policy::Strict),
+            named_sets: BTreeMap::new(),
+            unknown_set: SetSettings::initial(Policy::Vrrp),
             voters: BTreeSet::new(),
             promise,
-            is_eligible: false,
             is_stopping: false,
             down_groups: BTreeSet::new(),
-            posture: Posture::default(),
             member_addresses: BTreeSet::new(),
             local_addresses: LocalAddresses::new(),
             has_local_vrrp_daemon: false,
         }
     }
 
-    /// Returns the reduced advert priority if this node has a fitness penalty and the policy is `vrrp-fallback`.
-    fn penalized_priority(&self, vip: &Vip) -> Option<u8> {
-        self.posture.penalty.priority(vip.vrrp.priority).filter(|_| self.policy == Policy::Vrrp)
+    pub(super) fn of_set(&self, set: &SetName) -> &SetSettings {
+        if set.is_default() {
+            &self.default_set
+        } else {
+            self.named_sets.get(set).unwrap_or(&self.unknown_set)
+        }
     }
 
+    /// Returns the settings of the group's failover set.
+    pub(super) fn of(&self, vip: &Vip) -> &SetSettings {
+        self.of_set(&vip.failover_set)
+    }
+
+    /// Returns the reduced advert priority if this node has a fitness penalty and the policy is `vrrp-fallback`.
+    fn penalized_priority(&self, vip: &Vip) -> Option<u8> {
+        let set = self.of(vip);
+        set.posture.penalty.priority(vip.vrrp.priority).filter(|_| set.policy == Policy::Vrrp)
+    }
+
+    fn unleased_priority(&self, vip: &Vip) -> u8 {
+        self.penalized_priority(vip).unwrap_or(priority(vip.vrrp.priority, self.of(vip).rank))
+    }
+
+    /// Returns the priority under a lease. A named set has none, and contests with its only priority.
     pub(super) fn leased_priority(&self, vip: &Vip) -> u8 {
-        self.penalized_priority(vip).unwrap_or(vip.vrrp.priority)
+        if vip.failover_set.is_default() {
+            self.penalized_priority(vip).unwrap_or(vip.vrrp.priority)
+        } else {
+            self.unleased_priority(vip)
+        }
     }
 
     pub(super) fn conflict_grace(&self, vip: &Vip) -> Duration {
-        let directors_behind = self.other_directors.len().saturating_sub(self.rank.into());
+        let set = self.of(vip);
+        let directors_behind = set.other_directors.len().saturating_sub(set.rank.into());
         let step = if self.penalized_priority(vip).is_some() { 0 } else { 1 + directors_behind };
         Duration::from_millis(CONFLICT_GRACE_MS[step.min(CONFLICT_GRACE_MS.len() - 1)])
     }
 
     pub(super) fn takeover_policy(&self, vip: &Vip) -> TakeoverPolicy {
-        let has_arbiters = !vip.arbiters.is_empty();
-        let policy = self.posture.takeover_policy(
+        let (set, has_arbiters) = (self.of(vip), !vip.arbiters.is_empty());
+        let policy = set.posture.takeover_policy(
             &vip.name,
             vip.vrrp.priority,
             has_arbiters,
             self.voters.len(),
         );
-        TakeoverPolicy { addressless: vip.addresses.is_empty(), ..policy }
+        if vip.failover_set.is_default() {
+            return TakeoverPolicy { addressless: vip.addresses.is_empty(), ..policy };
+        }
+        TakeoverPolicy {
+            addressless: vip.probed().is_empty(),
+            gateway_optional: !has_arbiters,
+            standby_position: Some(set.standby_position()),
+            ..policy
+        }
     }
 
     pub(super) fn fallback_config(&self, vip: &Vip, link: Option<Link>) -> FallbackConfig {
+        let set = self.of(vip);
         FallbackConfig {
-            policy: self.policy,
-            patience: quorum_timeout(self.voters.len(), self.promise),
-            priority: self
-                .penalized_priority(vip)
-                .unwrap_or(priority(vip.vrrp.priority, self.rank)),
-            rank: self.rank,
+            policy: set.policy,
+            patience: if vip.failover_set.is_default() {
+                quorum_timeout(self.voters.len(), self.promise)
+            } else {
+                self.promise
+            },
+            priority: self.unleased_priority(vip),
+            rank: set.rank,
             interval: vip.vrrp.advert_interval,
             source: link.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |link| link.advert_source),
             arbiters: link.is_some_and(|link| link.has_arbiters),

@@ -1,4 +1,4 @@
-//! Connects the lease to the groups, and derives from both whether this node holds VIPs.
+//! Connects the lease to the default set's groups, and derives from both whether this node holds VIPs.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 /// finite because the holder's log may be behind.
 const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 
-/// Whether this node holds the VIPs, with or without a lease. `epoch` identifies the tenure to the reconciler.
+/// Whether this node holds a failover set, with or without a lease. `epoch` identifies the tenure to the reconciler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tenure {
     #[default]
@@ -88,7 +88,7 @@ pub(super) enum LeaseEnd {
 }
 
 impl Engine {
-    /// Whether any VIPs may be claimed, with or without a lease.
+    /// Whether VIPs of any failover set may be claimed, with or without a lease.
     #[must_use]
     pub const fn is_holding(&self) -> bool {
         self.tenure.is_holding
@@ -136,7 +136,7 @@ impl Engine {
                 }
                 lease::Effect::Lapse => {
                     self.tenure.renewed_at = None;
-                    self.for_each_group(now, out, |group, _| group.on_lease_lapsed(now));
+                    self.for_each_default_group(now, out, |group, _| group.on_lease_lapsed(now));
                 }
                 lease::Effect::Resume { .. } => self.tenure.renewed_at = Some(now),
                 lease::Effect::Release { why, .. } => {
@@ -144,7 +144,7 @@ impl Engine {
                     if std::mem::take(&mut self.tenure.has_lease) {
                         let end = self.classify_lease_end(now, why, previous);
                         self.tenure.withholds_votes_until = now.after(self.reelection_period());
-                        self.for_each_group(now, out, |group, context| {
+                        self.for_each_default_group(now, out, |group, context| {
                             group.on_lease_ended(end, context);
                         });
                     }
@@ -153,7 +153,7 @@ impl Engine {
                 }
                 // A former leader still acts as holder, as it does if its clock has stood still.
                 lease::Effect::Send { message: Message::Nack { .. }, .. } => {
-                    self.for_each_group(now, out, |group, _| group.reannounce(now));
+                    self.for_each_default_group(now, out, |group, _| group.reannounce(now));
                 }
                 lease::Effect::Send { .. }
                 | lease::Effect::Pass(_)
@@ -174,7 +174,8 @@ impl Engine {
     }
 
     fn awaits_reelection(&self, now: Mono) -> bool {
-        now < self.tenure.withholds_votes_until && self.groups().any(Group::is_held_without_lease)
+        now < self.tenure.withholds_votes_until
+            && self.default_groups().any(Group::is_held_without_lease)
     }
 
     /// Handles the expiry of the lease before an input that was queued during a stall. Otherwise a group would treat a
@@ -211,15 +212,18 @@ impl Engine {
 
     pub(super) fn claim_groups(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let is_alone = self.is_only_possible_holder(now);
-        self.for_each_group(now, out, |group, context| group.on_lease_acquired(is_alone, context));
+        self.for_each_default_group(now, out, |group, context| {
+            group.on_lease_acquired(is_alone, context)
+        });
     }
 
     /// Whether no other director can hold VIPs without a lease, because the `no_quorum` policy is strict or all of them
     /// have acknowledged this node's lease.
     pub(super) fn is_only_possible_holder(&self, now: Mono) -> bool {
-        self.settings.policy == Policy::Strict
+        self.settings.default_set.policy == Policy::Strict
             || self
                 .settings
+                .default_set
                 .other_directors
                 .iter()
                 .all(|director| self.lease.has_promised(*director, now))
@@ -228,22 +232,25 @@ impl Engine {
     /// Emits [`Effect::Holding`] and [`Effect::Tenure`] if they have changed.
     pub(super) fn update_tenure(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let is_held_without_lease =
-            !self.tenure.has_lease && self.groups().any(Group::is_held_without_lease);
-        self.tenure.set_holding(self.tenure.has_lease || is_held_without_lease, out);
+            !self.tenure.has_lease && self.default_groups().any(Group::is_held_without_lease);
+        let holds_named_set =
+            self.groups().any(|group| !group.is_in_default_set() && group.counts_as_held());
+        self.tenure
+            .set_holding(self.tenure.has_lease || is_held_without_lease || holds_named_set, out);
         let status = self.lease.status(now);
         let (epoch, unleased) = (status.epoch, self.tenure.unleased.take());
         let tenure = match status.phase {
             // A move of the VIPs is complete only when every group is claimed or blocked.
             Some(Phase::Holding)
                 if self.tenure.published == (Tenure::Holding { epoch })
-                    || !self.groups().any(Group::is_about_to_claim) =>
+                    || !self.default_groups().any(Group::is_about_to_claim) =>
             {
                 Tenure::Holding { epoch }
             }
             Some(Phase::Holding | Phase::Preparing { .. }) => Tenure::Preparing { epoch },
             Some(Phase::Asking) | None => {
                 if is_held_without_lease
-                    || self.groups().any(|group| group.state() == GroupState::Probing)
+                    || self.default_groups().any(|group| group.state() == GroupState::Probing)
                 {
                     let epoch = unleased.map_or(status.voted_term, |tenure| tenure.epoch);
                     // A holder that has kept a group still has the IPVS table from its lease.
@@ -268,22 +275,22 @@ impl Engine {
     /// Passes this node's rank and eligibility to the lease state machine. A holder without a lease ranks first, so
     /// that it wins the next election.
     pub(super) fn update_election_rank(&mut self, now: Mono, out: &mut Vec<Effect>) {
-        let has_rival = self.groups().any(|group| group.rival(now).is_some());
+        let has_rival = self.default_groups().any(|group| group.rival(now).is_some());
         if !std::mem::replace(&mut self.tenure.has_rival, has_rival) && has_rival {
             // The holder has just lost its lease, and still serves.
             self.lease.delay_campaign(now, self.reelection_period());
         }
         let reported = self.reported_standing;
-        let rank = if self.groups().any(Group::is_held_without_lease) {
+        let rank = if self.default_groups().any(Group::is_held_without_lease) {
             0
-        } else if self.groups().any(|group| group.may_have_other_unleased_holder(now)) {
+        } else if self.default_groups().any(|group| group.may_have_other_unleased_holder(now)) {
             reported.rank.saturating_add(UNLEASED_HOLDER_RANK_PENALTY)
         } else {
             reported.rank
         };
         let standing = Standing {
             rank,
-            eligible: reported.eligible && !self.settings.posture.defers,
+            eligible: reported.eligible && !self.settings.default_set.posture.defers,
             ..reported
         };
         if std::mem::replace(&mut self.tenure.standing, standing) != standing {

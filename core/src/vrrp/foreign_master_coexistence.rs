@@ -238,6 +238,13 @@ impl Coexist {
         self.skip_probes_until = Mono(0);
     }
 
+    /// Probes occupied addresses again shortly, because their user has announced that it leaves.
+    pub(crate) fn retry_occupied_addresses(&mut self, now: Mono) {
+        if self.addresses_occupied {
+            self.timer_deadline = Some(now.after(PROBE_INTERVAL));
+        }
+    }
+
     /// Returns whether to release the previous configuration's claim with a priority-0 advert and wait for a foreign
     /// backup to take the addresses back. If no backup does, they are claimed again.
     #[must_use]
@@ -413,7 +420,7 @@ impl Coexist {
         self.enter_state(State::Yielding);
     }
 
-    fn should_contest(&self, now: Mono, foreign: Foreign) -> bool {
+    pub(crate) fn should_contest(&self, now: Mono, foreign: Foreign) -> bool {
         match self.coexist_policy {
             Policy::Yield if !foreign.member => false,
             Policy::Yield | Policy::Contest => {
@@ -562,7 +569,7 @@ impl Coexist {
     }
 
     /// Returns `Master_Down_Interval` (RFC 5798 §6.1; `Active_Down_Interval` in RFC 9568).
-    fn master_down_interval(&self, interval: Duration) -> Duration {
+    pub(crate) fn master_down_interval(&self, interval: Duration) -> Duration {
         let interval = clamp_interval(interval);
         3 * interval + skew_time(self.advert_priority, self.version, interval)
     }

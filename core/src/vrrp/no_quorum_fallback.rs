@@ -17,6 +17,7 @@
 //! ```
 
 mod holder_evidence;
+mod named_set;
 mod phase;
 mod probe_test;
 mod stance;
@@ -213,6 +214,8 @@ pub struct Fallback {
     last_preemption_at: Option<Mono>,
     /// Packets may be sent until this time, which each read of the received packets extends.
     may_emit_until: Mono,
+    /// No timer starts a takeover before this time.
+    takeover_delayed_until: Mono,
 }
 
 impl Fallback {
@@ -229,6 +232,7 @@ impl Fallback {
             frame_received_since: None,
             last_preemption_at: None,
             may_emit_until: Mono(0),
+            takeover_delayed_until: Mono(0),
         }
     }
 
@@ -304,7 +308,9 @@ impl Fallback {
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         match self.phase {
-            Phase::Idle => self.may_take_over().then(|| self.next_takeover_attempt().0),
+            Phase::Idle => self
+                .may_take_over()
+                .then(|| self.next_takeover_attempt().0.max(self.takeover_delayed_until)),
             Phase::Probing(attempt) => Some(attempt.next_probe_at),
             Phase::Master(master) => self.needs_arbiter().then_some(master.next_arbiter_probe_at),
         }

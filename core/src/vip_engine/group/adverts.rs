@@ -135,7 +135,7 @@ impl Group {
         context: &mut Context<'_>,
     ) -> bool {
         let (now, source, is_strict) =
-            (context.now, packet.source, context.settings.policy == Policy::Strict);
+            (context.now, packet.source, context.settings.of(&self.vip).policy == Policy::Strict);
         let advert = packet.decoded.as_ref().ok().map(|received| &received.advert);
         if !packet.marked
             && source.is_ipv4()

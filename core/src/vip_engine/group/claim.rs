@@ -40,6 +40,8 @@ pub(super) enum Awaiting {
     Poll { since: Mono },
     /// The probes of a holder that has woken late.
     Reclaim,
+    /// The heartbeat of the director to which a named set is being handed over.
+    Successor,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +69,8 @@ struct Announcement {
 impl Claim {
     pub(super) fn deadline(&self) -> Option<Mono> {
         match self {
-            Self::Released | Self::Silent(Awaiting::LeasedClaim | Awaiting::Reclaim) => None,
+            Self::Released
+            | Self::Silent(Awaiting::LeasedClaim | Awaiting::Reclaim | Awaiting::Successor) => None,
             Self::Starting { since, .. } | Self::Silent(Awaiting::Poll { since }) => Some(*since),
             Self::Serving(Sending { schedule, announcement, reach_test }) => {
                 let others = [
@@ -102,6 +105,7 @@ impl Group {
     pub(super) fn serve(&mut self, now: Mono) {
         if self.link.is_some() {
             self.claim = Claim::Starting { since: now, is_renewal: self.is_claimed() };
+            self.has_changed_set = false;
         }
     }
 

@@ -27,7 +27,7 @@ impl Group {
         self.step_fallback(FallbackInput::Lease, context);
         self.leased_since.get_or_insert(now);
         // Under `vrrp-fallback`, a member may acknowledge heartbeats and still hold the group.
-        let may_be_contested = context.settings.policy == Policy::Vrrp;
+        let may_be_contested = context.settings.default_set.policy == Policy::Vrrp;
         if may_be_contested || self.is_claim_vetoed() {
             self.coexist.require_probes();
         }
@@ -86,7 +86,8 @@ impl Group {
         let effect = self.coexist.step(now, input);
         match effect {
             None => {}
-            Some(Effect::Claim) => self.serve(now),
+            Some(Effect::Claim) if self.is_in_default_set() => self.serve(now),
+            Some(Effect::Claim) => self.win_contest(context),
             Some(Effect::Reassert) => self.reassert(now),
             Some(Effect::Ask { advert }) => self.probe_under_lease(advert, context),
             Some(Effect::Silence) => {
@@ -118,7 +119,9 @@ impl Group {
             return;
         }
         if with_advert {
-            context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Contest));
+            let kind =
+                if self.is_in_default_set() { AdvertKind::Contest } else { AdvertKind::Notice };
+            context.emit(GroupEffect::Advertise(self.advert(), kind));
         }
         self.addresses.conflicts.record_probe_round();
         self.vip.probed().iter().for_each(|address| context.emit(GroupEffect::Probe(*address)));

@@ -42,12 +42,8 @@ const fn release_reason(input: Input) -> &'static str {
 impl Group {
     /// Steps the no-quorum state machine and performs its effect.
     pub(in crate::vip_engine) fn step_fallback(&mut self, input: Input, context: &mut Context<'_>) {
-        if matches!(input, Input::Asked | Input::Contact)
-            && self.fallback.is_master()
-            && self.fallback.is_quorum_lost(context.now)
-        {
-            // A split has healed. The next regular advert could leave two holders for a whole interval.
-            self.advertise_now(context.now);
+        if matches!(input, Input::Asked | Input::Contact) {
+            self.advertise_if_split_has_healed(context.now);
         }
         let effect = self.fallback.step(context.now, input);
         let is_from_other_holder = matches!(
@@ -61,8 +57,15 @@ impl Group {
         self.perform_fallback_effect(effect, release_reason(input), context);
     }
 
+    /// Call it on contact with another holder. The next regular advert could leave two holders for a whole interval.
+    pub(super) fn advertise_if_split_has_healed(&mut self, now: Mono) {
+        if self.fallback.is_master() && self.fallback.is_quorum_lost(now) {
+            self.advertise_now(now);
+        }
+    }
+
     /// `reason` is reported if the effect releases the group.
-    fn perform_fallback_effect(
+    pub(super) fn perform_fallback_effect(
         &mut self,
         effect: Option<Effect>,
         reason: &'static str,
@@ -131,7 +134,7 @@ impl Group {
         is_reclaiming
     }
 
-    /// Handles a wake-up that is late by `stall`, on a node without a lease. Returns whether the group has restarted
+    /// Handles a wake-up that is late by `stall`, on a group without a lease. Returns whether the group has restarted
     /// its takeover timers.
     pub(in crate::vip_engine) fn on_stall(
         &mut self,
@@ -141,8 +144,10 @@ impl Group {
         if !self.is_held_without_lease() {
             return self.fallback.restart_timers(context.now);
         }
-        // Other directors take over from a holder without a lease after two missing adverts.
+        // Other directors take over from a holder without a lease after two missing adverts, and a named set also
+        // after a promise without heartbeats.
         if stall > self.vip.vrrp.advert_interval
+            || (!self.is_in_default_set() && stall > self.fallback.config().patience)
             || (self.fallback.is_reclaiming() && self.fallback.count_restart())
         {
             self.begin_reclaim(context);
@@ -198,7 +203,9 @@ impl Group {
         context: &mut Context<'_>,
     ) {
         self.give_up_if_unverified(context);
-        if priority != PRIORITY_GOODBYE {
+        if priority == PRIORITY_GOODBYE && self.has_changed_set {
+            self.coexist.retry_occupied_addresses(context.now);
+        } else if priority != PRIORITY_GOODBYE && !self.awaits_successor() {
             self.record_other_master(context.now);
         }
         if sender == Sender::Member {
@@ -209,9 +216,13 @@ impl Group {
             // The address claims recorded so far came from that master, so they are not conflicts.
             self.addresses.conflicts = AddressConflicts::default();
         }
+        let may_be_preempted = priority <= Penalty::ceiling(self.vip.vrrp.priority)
+            || (context.settings.of(&self.vip).gathers_groups
+                && !self.is_claimed()
+                && !self.has_changed_set);
         let input = if priority == PRIORITY_GOODBYE {
             Input::Goodbye
-        } else if sender == Sender::Member && priority <= Penalty::ceiling(self.vip.vrrp.priority) {
+        } else if sender == Sender::Member && may_be_preempted {
             Input::HeardUnfit { priority, source }
         } else {
             Input::Heard { priority, source }
@@ -234,7 +245,15 @@ impl Group {
         }
         let was_down =
             std::mem::replace(&mut self.is_down, settings.down_groups.contains(&self.vip.name));
-        self.step_fallback(Input::Fit(settings.is_eligible && !self.is_down), context);
+        let is_fit = settings.of(&self.vip).is_eligible && !self.is_down;
+        if !is_fit && !self.is_in_default_set() {
+            // No election follows, so the standbys would otherwise wait for their timers.
+            self.send_priority_zero(context);
+        }
+        self.step_fallback(Input::Fit(is_fit), context);
+        if !is_fit {
+            self.finish_handover(context);
+        }
         if was_down && !self.is_down {
             // The announcements were lost while the group was down.
             self.routers.up_since = now;

@@ -27,4 +27,7 @@ pub struct TakeoverPolicy {
     pub preempts_below: u8,
     /// Whether a takeover is allowed while there is a leader.
     pub takeover: Takeover,
+    /// For a group of a named failover set: how many standbys take over before this one. The heartbeats of the set's
+    /// holder then take the place of a quorum.
+    pub standby_position: Option<u8>,
 }

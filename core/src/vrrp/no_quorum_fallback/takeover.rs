@@ -59,7 +59,7 @@ impl Fallback {
         matches!(self.phase.takeover_reason(), Some(TakeoverReason::Reclaim { .. }))
     }
 
-    pub(super) fn may_take_over(&self) -> bool {
+    pub(crate) fn may_take_over(&self) -> bool {
         self.config.policy == Policy::Vrrp && self.eligible
     }
 
@@ -86,17 +86,18 @@ impl Fallback {
         self.may_take_over() && !in_backoff && priority < self.takeover_policy.preempts_below
     }
 
-    /// At a heartbeat, tests whether the holder of a pair answers probes. If it does, its next silence is enough.
+    /// At a heartbeat, tests whether a holder that no election would replace answers probes. If it does, its next
+    /// silence is enough.
     pub(super) fn prepare_early_takeover(&mut self, now: Mono) -> Option<Effect> {
-        let is_pair_standby = self.takeover_policy.pair
+        let may_be_early = (self.takeover_policy.pair || self.is_in_named_set())
             && !self.takeover_policy.addressless
             && !self.takeover_policy.has_failing_item
             && self.may_take_over()
             && self.phase == Phase::Idle;
         self.holder.last_heartbeat_at =
-            (is_pair_standby && self.holder.probe_test.has_passed()).then_some(now);
+            (may_be_early && self.holder.probe_test.has_passed()).then_some(now);
         let timeout = self.probe_interval(TakeoverReason::HeartbeatsStopped);
-        (is_pair_standby && self.holder.probe_test.start_probe_if_due(now, timeout))
+        (may_be_early && self.holder.probe_test.start_probe_if_due(now, timeout))
             .then_some(Effect::Ask { addresses: true })
     }
 
@@ -104,23 +105,38 @@ impl Fallback {
     /// more preferred one, so that it receives that director's first advert.
     pub(super) fn next_takeover_attempt(&self) -> (Mono, TakeoverReason) {
         let FallbackConfig { patience: quorum_timeout, rank, interval, .. } = self.config;
-        let stagger = self.probe_interval(TakeoverReason::NoQuorum) * u32::from(rank);
+        let position = u32::from(self.takeover_policy.standby_position.unwrap_or(rank));
+        let stagger = self.probe_interval(TakeoverReason::NoQuorum) * position;
         let (quorum_lost_at, seen_at) =
             (self.quorum_seen_at.after(quorum_timeout), self.holder.seen_at);
         // Probing ends by the time a VRRP backup would take over.
-        let missed_adverts = if self.takeover_policy.addressless { 3 } else { 2 };
-        let mut next = (
-            quorum_lost_at.max(seen_at.after(missed_adverts * interval + stagger)),
-            TakeoverReason::NoQuorum,
-        );
+        let silence = if self.takeover_policy.addressless {
+            3 * interval
+        } else if self.is_in_named_set() && self.holder.last_advert.is_none() {
+            // A new set has no holder whose advert could have been lost.
+            interval * 6 / 5
+        } else {
+            2 * interval
+        };
+        let mut next =
+            (quorum_lost_at.max(seen_at.after(silence + stagger)), TakeoverReason::NoQuorum);
         let early_reason = if self.holder.has_resigned {
             Some(TakeoverReason::PriorityZero)
         } else {
             self.holder.last_heartbeat_at.map(|_| TakeoverReason::HeartbeatsStopped)
         };
         if let Some(reason) = early_reason {
-            let stagger = if self.takeover_policy.pair { Duration::ZERO } else { stagger };
-            next = next.min((quorum_lost_at.max(seen_at).after(stagger), reason));
+            let (earliest, stagger) = if self.is_in_named_set() {
+                // After a priority-0 advert, two missing heartbeats show that the holder has left the whole set.
+                let divisor = if self.holder.has_resigned { 4 } else { 1 };
+                let step = self.probe_interval(TakeoverReason::HeartbeatsStopped);
+                (self.quorum_seen_at.after(quorum_timeout / divisor), step * position)
+            } else if self.takeover_policy.pair {
+                (quorum_lost_at, Duration::ZERO)
+            } else {
+                (quorum_lost_at, stagger)
+            };
+            next = next.min((earliest.max(seen_at).after(stagger), reason));
         }
         if self.may_take_over_despite_leader() {
             next = next.min((

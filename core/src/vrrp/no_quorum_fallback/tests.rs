@@ -370,6 +370,7 @@ fn pair_standby(arbiters: bool, takeover: Takeover) -> Fallback {
         has_failing_item: false,
         preempts_below: 200,
         takeover,
+        standby_position: None,
     };
     assert_eq!(machine.step(T0, Input::Stance(takeover_policy)), None);
     machine
