@@ -27,7 +27,9 @@ fn drain_moves_traffic_without_failed_requests_and_survives_failover() {
     let drain = ["drain", RS_1.0, "-m", "new kernel", "--wait", "--deadline", "2m"];
     let output = deployment.fleet.ctl.run(&drain).expect_success();
     assert!(
-        output.contains("192.168.3.3:80 is now drained: it gets no new connections, and has no open connections left"),
+        output.contains(
+            "now drained: 192.168.3.3:80 gets no new connections, and has no open connections left"
+        ),
         "{output}"
     );
     wait_until_served_by(&[LVS_2.0]);

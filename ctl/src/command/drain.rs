@@ -204,9 +204,9 @@ impl Drain {
             if drained.is_empty() {
                 return format!("nothing changed: {target} is not in any pool\n");
             }
-            let state = if changed == Some(false) { "was already" } else { "is now" };
+            let state = if changed == Some(false) { "already" } else { "now" };
             format!(
-                "{} {state} drained: it gets no new connections{}{suffix}; undo with `lvsctl undrain {target}{}`\n",
+                "{state} drained: {} gets no new connections{}{suffix}; undo with `lvsctl undrain {target}{}`\n",
                 drained.join(", "),
                 filter.message_suffix(),
                 filter.command_suffix()

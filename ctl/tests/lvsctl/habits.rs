@@ -118,7 +118,10 @@ async fn director_in_a_pool_is_drained_only_as_a_real_server_and_the_output_says
         ..unchanged_response(true, false)
     });
     let drained = fleet.succeed("drain lvs-1").await;
-    assert!(drained.starts_with("192.168.3.101:80 is now drained: "), "{drained}");
+    assert!(
+        drained.starts_with("now drained: 192.168.3.101:80 gets no new connections"),
+        "{drained}"
+    );
     assert!(drained.ends_with("run `lvsctl drain --director lvs-1`\n"), "{drained}");
     fleet.agent.script.respond(unchanged_response(true, true));
     let undrained = fleet.succeed("undrain lvs-1").await;
