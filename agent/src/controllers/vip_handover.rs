@@ -146,11 +146,14 @@ pub async fn move_vips(
         let next_leader =
             timeout_at(deadline, prepare_handover(&handover.fleet, machine, &target, trigger))
                 .await
-                .map_err(timeout_error)??;
+                .unwrap_or_else(|elapsed| Err(timeout_error(elapsed)))
+                .inspect_err(|_| withdraw_handover_reason(&handover.fleet))?;
         suppress_failback(handover, &target, trigger).await;
         step_down(&handover.fleet, next_leader).await;
     }
-    wait_for_new_holder(&handover.fleet, from, &target, started_at, deadline).await
+    wait_for_new_holder(&handover.fleet, from, &target, started_at, deadline)
+        .await
+        .inspect_err(|_| withdraw_handover_reason(&handover.fleet))
 }
 
 /// Performs a handover that the failover controller has planned. The target need not be reachable from this node.
@@ -172,7 +175,8 @@ pub(super) async fn execute_planned_move(
         target,
         trigger,
     )
-    .await?;
+    .await
+    .inspect_err(|_| withdraw_handover_reason(fleet))?;
     suppress_failback(handover, target, trigger).await;
     step_down(fleet, next_leader).await;
     Ok(())
@@ -286,8 +290,28 @@ async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
         tracing::info!(vips, reason, "preparing to hand over the VIPs");
     }
     if is_holder && state.allows(Feature::Events) {
-        let _committed =
-            fleet.raft.propose(Command::Seen(vec![Fact::Yields { why: reason }])).await;
+        let holder = (!state.document().is_all_routed()).then_some(fleet.identity.id);
+        let _committed = fleet.raft.propose(Command::Seen(handover_facts(holder, reason))).await;
+    }
+}
+
+/// Returns the facts that announce a handover. Only a change of the recorded holder consumes the reason, so the
+/// outgoing `holder` is recorded first: otherwise, a move back to the last recorded holder would not count as one.
+fn handover_facts(holder: Option<NodeId>, reason: String) -> Vec<Fact> {
+    let holds = holder.map(|node| Fact::Holds { node, why: String::new() });
+    holds.into_iter().chain([Fact::Yields { why: reason }]).collect()
+}
+
+/// Replaces the reason of a failed handover with an expired one, so that a later takeover does not report it. Does not
+/// wait for the commit.
+fn withdraw_handover_reason(fleet: &FleetHandle) {
+    let is_leader = fleet.raft.status.borrow().leading;
+    if is_leader && fleet.applied_state().allows(Feature::Events) {
+        let raft = fleet.raft.clone();
+        tokio::spawn(async move {
+            let command = Command::Seen(vec![Fact::Yields { why: String::new() }]);
+            let _committed = raft.propose_at(0, command).await;
+        });
     }
 }
 
@@ -540,7 +564,30 @@ pub use crate::released_paths::aliases::controllers_vip_handover::*;
 
 #[cfg(test)]
 mod tests {
+    use lvsmesh_core::events::Kind;
+
     use super::*;
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet};
+
+    #[test]
+    fn crash_takeover_does_not_report_the_reason_of_an_earlier_handover() {
+        let holds = |node, why: &str| vec![Fact::Holds { node, why: why.to_owned() }];
+        let requested = |holder| handover_facts(Some(holder), "requested by ann".to_owned());
+        let withdrawn = vec![Fact::Yields { why: String::new() }];
+        let now = 1_000_000;
+        // lvs-2 hands back before its own takeover is recorded.
+        let handed_back = [(now, requested(LVS_2)), (now, holds(LVS_1, ""))];
+        let refused = [(now, requested(LVS_1)), (0, withdrawn)];
+        for handover in [handed_back, refused] {
+            let mut state = TestFleet::new().state;
+            let entries = [(now, holds(LVS_1, ""))].into_iter().chain(handover);
+            for (unix_ms, facts) in entries.chain([(now, holds(LVS_2, "crash"))]) {
+                let _outcome = state.apply_at(state.applied() + 1, unix_ms, Command::Seen(facts));
+            }
+            let last = state.events().all().rfind(|event| event.kind == Kind::VipsMoved).unwrap();
+            assert_eq!((last.node.as_str(), last.reason.as_str()), ("lvs-2", "crash"));
+        }
+    }
 
     #[test]
     fn poll_deadline_leaves_most_of_the_timeout_for_the_handover() {
