@@ -5,7 +5,7 @@ use lvsmesh_core::events::Kind;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
-use lvsmesh_proto::internal::status::{DirectorState, TrackResult};
+use lvsmesh_proto::internal::status::{DirectorState, RaftRole, TrackResult};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
@@ -43,6 +43,8 @@ fn reachable_state(
         (DirectorState::Holder, response.hold_changed_unix_ms)
     } else if fitness.drained {
         (DirectorState::Drained, state.routes().drains.get(&node.name).map_or(0, |it| it.unix_ms))
+    } else if node.raft_role() == Some(RaftRole::Learner) {
+        (DirectorState::NotReady, 0)
     } else if !response.eligible || !response.doubt.is_empty() || !fitness.unclaimable.is_empty() {
         let failures = node
             .tracked

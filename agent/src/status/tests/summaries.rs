@@ -45,6 +45,15 @@ fn fleet_without_vip_groups_is_empty_and_has_no_director_states() {
 }
 
 #[test]
+fn director_without_a_vote_is_not_ready() {
+    let fleet = TestFleet::new();
+    let (voters, learners) = (BTreeSet::from([LVS_1]), BTreeSet::from([LVS_2, WEB_1]));
+    let raft = RaftStatus { voters, learners, ..leader_raft_status() };
+    let status = fleet_status(&fleet.state, &raft, &healthy_responses(&fleet), "lvs-1");
+    assert_eq!(states(&status), ["holder", "not ready", ""]);
+}
+
+#[test]
 fn lost_majority_is_one_cause() {
     let fleet = TestFleet::new();
     let alone = SelfResponse { raft_leader: 0, ..follower_response(1) };
