@@ -113,7 +113,7 @@ pub fn fleet_status(
     let warnings = collect_warnings(state, raft, responses, &services, (&facts, &impact), &status);
     let evidence = Evidence { state, raft, responses, status: &status };
     let causes = evidence.causes(warnings.with_topics());
-    status.summary = Some(summary::summarize(&status, &facts, causes));
+    status.summary = Some(summary::summarize(&status, state.document(), &facts, causes));
     (status.warnings, status.concerns) = warnings.finish();
     status
 }

@@ -86,6 +86,6 @@ pub(crate) fn past_status(
     // Omit the suggested commands, because they show the current state.
     status.concerns.iter_mut().for_each(|concern| concern.command.clear());
     causes.iter_mut().for_each(|cause| cause.command.clear());
-    status.summary = Some(summarize(&status, &facts, causes));
+    status.summary = Some(summarize(&status, past.state.document(), &facts, causes));
     status
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use lvsmesh_core::model::Document;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_proto::internal::status::{EMPTY_FLEET_STATE, Severity};
 use lvsmesh_proto::v1;
@@ -13,6 +14,7 @@ const MAX_NAMED: usize = 2;
 /// Builds the summary. The state is the worst verdict, and at least `degraded` if a cause is more than a note.
 pub(super) fn summarize(
     status: &v1::StatusResponse,
+    document: &Document,
     facts: &Facts,
     causes: Vec<v1::Cause>,
 ) -> v1::Summary {
@@ -25,11 +27,22 @@ pub(super) fn summarize(
         let headline = "the fleet has no VIP group".to_owned();
         return v1::Summary { state: EMPTY_FLEET_STATE.to_owned(), headline, causes };
     };
-    // A service is named only if the state of the VIP groups does not explain its own.
+    // A service is named only if the state of its VIP group does not explain its own.
+    let group_levels: BTreeMap<&str, Level> =
+        groups.iter().map(|(vip, level)| (vip.name.as_str(), *level)).collect();
+    let inherited: BTreeMap<&str, Level> = document
+        .services
+        .iter()
+        .filter_map(|it| Some((it.name.as_str(), *group_levels.get(it.vip.as_str())?)))
+        .collect();
+    let unexplained: Vec<&v1::ServiceStatus> = status
+        .services
+        .iter()
+        .filter(|service| service.level() > inherited.get(service.name.as_str()).copied())
+        .collect();
     let mut clauses: Vec<String> = [Level::Down, Level::Unknown]
         .into_iter()
-        .filter(|level| *level > worst_group)
-        .filter_map(|level| service_clause(&status.services, level))
+        .filter_map(|level| service_clause(&unexplained, level))
         .collect();
     let verb = if clauses.is_empty() { "serves" } else { "holds" };
     clauses.extend(group_clauses(&groups, verb));
@@ -44,7 +57,7 @@ pub(super) fn summarize(
 }
 
 /// Describes the services at `level`, which is `down` or `unknown`.
-fn service_clause(services: &[v1::ServiceStatus], level: Level) -> Option<String> {
+fn service_clause(services: &[&v1::ServiceStatus], level: Level) -> Option<String> {
     let failing = services.iter().filter(|service| service.level() == Some(level));
     let names: Vec<String> = failing.map(|service| service.name.clone()).collect();
     let (subject, verb) = match names.len() {

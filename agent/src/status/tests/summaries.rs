@@ -1,6 +1,7 @@
 //! Tests of the summary, its causes, and the directors' states.
 
 use lvsmesh_core::events::Fact;
+use lvsmesh_core::service_health::{Holder, Holding};
 
 use super::*;
 
@@ -119,6 +120,22 @@ fn headline_leads_with_a_service_that_is_down() {
     let v1::Summary { state, headline, .. } = summary(&status);
     assert_eq!(state, "down");
     assert_eq!(headline, "service web is down; lvs-1 holds web (192.168.3.100)");
+}
+
+#[test]
+fn headline_names_a_service_that_is_down_although_another_group_is_down_too() {
+    let mut document = reference_document();
+    document.pools[0].source = PoolSource::Listed(Default::default());
+    document.vips.push(lvsmesh_core::model::Vip::new("mail", "eth0", 77, vec![ip(200)]));
+    let fleet = TestFleet::without_readiness(document);
+    let status = build_status(&fleet, &healthy_responses(&fleet));
+    let unclaimable = [("mail".to_owned(), "eth0 has no carrier".to_owned())].into();
+    let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
+    let facts = Facts { holding, ..Facts::default() };
+    assert_eq!(
+        summary::summarize(&status, fleet.state.document(), &facts, Vec::new()).headline,
+        "service web is down; no director serves mail (192.168.3.200); lvs-1 holds web (192.168.3.100)"
+    );
 }
 
 #[test]
