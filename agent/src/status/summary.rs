@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::model::Document;
 use lvsmesh_core::service_health::{Facts, Level};
-use lvsmesh_proto::internal::status::{EMPTY_FLEET_STATE, Severity};
+use lvsmesh_proto::internal::status::{DirectorState, EMPTY_FLEET_STATE, Severity};
 use lvsmesh_proto::v1;
 
 /// Maximum number of VIP groups or services that a clause of the headline names. More are only counted.
@@ -18,11 +18,12 @@ pub(super) fn summarize(
     facts: &Facts,
     causes: Vec<v1::Cause>,
 ) -> v1::Summary {
-    let groups: Vec<(&v1::VipStatus, Level)> = status
-        .vips
-        .iter()
-        .map(|vip| (vip, facts.of_group(&vip.name).map_or(Level::Serving, |it| it.level())))
-        .collect();
+    let group_level = |vip: &v1::VipStatus| {
+        let level = facts.of_group(&vip.name).map_or(Level::Serving, |it| it.level());
+        if holders(&status.nodes, vip).len() > 1 { level.max(Level::Unknown) } else { level }
+    };
+    let groups: Vec<(&v1::VipStatus, Level)> =
+        status.vips.iter().map(|vip| (vip, group_level(vip))).collect();
     let Some(worst_group) = groups.iter().map(|(_, level)| *level).max() else {
         let headline = "the fleet has no VIP group".to_owned();
         return v1::Summary { state: EMPTY_FLEET_STATE.to_owned(), headline, causes };
@@ -45,7 +46,7 @@ pub(super) fn summarize(
         .filter_map(|level| service_clause(&unexplained, level))
         .collect();
     let verb = if clauses.is_empty() { "serves" } else { "holds" };
-    clauses.extend(group_clauses(&groups, verb));
+    clauses.extend(group_clauses(&status.nodes, &groups, verb));
     let has_trouble = causes.iter().any(|cause| cause.severity() != Some(Severity::Note));
     let level = status
         .services
@@ -54,6 +55,15 @@ pub(super) fn summarize(
         .chain(has_trouble.then_some(Level::Degraded))
         .fold(worst_group, Ord::max);
     v1::Summary { state: level.name().to_owned(), headline: clauses.join("; "), causes }
+}
+
+/// Returns the directors that hold `vip`. An address that is merely left over on a standby does not count.
+fn holders(nodes: &[v1::NodeStatus], vip: &v1::VipStatus) -> Vec<String> {
+    let holds = |node: &&v1::NodeStatus| {
+        (node.name == vip.holder || vip.also_on.contains(&node.name))
+            && node.director_state() == Some(DirectorState::Holder)
+    };
+    nodes.iter().filter(holds).map(|node| node.name.clone()).collect()
 }
 
 /// Describes the services at `level`, which is `down` or `unknown`.
@@ -71,11 +81,20 @@ fn service_clause(services: &[&v1::ServiceStatus], level: Level) -> Option<Strin
 }
 
 /// Returns one clause for each set of groups in the same situation, worst first. `verb` is what a working holder does.
-fn group_clauses(groups: &[(&v1::VipStatus, Level)], verb: &str) -> Vec<String> {
+fn group_clauses(
+    nodes: &[v1::NodeStatus],
+    groups: &[(&v1::VipStatus, Level)],
+    verb: &str,
+) -> Vec<String> {
     let mut by_situation = BTreeMap::<(Reverse<Level>, String), Vec<String>>::new();
     for (vip, level) in groups {
+        let names = holders(nodes, vip);
         let situation = match level {
             Level::Down => "no director serves".to_owned(),
+            Level::Unknown if names.len() > 1 => {
+                let quantifier = if names.len() == 2 { "both" } else { "all" };
+                format!("{} {quantifier} hold", join_names(&names))
+            }
             Level::Unknown if vip.routed.is_none() && vip.holder.is_empty() => {
                 "no reachable director holds".to_owned()
             }

@@ -102,12 +102,15 @@ fn two_holders_are_a_split_but_a_leftover_address_is_not() {
     edit_response(&mut responses, LVS_2, |it| it.vips_attached = vec![ip(100).to_string()]);
     let status = build_status(&fleet, &responses);
     assert!(summary(&status).causes[0].what.contains("also configured on lvs-2"));
+    assert!(outline(&status).starts_with("degraded: lvs-1 serves web"), "{status:?}");
     assert_eq!(states(&status), ["holder", "standby", ""]);
 
     edit_response(&mut responses, LVS_2, |it| (it.holding, it.unleased) = (true, "sticky".into()));
     let status = build_status(&fleet, &responses);
     let causes: Vec<&str> = summary(&status).causes.iter().map(|it| it.what.as_str()).collect();
     assert_eq!(causes, ["the fleet is split: lvs-1 and lvs-2 hold the same VIPs"]);
+    assert_eq!(summary(&status).state, "unknown");
+    assert_eq!(summary(&status).headline, "lvs-1 and lvs-2 both hold web (192.168.3.100)");
     assert_eq!(states(&status), ["holder", "holder", ""]);
 }
 
