@@ -15,6 +15,7 @@ mod services;
 mod sole_voter;
 mod summary;
 pub(crate) mod traffic;
+mod unreachable_advice;
 mod warnings;
 pub(crate) mod watch;
 

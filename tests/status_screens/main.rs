@@ -1,5 +1,7 @@
 //! `lvsctl status` for a pair, from the nodes' responses through the agent's summary to the text on the screen.
 
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_ctl::internal::{render_node, render_status};
 use lvsmesh_proto::v1::StatusResponse;
 use lvsmesh_tests::pair_status::{self, causes, screen_fault};
@@ -83,6 +85,27 @@ fn pair_with_one_machine_off() {
     lvs-1     192.0.2.101  unreachable  -                     unknown
     lvs-2     192.0.2.102  holder       2026-03-01T13:00:00Z  process haproxy: passing
     ");
+}
+
+#[test]
+fn machine_that_answers_gets_no_advice_to_repair_the_network() {
+    let force = "lvsctl node remove lvs-1 --force";
+    let reused = Mismatch::OtherNode { expected: NodeId(1), found: NodeId(3) };
+    let cases: [(String, &[&str]); 8] = [
+        (Mismatch::OtherFleet.to_string(), &["lvs-agent leave", force]),
+        (reused.to_string(), &["another node answers", force]),
+        (Mismatch::Certificate(NodeId(1)).to_string(), &["another node answers", force]),
+        (Mismatch::LaterEpoch(1).to_string(), &["epoch 1", "join --replace"]),
+        (Mismatch::Superseded(0).to_string(), &["epoch 0", "join --replace"]),
+        (Mismatch::Removed(NodeId(2)).to_string(), &["join --replace"]),
+        (Mismatch::Unassigned.to_string(), &["join --replace"]),
+        ("Connection refused (os error 111)".to_owned(), &["start the agent", force]),
+    ];
+    for (error, expected) in cases {
+        let screen = screen(&pair_status::one_failing_with(&error), 1);
+        assert!(expected.iter().all(|part| screen.contains(part)), "{screen}");
+        assert!(!screen.contains("repair the network"), "{screen}");
+    }
 }
 
 #[test]

@@ -45,6 +45,16 @@ pub fn failed_item_on_both() -> StatusResponse {
 /// `lvs-1` was shut down, and `lvs-2` has kept the VIP. Seen from `lvs-2`.
 #[must_use]
 pub fn one_off() -> StatusResponse {
+    one_unreachable(TIMEOUT)
+}
+
+/// Like [`one_off`], but the status query to `lvs-1` fails with `error`.
+#[must_use]
+pub fn one_failing_with(error: &str) -> StatusResponse {
+    one_unreachable(NodeError::Failed(error.to_owned()))
+}
+
+fn one_unreachable(error: NodeError) -> StatusResponse {
     let warning = "it cannot commit to the Raft log, so health check results, drains and overrides apply only on \
                    this node";
     let mut survivor = SelfResponse {
@@ -53,7 +63,7 @@ pub fn one_off() -> StatusResponse {
         ..holding(cut_off_from(LVS_1), FAILED_AT)
     };
     survivor.status.get_or_insert_default().warnings.push(warning.to_owned());
-    status(LVS_2, Err(TIMEOUT), Ok(survivor))
+    status(LVS_2, Err(error), Ok(survivor))
 }
 
 /// The management network is broken, and `lvs-2` has kept the VIP. Seen from `lvs-1`.

@@ -15,6 +15,7 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::summary::join_names;
+use super::unreachable_advice;
 use super::warnings::{Topic, Warning};
 use crate::fleet::node_status::NodeResponses;
 use crate::raft::RaftStatus;
@@ -284,10 +285,30 @@ impl Evidence<'_> {
     }
 
     fn describe_unreachable(&self, names: &[String], symptoms: &Symptoms<'_>) -> v1::Cause {
-        let errors = symptoms.iter().filter(|(it, _)| matches!(it.topic, Topic::Unreachable(_)));
-        let mut errors: Vec<String> = errors.map(|(warning, _)| warning.line.clone()).collect();
-        let running =
-            names.iter().filter_map(|name| self.node(name)).find(|it| !it.sign_of_life.is_empty());
+        let (mut errors, mut details) = (Vec::new(), Vec::new());
+        let (mut identity_step, mut restart_step) = (None, None);
+        for (warning, _) in symptoms {
+            let Topic::Unreachable(name) = &warning.topic else { continue };
+            let voters = &self.raft.voters;
+            let is_half_of_pair = voters.len() == 2
+                && self.node(name).is_some_and(|it| voters.contains(&NodeId(it.id)));
+            if let Some(advice) =
+                unreachable_advice::for_wrong_identity(name, &warning.line, is_half_of_pair)
+            {
+                errors.push(advice.what);
+                details.extend(advice.details);
+                identity_step = identity_step.or(Some(advice.next_step));
+            } else {
+                errors.push(warning.line.clone());
+                if is_half_of_pair {
+                    restart_step = unreachable_advice::for_stopped_half(name, &warning.line);
+                }
+            }
+        }
+        let running = names
+            .iter()
+            .filter_map(|name| self.node(name))
+            .find(|it| identity_step.is_none() && !it.sign_of_life.is_empty());
         if let Some(v1::NodeStatus { name, sign_of_life, .. }) = running {
             let ports = self.state.member_by_name(name).map(|member| {
                 format!(" (TCP {}, UDP {})", member.grpc.port(), member.lease.port())
@@ -310,12 +331,13 @@ impl Evidence<'_> {
             (1, _) => format!("node {list} is unreachable"),
             _ => format!("nodes {list} are unreachable"),
         };
+        errors.extend(details);
         v1::Cause {
             what,
             consequences: errors,
-            next_step: format!(
-                "start {list} or repair the network; the fleet then recovers by itself"
-            ),
+            next_step: identity_step.or(restart_step).unwrap_or_else(|| {
+                format!("start {list} or repair the network; the fleet then recovers by itself")
+            }),
             command: format!("lvsctl doctor --local  # on {list}"),
             nodes: names.to_vec(),
             ..v1::Cause::default()
