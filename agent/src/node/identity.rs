@@ -142,6 +142,11 @@ impl Identity {
         Ok(identity)
     }
 
+    /// Whether `dir` has an identity file, valid or not.
+    pub(crate) fn exists(dir: &Path) -> bool {
+        dir.join(FILE_NAME).exists()
+    }
+
     /// Checks that `dir` has no identity yet, and creates it with access for the owner only.
     ///
     /// # Errors

@@ -203,7 +203,7 @@ pub(super) fn prepare_data_dir(data_dir: &Path) -> Result<PathBuf, BootstrapErro
 pub(super) fn prepare_data_dir_for_join(machine: &Machine) -> Result<PathBuf, BootstrapError> {
     let dir = &machine.config.data_dir;
     let log = log_path(dir);
-    if !machine.replaces {
+    if !machine.replaces || !Identity::exists(dir) {
         prepare_data_dir(dir)?;
         machine.check_data_dir_writable()?;
         Ok(log)
@@ -343,6 +343,19 @@ mod tests {
         );
         std::fs::write(&path, text).unwrap();
         Config::load(&path).unwrap()
+    }
+
+    #[test]
+    fn replacing_join_checks_the_data_directory_of_a_new_machine() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = Machine::from(sample_config(dir.path()));
+        machine.replaces = true;
+        let data_dir = &machine.config.data_dir;
+        std::fs::write(data_dir, "not a directory").unwrap();
+        prepare_data_dir_for_join(&machine).unwrap_err();
+        std::fs::remove_file(data_dir).unwrap();
+        prepare_data_dir_for_join(&machine).unwrap();
+        assert!(data_dir.is_dir());
     }
 
     #[test]
