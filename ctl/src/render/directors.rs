@@ -21,7 +21,8 @@ pub(super) fn render_table(nodes: &[NodeStatus]) -> String {
 fn director_rows(node: &NodeStatus) -> Vec<[String; 5]> {
     let describe = |item: &TrackedItem| format!("{} {}: {}", item.kind, item.name, item.result);
     let mut items = node.tracked.iter().map(describe);
-    let no_items = if node.reachable { "-" } else { "unknown" };
+    // An older agent reports neither its start time nor its tracked items.
+    let no_items = if node.reachable && node.started_unix_ms != 0 { "-" } else { "unknown" };
     let converging = if node.reachable && !node.converged { ", converging" } else { "" };
     let mut rows = vec![[
         node.name.clone(),
@@ -34,4 +35,17 @@ fn director_rows(node: &NodeStatus) -> Vec<[String; 5]> {
         items.map(|item| [String::new(), String::new(), String::new(), String::new(), item]),
     );
     rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tracked_items_of_an_older_agent_are_unknown() {
+        for (started_unix_ms, expected) in [(0, "unknown"), (1, "-")] {
+            let node = NodeStatus { reachable: true, started_unix_ms, ..NodeStatus::default() };
+            assert_eq!(director_rows(&node)[0][4], expected);
+        }
+    }
 }

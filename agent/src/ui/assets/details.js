@@ -74,7 +74,7 @@ const factList = (facts) =>
 
 function trackedSection(fleet, node) {
   if (!node.director) return "";
-  if (!node.tracked.length) return section("Tracked items", mutedText("None"));
+  if (!node.tracked.length) return section("Tracked items", mutedText(node.started ? "None" : "Unknown"));
   const itemRow = (item) => {
     const notes = [
       item.since ? ["since ", ...sinceText(item.since, fleet.now)] : [],

@@ -119,7 +119,8 @@ export const directorCard = (fleet, node) =>
   );
 
 export function directorTable(fleet, directors) {
-  const trackedCell = (node) => trackedList(node) || mutedText(node.reachable ? "none" : "unknown");
+  // An older agent reports neither its start time nor its tracked items.
+  const trackedCell = (node) => trackedList(node) || mutedText(node.reachable && node.started ? "none" : "unknown");
   const columns = [
     ["State", (node) => [stateLabel(fleet, node), reasonLine(fleet, node)]],
     !fleet.isPast && ["Since", (node) => (stateSince(node) ? sinceText(stateSince(node), fleet.now) : [])],
