@@ -40,14 +40,8 @@ function stateOf(fleet, node) {
   return fleet.vips.some(({ routes }) => !routes) ? "standby" : "ready";
 }
 
-// Returns when the node's state began, or 0 if that is unknown. `since` is the last change of holder, which does not
-// tell when a standby was drained or stopped being ready.
-export function stateSince({ state, since, tracked }) {
-  if (state === "drained") return 0;
-  if (state !== "not ready") return since;
-  const failures = tracked.filter(({ result }) => result === "failing").map((item) => item.since);
-  return failures.length ? Math.min(...failures) : 0;
-}
+// Returns when the node's state began, or 0 if that is unknown.
+export const stateSince = ({ since }) => since;
 
 export function stateLabel(fleet, node) {
   const state = stateOf(fleet, node),

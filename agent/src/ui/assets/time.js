@@ -23,6 +23,7 @@ const EVENT_STYLES = {
   "pool-back": ["●", "good", "Servers"],
   "node-lost": ["✕", "bad", "Nodes"],
   "node-back": ["●", "good", "Nodes"],
+  "node-replaced": ["■", "odd", "Nodes"],
   "tracking-failed": ["✕", "bad", "Nodes"],
   "tracking-recovered": ["✓", "good", "Nodes"],
   change: ["■", "", "Changes"],
