@@ -35,8 +35,8 @@
 //! | [`Fallback`](crate::vrrp::Fallback), in `group/unleased.rs` | without a lease: whether to take over or keep it |
 //! | the claim, in `group/claim.rs` | what the kernel has, and what is sent when |
 //!
-//! Only the default failover set follows the lease. The groups of a named set are always held without one: `named_set.rs`
-//! derives the set's tenure and heartbeats from them, and `set_move.rs` hands the set over (ADR 0016).
+//! Only the default failover set follows the lease. The groups of a named set are always held without one:
+//! `named_set.rs` derives the set's tenure and heartbeats from them, and `set_move.rs` hands the set over (ADR 0016).
 //!
 //! The engine only schedules emissions. The caller must read the clock and ask
 //! [`Engine::may_emit_until`](internal::Engine::may_emit_until) immediately before each (ADR 0002 rule 4).

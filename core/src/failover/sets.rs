@@ -106,8 +106,8 @@ impl NodeView {
 }
 
 impl FleetView {
-    /// Builds the view of one failover set from the replicated `state` and the reports in `nodes`. It has only the set's
-    /// groups and directors, and each node's state and fitness in that set.
+    /// Builds the view of one failover set from the replicated `state` and the reports in `nodes`. It has only the
+    /// set's groups and directors, and each node's state and fitness in that set.
     #[must_use]
     pub fn of_set(
         state: &State,
@@ -155,8 +155,8 @@ impl FleetView {
         node.hold == Hold::Leased || (node.hold != Hold::No && !self.set.is_default())
     }
 
-    /// Returns whether `holder` can hand a named set to `to` without a gap. That needs datagrams in both directions, and
-    /// the holder's revision on the successor.
+    /// Returns whether `holder` can hand a named set to `to` without a gap. That needs datagrams in both directions,
+    /// and the holder's revision on the successor.
     #[must_use]
     pub fn can_hand_over(&self, holder: NodeId, to: NodeId) -> bool {
         let revision = |id: NodeId| self.nodes.get(&id).map(|node| node.revision);

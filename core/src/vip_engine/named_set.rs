@@ -1,7 +1,7 @@
 //! Named failover sets: their tenures and heartbeats (ADR 0016).
 //!
-//! Each group of a set is elected on its segment by its own [`Fallback`](crate::vrrp::Fallback). This node holds the set
-//! while it holds any of them, and its heartbeats then keep the standbys from taking the others.
+//! Each group of a set is elected on its segment by its own [`Fallback`](crate::vrrp::Fallback). This node holds the
+//! set while it holds any of them, and its heartbeats then keep the standbys from taking the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -190,7 +190,7 @@ impl Engine {
         {
             (incoming.has_claimed, set.interim_until) = (true, None);
             self.for_each_group_of(set, now, out, |group, context| {
-                group.succeed_holder(unserved, context)
+                group.succeed_holder(unserved, context);
             });
         }
         let Some(OutgoingMove { expires_at, yielded, .. }) = set.outgoing else { return };
@@ -201,7 +201,7 @@ impl Engine {
         } else if expires_at <= now {
             let mut is_replaced = false;
             self.for_each_group_of(set, now, out, |group, context| {
-                is_replaced |= group.time_out_handover(context)
+                is_replaced |= group.time_out_handover(context);
             });
             end_move(name, set, if is_replaced { Ok(()) } else { Err(MoveError::NotClaimed) }, out);
         }

@@ -213,7 +213,7 @@ impl Engine {
     pub(super) fn claim_groups(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let is_alone = self.is_only_possible_holder(now);
         self.for_each_default_group(now, out, |group, context| {
-            group.on_lease_acquired(is_alone, context)
+            group.on_lease_acquired(is_alone, context);
         });
     }
 

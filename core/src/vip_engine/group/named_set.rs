@@ -107,7 +107,8 @@ impl Group {
         }
     }
 
-    /// Resumes serving, unless the successor's adverts show that only its heartbeats were lost. Returns whether they do.
+    /// Resumes serving, unless the successor's adverts show that only its heartbeats were lost. Returns whether they
+    /// do.
     pub(in crate::vip_engine) fn time_out_handover(&mut self, context: &mut Context<'_>) -> bool {
         let is_replaced = self.awaits_successor() && self.hears_member(context.now);
         if self.awaits_successor() && !is_replaced {

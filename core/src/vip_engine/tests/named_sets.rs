@@ -229,6 +229,7 @@ fn groups_on_different_directors_end_on_one() {
         fleet.run(6000);
         assert_eq!([0, 1].map(|index| fleet.holders(index)), [[1], [0]]);
         fleet.has_datagrams = has_datagrams;
+        fleet.run(100);
         (0..2).for_each(|node| fleet.send(node, Input::DownGroups([].into())));
         assert!(fleet.run(6000) <= if has_datagrams { 1 } else { 100 });
         assert_eq!([0, 1].map(|index| fleet.holders(index)), [[0], [0]]);

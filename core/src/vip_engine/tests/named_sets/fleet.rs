@@ -225,7 +225,9 @@ impl Fleet {
 
     fn run_iteration(&mut self, node: usize) {
         let Node { engine, inbox, is_running, .. } = &mut self.nodes[node];
-        if !*is_running || (inbox.is_empty() && engine.deadline() > self.now) {
+        // The lease thread also wakes for each ARP request, before it decides whether to answer.
+        let has_request = self.now.0.is_multiple_of(25_000_000);
+        if !*is_running || (inbox.is_empty() && !has_request && engine.deadline() > self.now) {
             return;
         }
         let mut effects = Vec::new();
@@ -269,7 +271,7 @@ impl Fleet {
                     .for_each(Controller::move_ended);
             }
             Effect::Group(id, effect) if !self.split_groups.contains(&id.0) => {
-                self.transmit(node, *id, effect)
+                self.transmit(node, *id, effect);
             }
             Effect::Lease(_)
             | Effect::Group(..)
