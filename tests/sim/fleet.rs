@@ -78,6 +78,15 @@ pub(crate) fn state_with_fixed_document(rng: &mut Rng, directors: usize, nodes: 
     State::from_parts(parts).unwrap()
 }
 
+/// Returns `state` with these VIP groups, and without services.
+pub(crate) fn state_with_groups(mut state: State, vips: Vec<Vip>) -> State {
+    let document = Document { vips, services: Vec::new(), ..Document::clone(state.document()) };
+    let (author, message) = ("operator/sim".to_owned(), String::new());
+    let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+    state.apply(state.applied() + 1, Command::Apply(apply));
+    state
+}
+
 /// Writes the initial logs. With `all_joined`, every node starts as a Raft member. Otherwise the first node is the only
 /// member, and the other logs are empty.
 pub(crate) fn write_initial_logs(disks: &[Disk], state: &State, all_joined: bool) {

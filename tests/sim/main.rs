@@ -10,7 +10,8 @@
 //! node has the newest revision and one director holds.
 //!
 //! [`liveness`] checks lasting faults of machines, disks and two client networks under each `no_quorum` policy.
-//! [`restores`] covers pairs with clean stops and restored disks, and [`pairs`] covers every pair of faults.
+//! [`restores`] covers pairs with clean stops and restored disks, and [`pairs`] covers every pair of faults, also with
+//! named failover sets.
 //! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
 //!
 //! ```text
@@ -368,10 +369,14 @@ fn sole_voter_campaigning_without_consent_causes_split_brain() {
     println!("seed {} has two holders", found.expect("no seed shows two holders"));
 }
 
-/// Runs every pair of fault kinds, on all placements if there are at least 100 seeds. `LVSMESH_CASE` traces one case.
 fn assert_survives_every_pair_of_faults(directors: usize, voters: usize) {
+    assert_survives(|seed, all_placements| pairs::cases(directors, voters, seed, all_placements));
+}
+
+/// Runs every pair of fault kinds, on all placements if there are at least 100 seeds. `LVSMESH_CASE` traces one case.
+fn assert_survives(cases: impl Fn(u64, bool) -> Vec<pairs::Case>) {
     let ((seeds, _), traced_case) = (selected_seeds(), std::env::var("LVSMESH_CASE").ok());
-    let cases = pairs::cases(directors, voters, seeds.start, seeds.end - seeds.start >= 100);
+    let cases = cases(seeds.start, seeds.end - seeds.start >= 100);
     let (mut stops, mut failures) = (0, Vec::new());
     for (seed, case) in (seeds.start..)
         .zip(&cases)
@@ -404,6 +409,16 @@ fn two_directors_and_a_witness_survive_every_pair_of_faults() {
 #[test]
 fn three_directors_survive_every_pair_of_faults() {
     assert_survives_every_pair_of_faults(3, 3);
+}
+
+#[test]
+fn three_sets_on_two_directors_survive_every_pair_of_faults() {
+    assert_survives(|seed, all_placements| pairs::cases_with_named_sets(2, seed, all_placements));
+}
+
+#[test]
+fn three_sets_on_three_directors_survive_every_pair_of_faults() {
+    assert_survives(|seed, all_placements| pairs::cases_with_named_sets(3, seed, all_placements));
 }
 
 #[test]

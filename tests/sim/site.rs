@@ -8,7 +8,7 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use crate::rng::Rng;
 use crate::world::{MS, Time};
 
-/// Number of client networks. Each has one VIP group and a gateway.
+/// Number of client networks. Each has one VIP group of the default failover set, and a gateway.
 pub(crate) const NETWORK_COUNT: usize = 2;
 
 /// A fault that lasts until the scenario repairs it.
@@ -35,6 +35,10 @@ pub(crate) enum Accident {
     },
     /// A tracked program fails.
     Program {
+        node: usize,
+    },
+    /// A tracked program fails that counts only for the first named failover set.
+    SetProgram {
         node: usize,
     },
     Disk {
@@ -161,6 +165,7 @@ impl Site {
             Accident::Off { .. }
             | Accident::Isolated { .. }
             | Accident::Program { .. }
+            | Accident::SetProgram { .. }
             | Accident::Disk { .. }
             | Accident::TcpBlocked { .. }
             | Accident::UdpBlocked { .. }

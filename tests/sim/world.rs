@@ -10,6 +10,7 @@ mod operations_and_faults;
 pub(crate) mod pairs;
 pub(crate) mod restores;
 mod segments;
+mod sets;
 mod threads;
 
 use std::cmp::Reverse;
@@ -22,6 +23,7 @@ use lvsmesh_core::lease::{Adaptive, Faults, Input, Profile, Span, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::vip_engine::internal::Input as EngineInput;
 use lvsmesh_tests::split_brain::MARKER;
 use raft::eraftpb::Message;
 
@@ -159,10 +161,16 @@ enum Event {
         incarnation: u64,
         effects: Vec<NodeEffect>,
     },
+    /// The reconciler has programmed a table, and tells the engine.
     TableReady {
         node: usize,
         incarnation: u64,
-        epoch: u64,
+        input: Box<EngineInput>,
+    },
+    /// A heartbeat of the named failover sets.
+    Heartbeat {
+        to: usize,
+        datagram: Vec<u8>,
     },
     ProposeChange,
     Read,
@@ -203,6 +211,8 @@ pub(crate) struct World {
     planned_moves: PlannedMoves,
     /// Set only in runs with lasting accidents.
     liveness_state: Option<LivenessState>,
+    /// Set only in runs with named failover sets.
+    named_sets: Option<sets::NamedSets>,
     /// Set only in runs with clean stops and restored disks.
     pair_state: Option<restores::PairState>,
     reads_without_lease: bool,
@@ -280,6 +290,7 @@ impl World {
             rng,
             planned_moves: PlannedMoves::default(),
             liveness_state: None,
+            named_sets: None,
             pair_state: None,
             reads_without_lease: config.reads_without_lease,
             has_clock_stopped: false,
@@ -423,9 +434,8 @@ impl World {
             Event::RaftWriteCompleted { node, effects, .. } => {
                 self.handle_raft_effects(node, effects)?;
             }
-            Event::TableReady { node, epoch, .. } => {
-                self.queue_lease_input(node, Input::TableReady { epoch });
-            }
+            Event::TableReady { node, input, .. } => self.queue_engine_input(node, *input),
+            Event::Heartbeat { to, datagram } => self.receive_heartbeat(to, &datagram),
             Event::ProposeChange => self.propose_random_change(),
             Event::Read => self.read_from_leaders()?,
             Event::StepClient => self.send_next_client_request(),
@@ -448,7 +458,9 @@ impl World {
     /// Returns the node that an event is for and the incarnation that it requires, or `None` for a global event.
     fn event_target(&self, event: &Event) -> Option<(usize, Option<u64>)> {
         match event {
-            Event::Datagram { to, .. } | Event::RaftMessage { to, .. } => Some((*to, None)),
+            Event::Datagram { to, .. }
+            | Event::Heartbeat { to, .. }
+            | Event::RaftMessage { to, .. } => Some((*to, None)),
             Event::LeaseWakeup { node, incarnation }
             | Event::RaftWakeup { node, incarnation }
             | Event::LeaseTimer { node, incarnation, .. }

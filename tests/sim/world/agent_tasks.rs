@@ -1,14 +1,18 @@
 //! Agent tasks other than the lease and Raft, in runs with lasting accidents: disk faults and health checks.
 
+use std::collections::BTreeMap;
+
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::membership::UnavailableMembers;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 
 use super::controllers::FailoverState;
 use super::segments::{Interface, Transition};
+use super::sets::{GROUP_COUNT, SetTasks};
 use super::{Event, MS, Time, World};
 use crate::fleet::CHECKED_REAL_SERVER;
 use crate::site::{DiskFault, NETWORK_COUNT, Site};
@@ -45,14 +49,15 @@ pub(super) struct LivenessState {
     pub(super) agents: Vec<Option<AgentTasks>>,
     /// For each network, the director in the ARP cache of a client that only announcements update.
     pub(super) cached_holders: [Option<usize>; NETWORK_COUNT],
-    /// Each claim and release so far, which would run a notify script, with its node.
+    /// Each claim and release in the default set so far, which would run a notify script, with its node.
     pub(super) transitions: Vec<(usize, Transition)>,
 }
 
 /// Controller and kernel state of one running agent.
 pub(super) struct AgentTasks {
-    pub(super) interfaces: [Interface; NETWORK_COUNT],
+    pub(super) interfaces: [Interface; GROUP_COUNT],
     pub(super) failover: FailoverState,
+    pub(super) sets: BTreeMap<SetName, SetTasks>,
     pub(super) next_step_at: Time,
     journal: Journal,
     /// Time at which the uncommitted health result was proposed.
@@ -107,6 +112,7 @@ impl World {
         liveness_state.agents[node] = Some(AgentTasks {
             interfaces: Default::default(),
             failover: FailoverState::new(machine.id, local, self.now),
+            sets: BTreeMap::new(),
             next_step_at: self.now + self.rng.in_range(0..CONTROLLER_INTERVAL),
             journal: Journal::default(),
             proposed_at: None,

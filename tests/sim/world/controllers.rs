@@ -18,6 +18,7 @@ use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_core::vip_engine::internal::{Group, GroupState, Input as EngineInput};
 use raft::Storage as _;
 
+use super::sets::{NamedSets, network_of};
 use super::{DisabledRule, MS, NODE_COUNT, Time, World, node_index};
 use crate::network::Plane;
 use crate::site::{Accident, DiskFault, NETWORK_COUNT};
@@ -81,7 +82,8 @@ impl World {
     }
 
     fn fleet_view(&self, node: usize, nodes: BTreeMap<NodeId, NodeView>) -> FleetView {
-        let state = &self.machines[node].agent.as_ref().expect("it runs").state;
+        let applied = &self.machines[node].agent.as_ref().expect("it runs").state;
+        let state = self.named_sets.as_ref().map_or(applied, NamedSets::state);
         FleetView {
             groups: (0..NETWORK_COUNT).map(|network| network.to_string()).collect(),
             policy: self.liveness_state().site.policy,
@@ -92,6 +94,11 @@ impl World {
 
     /// Returns the fleet as `lvsctl status` would show it on `node`.
     pub(super) fn status_view(&self, node: usize) -> FleetView {
+        self.fleet_view(node, self.status_responses(node))
+    }
+
+    /// Returns the responses to a status request from `node`.
+    pub(super) fn status_responses(&self, node: usize) -> BTreeMap<NodeId, NodeView> {
         let answering = (0..self.liveness_state().site.voters)
             .filter(|other| self.can_reach(Plane::Raft, node, *other));
         let status = |other: usize| {
@@ -103,7 +110,7 @@ impl World {
                 .clone();
             (self.machines[other].id, status)
         };
-        self.fleet_view(node, answering.map(status).collect())
+        answering.map(status).collect()
     }
 
     fn observe_node(&mut self, node: usize) -> (NodeView, Local) {
@@ -119,13 +126,13 @@ impl World {
         let (has_lease, log_error) =
             (self.has_lease(node), self.has_log_failed(node).then(String::new));
         let engine = self.engine(node);
-        let unleased = if engine.groups().any(Group::is_held_without_lease) {
+        let unleased = if engine.default_groups().any(Group::is_held_without_lease) {
             Hold::Unleased
         } else {
             Hold::No
         };
-        let yielding = engine.groups().any(|group| group.state() == GroupState::Yielding);
-        let rival = engine.groups().filter_map(|group| group.rival(local)).max();
+        let yielding = engine.default_groups().any(|group| group.state() == GroupState::Yielding);
+        let rival = engine.default_groups().filter_map(|group| group.rival(local)).max();
         let failover = &mut self.tasks_mut(node).failover;
         let mut fitness = Fitness { log: log_error, ..Fitness::default() };
         for network in 0..NETWORK_COUNT {
@@ -188,9 +195,11 @@ impl World {
         if self.tasks_mut(node).failover.stopping {
             own_view.ineligible = Some(String::new());
         }
+        self.observe_named_sets(node, &mut own_view);
         let others =
             self.tasks_mut(node).failover.reports.iter().map(|(id, report)| (id, report.2.clone()));
         let nodes = others.chain([(id, own_view.clone())]).collect();
+        self.step_set_controllers(node, &nodes, local.deaf);
         let view = self.fleet_view(node, nodes);
         let decision = self.tasks_mut(node).failover.controller.step(now, &view, local);
         let posture = decision.posture;
@@ -240,9 +249,10 @@ impl World {
             );
         }
         // Clients keep sending.
-        let receiving = (0..NETWORK_COUNT)
-            .filter(|network| self.liveness_state().site.can_receive(node, *network));
-        let receiving = receiving.map(|network| network.to_string()).collect();
+        let receiving = self
+            .groups()
+            .filter(|group| self.liveness_state().site.can_receive(node, network_of(*group)));
+        let receiving = receiving.map(|group| group.to_string()).collect();
         let since = self.local_time(node).before(Duration::from_millis(400));
         self.queue_engine_input(node, EngineInput::FramesReceived(receiving, since));
     }

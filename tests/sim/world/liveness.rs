@@ -61,6 +61,7 @@ impl World {
         let disks: Vec<_> = self.machines[..site.voters].iter().map(|it| it.disk.clone()).collect();
         fleet::write_initial_logs(&disks, &state, true);
         let voters = site.voters;
+        self.named_sets.iter_mut().for_each(|sets| sets.configure(state.clone(), site.directors));
         self.liveness_state = Some(LivenessState::new(site, disabled_rule));
         for node in 0..voters {
             self.machines[node].lease_timing = Profile::Default.timing();

@@ -3,12 +3,15 @@
 //! - `vrrp-fallback` serves whenever a running director could serve all groups.
 //! - `strict` does so if that director has a majority, and never has two holders.
 //! - A node can be stopped without an outage if `can-stop`, run on any node, approves it.
+//! - [Named failover sets](super::sets) are served under both policies, and return to their preferred directors.
 
 use lvsmesh_core::failover::{Handover, Hold, Loss, Route};
+use lvsmesh_core::model::NoQuorum;
 use lvsmesh_core::vip_engine::internal::Input;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use super::liveness::POLL_INTERVAL;
+use super::sets::NamedSets;
 use super::{DisabledRule, MS, RunConfig, Time, Violation, World, node_index};
 use crate::network::Plane;
 use crate::rng::Rng;
@@ -19,6 +22,8 @@ const DISK_FAULT_DETECTION_TIME: Time = 9_500 * MS;
 /// Time for which the service must be adequate and unchanged. Exceeds every other detection time.
 const STABLE_PERIOD: Time = 5_000 * MS;
 const RECOVERY_TIMEOUT: Time = 20_000 * MS;
+/// Leaves time for the backoff after two failed failbacks.
+const FAILBACK_TIMEOUT: Time = 45_000 * MS;
 /// Maximum downtime of a clean stop. A successor that cannot be elected takes over as slowly as with VRRP.
 const MAX_STOP_DOWNTIME: Time = 4_000 * MS;
 
@@ -26,6 +31,7 @@ const MAX_STOP_DOWNTIME: Time = 4_000 * MS;
 pub(crate) struct Case {
     site: Site,
     faults: [Accident; 2],
+    has_named_sets: bool,
 }
 
 /// Returns one list per kind of fault, with that fault on each node or network where it can occur.
@@ -61,10 +67,37 @@ fn placements_by_kind(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident
 /// Returns a case for every pair of fault kinds under both `no_quorum` policies. With `all_placements` the faults hit
 /// every combination of nodes, otherwise one random combination.
 pub(crate) fn cases(directors: usize, voters: usize, seed: u64, all_placements: bool) -> Vec<Case> {
+    let sites = [Policy::Vrrp, Policy::Strict].map(|policy| Site {
+        directors,
+        voters,
+        policy,
+        accidents: [].into(),
+    });
+    cases_at(&sites, false, seed, all_placements)
+}
+
+/// Like [`cases`], with two named failover sets beside the default set, under `no_quorum: auto`.
+pub(crate) fn cases_with_named_sets(
+    directors: usize,
+    seed: u64,
+    all_placements: bool,
+) -> Vec<Case> {
+    let policy = Policy::resolve(NoQuorum::Auto, directors);
+    cases_at(
+        &[Site { directors, voters: directors, policy, accidents: [].into() }],
+        true,
+        seed,
+        all_placements,
+    )
+}
+
+fn cases_at(sites: &[Site], has_named_sets: bool, seed: u64, all_placements: bool) -> Vec<Case> {
     let (mut cases, mut rng) = (Vec::new(), Rng::new(seed));
-    for policy in [Policy::Vrrp, Policy::Strict] {
-        let site = Site { directors, voters, policy, accidents: [].into() };
-        let kinds = placements_by_kind(&site);
+    for site in sites {
+        let mut kinds = placements_by_kind(site);
+        if has_named_sets {
+            kinds.push((0..site.directors).map(|node| Accident::SetProgram { node }).collect());
+        }
         for (first, second) in
             (0..kinds.len()).flat_map(|first| (0..=first).map(move |second| (first, second)))
         {
@@ -78,7 +111,7 @@ pub(crate) fn cases(directors: usize, voters: usize, seed: u64, all_placements: 
             }
             for mut faults in placements {
                 faults.rotate_left(rng.index(2));
-                cases.push(Case { site: site.clone(), faults });
+                cases.push(Case { site: site.clone(), faults, has_named_sets });
             }
         }
     }
@@ -96,11 +129,12 @@ pub(crate) fn run(
         let approved =
             world.run_case(case, disabled_rule, stop_index).map_err(|Violation(message)| {
                 Violation(format!(
-                    "{:?} {:?}, after {} ms: {message}: {:?}",
+                    "{:?} {:?}, after {} ms: {message}: {:?}, named sets {:?}",
                     case.site.policy,
                     case.faults,
                     world.now / MS,
-                    world.observed_service()
+                    world.observed_service(),
+                    world.observed_named_service()
                 ))
             })?;
         if stop_index + 1 >= approved {
@@ -117,9 +151,17 @@ impl World {
         disabled_rule: Option<DisabledRule>,
         stop_index: usize,
     ) -> Result<usize, Violation> {
+        self.named_sets = case.has_named_sets.then(NamedSets::default);
         self.set_up_site(case.site.clone(), disabled_rule)?;
-        self.run_and_measure_downtime(2_000 * MS, |_| false)?;
+        self.run_and_measure_downtime(
+            if case.has_named_sets { 4_000 * MS } else { 2_000 * MS },
+            |_| false,
+        )?;
+        if !self.are_named_sets_on_preferred_directors() {
+            return Err(Violation::new("a new set is not on its preferred director"));
+        }
         for fault in case.faults {
+            self.watch_unaffected_sets(fault);
             self.add_fault(fault)?;
             self.wait_until_stable(
                 if matches!(
@@ -131,6 +173,7 @@ impl World {
                     0
                 },
             )?;
+            self.check_unaffected_sets()?;
         }
         let approved: Vec<usize> = self
             .running_nodes()
@@ -144,6 +187,16 @@ impl World {
                     "can-stop approved node {node}, and clients failed for {} ms",
                     downtime / MS
                 )));
+            }
+        }
+        if case.has_named_sets && stop_index == 0 {
+            self.apply_accidents(case.site.clone())?;
+            self.run_and_measure_downtime(
+                FAILBACK_TIMEOUT,
+                Self::are_named_sets_on_preferred_directors,
+            )?;
+            if !self.are_named_sets_on_preferred_directors() {
+                return Err(Violation::new("a set has not failed back after the repair"));
             }
         }
         Ok(approved.len())
@@ -163,6 +216,10 @@ impl World {
     }
 
     fn are_all_vips_served(&self) -> bool {
+        self.is_default_set_served() && self.are_named_sets_served()
+    }
+
+    fn is_default_set_served(&self) -> bool {
         let has_one_healthy_holder = |nodes: &Vec<usize>| {
             nodes.len() == 1
                 && !self.liveness_state().site.has_accident(Accident::Program { node: nodes[0] })
@@ -197,18 +254,20 @@ impl World {
 
     fn wait_until_stable(&mut self, min_wait: Time) -> Result<(), Violation> {
         let (began_at, is_required) = (self.now, self.is_service_required());
-        let (mut answering, mut stable_since) = (self.observed_service().answering, self.now);
+        let observe = |world: &Self| {
+            [world.observed_service().answering.to_vec(), world.observed_named_service()].concat()
+        };
+        let (mut answering, mut stable_since) = (observe(self), self.now);
         while self.now < (stable_since + STABLE_PERIOD).max(began_at + min_wait) {
-            let downtime = self.run_and_measure_downtime(5 * POLL_INTERVAL, |_| false)?;
-            let current = self.observed_service().answering;
-            if current != answering
-                || (is_required && downtime > 0)
-                || current.iter().any(|nodes| nodes.len() > 1)
-            {
+            self.run_and_measure_downtime(5 * POLL_INTERVAL, |_| false)?;
+            let current = observe(self);
+            let is_lacking = (is_required && !self.is_default_set_served())
+                || self.could_serve_named_sets_better();
+            if current != answering || is_lacking || current.iter().any(|nodes| nodes.len() > 1) {
                 (answering, stable_since) = (current, self.now);
             }
             if stable_since > began_at + RECOVERY_TIMEOUT {
-                return Err(Violation::new(if is_required {
+                return Err(Violation::new(if is_lacking {
                     "the VIPs could be served"
                 } else {
                     "the VIPs keep moving"
@@ -233,9 +292,12 @@ impl World {
     }
 
     fn can_stop(&self, node: usize) -> bool {
-        self.running_nodes().map(|queried_node| self.status_view(queried_node)).any(|view| {
-            view.nodes.values().any(|it| it.hold != Hold::No)
-                && view.outage(self.machines[node].id, Loss::Stop).is_none()
+        self.running_nodes().any(|queried_node| {
+            let named = self.named_set_views(queried_node, &self.status_responses(queried_node));
+            named.into_iter().chain([self.status_view(queried_node)]).all(|view| {
+                view.nodes.values().any(|it| it.hold != Hold::No)
+                    && view.outage(self.machines[node].id, Loss::Stop).is_none()
+            })
         })
     }
 
@@ -247,6 +309,7 @@ impl World {
         self.machines[node].agent.as_mut().expect("it runs").raft.stop_campaigning();
         self.tasks_mut(node).failover.stopping = true;
         self.step_failover_controller(node);
+        self.hand_over_named_sets(node);
         if let Some(to) =
             self.status_view(node).best_other(id).filter(|_| self.raft_status(node).leading)
         {
@@ -272,6 +335,8 @@ impl World {
                 world.raft_status(1 - node).voters.len() == 1
             })?;
         }
+        downtime +=
+            self.run_and_measure_downtime(4_000 * MS, |world| !world.is_moving_named_set(node))?;
         self.queue_engine_input(node, Input::Stop);
         self.advance_one_interval()?;
         self.add_fault(Accident::Off { node })?;

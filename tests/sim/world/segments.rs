@@ -11,10 +11,11 @@ use lvsmesh_core::vrrp::packet::Received;
 use lvsmesh_core::vrrp::{Advert, GROUP, TTL};
 
 use super::World;
+use super::sets::network_of;
 use crate::fleet;
 use crate::site::{Accident, NETWORK_COUNT};
 
-/// A director's interface on one client network.
+/// The kernel state of one VIP group on a director.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Interface {
     has_vip: bool,
@@ -28,12 +29,13 @@ pub(super) enum Transition {
     Released,
 }
 
-/// Returns the VIP group of a client network.
-fn vip_group(network: usize) -> Vip {
-    let address = Ipv4Addr::new(10, 1, u8::try_from(network).unwrap(), 100);
+/// Returns a VIP group, as a member of the default failover set.
+pub(super) fn vip_group(group: usize) -> Vip {
+    let (network, index) = (network_of(group), u8::try_from(group / NETWORK_COUNT).unwrap());
+    let address = Ipv4Addr::new(10, 1, u8::try_from(network).unwrap(), 100 + index);
     Vip {
         attach: Attach::Address,
-        ..Vip::new(&network.to_string(), &format!("eth{network}"), 51, vec![address.into()])
+        ..Vip::new(&group.to_string(), &format!("eth{network}"), 51 + index, vec![address.into()])
     }
 }
 
@@ -60,24 +62,29 @@ impl World {
             node,
             Input::NoQuorumPolicy { policy: site.policy, rank, other_directors },
         );
-        for network in (0..NETWORK_COUNT).filter(|_| node < site.directors) {
+        self.configure_named_sets(node);
+        for group in self.groups().filter(|_| node < site.directors) {
             let link = Link {
-                ifindex: u32::try_from(network).unwrap(),
+                ifindex: u32::try_from(network_of(group)).unwrap(),
                 advert_source: fleet::node_address(node),
                 is_numbered: true,
                 has_arbiters: true,
             };
-            let (id, vip) = (GroupId(network), Box::new(vip_group(network)));
+            let vip = self.named_sets.as_ref().map_or_else(
+                || vip_group(group),
+                |sets| sets.state().document().vips[group].clone(),
+            );
+            let (id, vip) = (GroupId(group), Box::new(vip));
             self.queue_engine_input(node, Input::SetGroup { id, vip, link: Some(link) });
         }
     }
 
-    /// Whether the node's kernel answers for the network's VIP.
-    pub(super) fn claims_group(&self, node: usize, network: usize) -> bool {
+    /// Whether the node's kernel answers for the group's VIP.
+    pub(super) fn claims_group(&self, node: usize, group: usize) -> bool {
         let tasks = self.liveness_state().agents[node]
             .as_ref()
             .filter(|_| self.machines[node].agent.is_some());
-        let interface = tasks.map(|tasks| tasks.interfaces[network]).unwrap_or_default();
+        let interface = tasks.map(|tasks| tasks.interfaces[group]).unwrap_or_default();
         interface.has_vip && self.local_time(node) < interface.filter_open_until
     }
 
@@ -96,51 +103,56 @@ impl World {
 
     /// Moves the egress filter's deadlines to the end of the permission to emit.
     pub(super) fn extend_filter_deadlines(&mut self, node: usize) {
-        for network in 0..NETWORK_COUNT {
+        for group in self.groups() {
             if let Some(until) =
-                self.engine(node).may_emit_until(GroupId(network), self.local_time(node))
+                self.engine(node).may_emit_until(GroupId(group), self.local_time(node))
             {
-                self.tasks_mut(node).interfaces[network].filter_open_until = until;
+                self.tasks_mut(node).interfaces[group].filter_open_until = until;
             }
         }
     }
 
-    pub(super) fn handle_group_effect(&mut self, node: usize, network: usize, effect: GroupEffect) {
+    pub(super) fn handle_group_effect(&mut self, node: usize, group: usize, effect: GroupEffect) {
         let now = self.local_time(node);
-        let may_emit = self.engine(node).may_emit_until(GroupId(network), now).is_some();
+        let may_emit = self.engine(node).may_emit_until(GroupId(group), now).is_some();
         if matches!(effect, GroupEffect::Claim | GroupEffect::Release | GroupEffect::Report(_)) {
-            self.trace_event(node, || format!("network {network}: {effect:?}"));
+            self.trace_event(node, || format!("group {group}: {effect:?}"));
         }
+        self.named_sets.iter_mut().for_each(|sets| sets.record_effect(node, group, &effect));
+        let is_in_default_set = group < NETWORK_COUNT;
         match effect {
             GroupEffect::Claim
             | GroupEffect::UpdateFence
             | GroupEffect::UpdateAdvertDestinations
             | GroupEffect::Report(_) => {}
             GroupEffect::Mute => {
-                self.tasks_mut(node).interfaces[network].filter_open_until = Mono(0);
+                self.tasks_mut(node).interfaces[group].filter_open_until = Mono(0);
             }
             GroupEffect::AddAddress(_) | GroupEffect::RenewAddress(_) => {
                 if may_emit
-                    && !std::mem::replace(
-                        &mut self.tasks_mut(node).interfaces[network].has_vip,
-                        true,
-                    )
+                    && !std::mem::replace(&mut self.tasks_mut(node).interfaces[group].has_vip, true)
+                    && is_in_default_set
                 {
                     self.liveness_state_mut().transitions.push((node, Transition::Claimed));
                 }
             }
             GroupEffect::Release | GroupEffect::RemoveAddress(_) => {
-                self.tasks_mut(node).interfaces[network] = Interface::default();
-                self.liveness_state_mut().transitions.push((node, Transition::Released));
+                self.tasks_mut(node).interfaces[group] = Interface::default();
+                if is_in_default_set {
+                    self.liveness_state_mut().transitions.push((node, Transition::Released));
+                }
             }
             GroupEffect::Announce(address) => {
-                if may_emit && self.liveness_state().site.can_send(node, network) {
-                    self.liveness_state_mut().cached_holders[network] = Some(node);
+                if may_emit
+                    && is_in_default_set
+                    && self.liveness_state().site.can_send(node, network_of(group))
+                {
+                    self.liveness_state_mut().cached_holders[group] = Some(node);
                 }
                 for other in
-                    self.directors_receiving_from(node, network).into_iter().filter(|_| may_emit)
+                    self.directors_receiving_from(node, group).into_iter().filter(|_| may_emit)
                 {
-                    self.deliver_address_claim((node, other), network, address);
+                    self.deliver_address_claim((node, other), group, address);
                 }
             }
             GroupEffect::Advertise(advert, kind) => {
@@ -150,49 +162,46 @@ impl World {
                     AdvertKind::Notice => true,
                 };
                 if is_permitted {
-                    self.send_advert(node, network, &advert);
+                    self.send_advert(node, group, &advert);
                 }
             }
             GroupEffect::Probe(address) => {
-                for other in self.directors_receiving_from(node, network) {
-                    if self.claims_group(other, network)
-                        && self.directors_receiving_from(other, network).contains(&node)
+                for other in self.directors_receiving_from(node, group) {
+                    if self.claims_group(other, group)
+                        && self.directors_receiving_from(other, group).contains(&node)
                     {
-                        self.deliver_address_claim((other, node), network, address);
+                        self.deliver_address_claim((other, node), group, address);
                     }
                 }
             }
             GroupEffect::ProbeArbiters => {
-                if self.liveness_state().site.reaches_gateway(node, network) {
+                if self.liveness_state().site.reaches_gateway(node, network_of(group)) {
                     self.queue_engine_input(
                         node,
-                        Input::Packet(GroupId(network), Packet::FromArbiter),
+                        Input::Packet(GroupId(group), Packet::FromArbiter),
                     );
                 }
             }
         }
     }
 
-    fn directors_receiving_from(&self, node: usize, network: usize) -> Vec<usize> {
+    fn directors_receiving_from(&self, node: usize, group: usize) -> Vec<usize> {
         let site = &self.liveness_state().site;
         (0..site.directors)
             .filter(|it| {
-                *it != node && site.can_send(node, network) && site.can_receive(*it, network)
+                *it != node
+                    && site.can_send(node, network_of(group))
+                    && site.can_receive(*it, network_of(group))
             })
             .collect()
     }
 
-    fn deliver_address_claim(
-        &mut self,
-        (from, to): (usize, usize),
-        network: usize,
-        address: IpAddr,
-    ) {
+    fn deliver_address_claim(&mut self, (from, to): (usize, usize), group: usize, address: IpAddr) {
         let claim = AddressClaim { address, mac: [2, 0, 0, 0, 0, u8::try_from(from).unwrap()] };
-        self.queue_engine_input(to, Input::Packet(GroupId(network), Packet::AddressClaim(claim)));
+        self.queue_engine_input(to, Input::Packet(GroupId(group), Packet::AddressClaim(claim)));
     }
 
-    fn send_advert(&mut self, sender: usize, network: usize, advert: &Advert) {
+    fn send_advert(&mut self, sender: usize, group: usize, advert: &Advert) {
         let packet = Packet::Advert(ReceivedAdvert {
             source: fleet::node_address(sender),
             destination: GROUP.into(),
@@ -204,9 +213,9 @@ impl World {
                 hmac: false,
             }),
         });
-        for node in self.directors_receiving_from(sender, network) {
+        for node in self.directors_receiving_from(sender, group) {
             if !self.liveness_state().site.has_accident(Accident::AdvertsBlocked { node }) {
-                self.queue_engine_input(node, Input::Packet(GroupId(network), packet.clone()));
+                self.queue_engine_input(node, Input::Packet(GroupId(group), packet.clone()));
             }
         }
     }

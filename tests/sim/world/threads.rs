@@ -66,7 +66,24 @@ impl World {
                 match effect {
                     EngineEffect::Lease(effect) => self.handle_lease_effect(node, effect)?,
                     EngineEffect::Group(id, effect) => self.handle_group_effect(node, id.0, effect),
-                    EngineEffect::Tenure(tenure) => self.handle_tenure(node, tenure),
+                    EngineEffect::Tenure(tenure) => {
+                        self.handle_tenure(node, tenure, |epoch| {
+                            EngineInput::Lease(Input::TableReady { epoch })
+                        });
+                    }
+                    EngineEffect::SetTenure(set, tenure) => {
+                        self.record_set_tenure(node, &set, tenure);
+                        self.handle_tenure(node, tenure, |epoch| EngineInput::SetTableReady {
+                            set,
+                            epoch,
+                        });
+                    }
+                    EngineEffect::Heartbeat(to, heartbeat) => {
+                        self.send_heartbeat(node, to, &heartbeat);
+                    }
+                    EngineEffect::MoveEnded { set, to, result } => {
+                        self.end_set_move(node, &set, to, result);
+                    }
                     EngineEffect::Holding(_) | EngineEffect::StatusChanged => {}
                 }
             }
@@ -84,12 +101,20 @@ impl World {
     }
 
     /// Models the reconciler and the failover controller, which both follow the tenure.
-    fn handle_tenure(&mut self, node: usize, tenure: Tenure) {
+    fn handle_tenure(
+        &mut self,
+        node: usize,
+        tenure: Tenure,
+        table_ready: impl FnOnce(u64) -> EngineInput,
+    ) {
         if let Tenure::Preparing { epoch } = tenure {
             let slow = if self.rng.chance_permille(50) { 100 * MS } else { 0 };
             let at = self.now + self.rng.in_range(MS / 10..10 * MS) + slow;
             let incarnation = self.machines[node].incarnation;
-            self.schedule(at, Event::TableReady { node, incarnation, epoch });
+            self.schedule(
+                at,
+                Event::TableReady { node, incarnation, input: Box::new(table_ready(epoch)) },
+            );
         }
         self.wake_failover_controller(node);
     }
