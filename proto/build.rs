@@ -27,7 +27,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "String::is_empty""#,
         "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message \
-        Event.target Revision.from NodeStatus.sign_of_life NodeStatus.unready VipStatus.verdict",
+        Event.target FailoverResponse.failover_set Revision.from NodeStatus.sign_of_life \
+        NodeStatus.unready VipStatus.verdict",
     ),
     (
         r#"skip_serializing_if = "Option::is_none""#,
@@ -36,7 +37,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     ),
     (
         r#"skip_serializing_if = "Vec::is_empty""#,
-        "GetUpgradeResponse.warnings RemoveNodeResponse.still_announced VipStatus.reasons",
+        "FailoverResponse.unmoved_vips GetUpgradeResponse.warnings RemoveNodeResponse.still_announced \
+        VipStatus.reasons",
     ),
     (
         r#"skip_serializing_if = "std::ops::Not::not""#,

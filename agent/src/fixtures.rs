@@ -19,6 +19,7 @@ use lvsmesh_kernel::address::Link;
 use crate::raft::Applied;
 use crate::reconcile::Links;
 
+pub(crate) mod active_active;
 mod reserved_port;
 
 pub(crate) use reserved_port::ReservedPort;

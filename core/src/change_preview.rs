@@ -21,7 +21,7 @@ use crate::state::State;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
-    pub use super::simulation::simulate_failures;
+    pub use super::simulation::{SimulatedSet, simulate_failures};
 }
 
 /// The replicated state as it would be after a command.

@@ -18,6 +18,7 @@ mod view;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
+    pub use super::outage::SetOutage;
     pub use super::sets::{SetConfig, SetReport};
 }
 

@@ -1,7 +1,8 @@
 //! `lvsctl drain --director`: moves a director's VIP groups to the other directors.
 
 use lvsmesh_core::command::{Command, Drain};
-use lvsmesh_core::model::Vip;
+use lvsmesh_core::failover::FleetView;
+use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::routed_vips::{has_other_ready_director, is_last};
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
@@ -10,7 +11,7 @@ use tonic::{Request, Response};
 
 use super::apply::validate_message_len;
 use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::from_responses;
+use crate::fleet::fleet_view::all_set_views;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
@@ -48,7 +49,12 @@ async fn drain_on_leader(
     let groups: Vec<&Vip> =
         state.document().routed().filter(|vip| vip.routed.includes(member)).collect();
     let can_drain_held_groups = member.is_director() && state.allows(Feature::FitnessReports);
-    let held_groups = || state.document().held().filter(|_| can_drain_held_groups);
+    let held_groups = || {
+        let document = state.document();
+        document.held().filter(move |vip| {
+            can_drain_held_groups && document.may_hold(&vip.failover_set, member)
+        })
+    };
     let was_drained = state.routes().drains.contains_key(name);
     let mut response = v1::DrainDirectorResponse {
         changed: Some(was_drained == *undo),
@@ -63,10 +69,14 @@ async fn drain_on_leader(
         return Ok(response);
     }
     if response.vips.is_empty() {
+        let hint = if can_drain_held_groups {
+            "`lvsctl get vips` shows the `directors` of each group"
+        } else {
+            "groups that are not routed need cluster version 5: see `lvsctl upgrade status`"
+        };
         return Err(CallError::NotThere {
             what: format!("{name} is not a director of any VIP group that can be drained"),
-            hint: "groups that are not routed need cluster version 5: see `lvsctl upgrade status`"
-                .to_owned(),
+            hint: hint.to_owned(),
         });
     }
     for vip in groups {
@@ -82,12 +92,13 @@ async fn drain_on_leader(
     }
     if held_groups().next().is_some() {
         let (voters, reports) = fleet.query_voters().await;
-        if !from_responses(&state, &voters, &reports).has_substitute(member.id) {
-            response
-                .warnings
-                .push(format!("no other director is ready; {name} holds the VIPs until one is"));
-        }
-    } else if fleet.identity.id == member.id && !state.document().is_all_routed() {
+        response
+            .warnings
+            .extend(missing_substitute_warnings(all_set_views(&state, &voters, &reports), member));
+    } else if !can_drain_held_groups
+        && fleet.identity.id == member.id
+        && !state.document().is_all_routed()
+    {
         response.warnings.push(format!(
             "{name} still holds the VIP groups that are not routed; `lvsctl failover` moves them"
         ));
@@ -108,4 +119,40 @@ async fn drain_on_leader(
         )
         .await?;
     Ok(response)
+}
+
+/// Returns a warning for each failover set that would stay on the drained director.
+fn missing_substitute_warnings(views: Vec<FleetView>, drained: &Member) -> Vec<String> {
+    let (name, has_named_sets) = (&drained.name, views.len() > 1);
+    let warning = |view: FleetView| {
+        let vips = if has_named_sets {
+            format!("failover set {}", view.set)
+        } else {
+            "the VIPs".to_owned()
+        };
+        (!view.groups.is_empty() && !view.has_substitute(drained.id))
+            .then(|| format!("no other director is ready; {name} holds {vips} until one is"))
+    };
+    views.into_iter().filter_map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet, active_active};
+
+    #[test]
+    fn drain_warns_about_each_set_without_a_substitute() {
+        let (state, mut statuses) =
+            (TestFleet::with_document(active_active::document()).state, active_active::statuses());
+        statuses[0].sets.clear();
+        let views =
+            all_set_views(&state, &[LVS_1, LVS_2].into(), &active_active::responses(statuses));
+        let warnings = |id| missing_substitute_warnings(views.clone(), state.member(id).unwrap());
+        assert!(warnings(LVS_1).is_empty(), "{:?}", warnings(LVS_1));
+        assert_eq!(
+            warnings(LVS_2),
+            ["no other director is ready; lvs-2 holds failover set db until one is"]
+        );
+    }
 }

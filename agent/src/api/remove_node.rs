@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
-use lvsmesh_core::failover::{Loss, Outage};
+use lvsmesh_core::failover::internal::SetOutage;
+use lvsmesh_core::failover::{FleetView, Hold, Loss, Outage};
 use lvsmesh_core::model::{Member, NodeId, Pool};
 use lvsmesh_core::routed_vips::is_last;
 use lvsmesh_core::state::State;
@@ -12,10 +13,11 @@ use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};
 
+use super::set_failover;
 use crate::controllers::vip_handover;
 use crate::controllers::vip_handover::Handover;
 use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::from_responses;
+use crate::fleet::fleet_view::all_set_views;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::removal_detection::query_incarnation;
@@ -23,7 +25,7 @@ use crate::raft::RaftStatus;
 
 /// Time that the leader waits for responses from the remaining voters before a removal.
 const VOTER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time for a leader to transfer its leadership before it is removed.
+/// Maximum time for a node to hand over its named sets before it is removed, and then again for its leadership.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +53,7 @@ pub(super) async fn remove_node(
                 if !forced {
                     refuse_removal_without_successor(&handover.fleet, &name).await?;
                 }
-                prepare_removal(handover, &name, context.deadline).await?;
+                prepare_removal(handover, &name, &context).await?;
                 let pools = pools_listing_node(&handover.fleet.applied_state(), &name);
                 let still_announced = groups_still_announced(&handover.fleet, &name).await;
                 let vacates = handover.fleet.applied_state().allows(Feature::Vacating);
@@ -147,23 +149,47 @@ async fn refuse_removing_last_announcer(fleet: &FleetHandle, name: &str) -> Resu
     }
 }
 
-/// Refuses to remove the holder if no standby could take over. A fleet's only director can be removed.
+/// Refuses to remove the holder of a failover set if no standby could take over.
 async fn refuse_removal_without_successor(
     fleet: &FleetHandle,
     name: &str,
 ) -> Result<(), CallError> {
-    if name != fleet.identity.name {
+    let state = fleet.applied_state();
+    let Some(member) = state.member_by_name(name) else { return Ok(()) };
+    let may_hold_named_set = member.is_director() && state.document().named_sets().next().is_some();
+    if member.id != fleet.identity.id && !may_hold_named_set {
         return Ok(());
     }
     let (voters, reports) = fleet.query_voters().await;
-    let view = from_responses(&fleet.applied_state(), &voters, &reports);
-    match view.outage(fleet.identity.id, Loss::Stop).filter(|_| view.directors.len() > 1) {
-        // `prepare_removal` checks the remaining voters.
-        None | Some(Outage::NoMajority) => Ok(()),
+    let views = all_set_views(&state, &voters, &reports);
+    match removal_outage(&state, &views, fleet.identity.id, member.id) {
+        None => Ok(()),
         Some(outage) => {
             Err(CallError::Indispensable { name: name.to_owned(), reason: outage.to_string() })
         }
     }
+}
+
+/// Returns the worst outage in the sets that node `id` holds. A fleet's only director can be removed.
+fn removal_outage(
+    state: &State,
+    views: &[FleetView],
+    leader: NodeId,
+    id: NodeId,
+) -> Option<SetOutage> {
+    let voters = views.first()?.voters.iter().filter_map(|voter| state.member(*voter));
+    let is_redundant = voters.filter(|voter| voter.is_director()).count() > 1;
+    let is_held = |view: &&FleetView| match view.set.is_default() {
+        true => id == leader,
+        false => view.nodes.get(&id).is_some_and(|node| node.hold != Hold::No),
+    };
+    let outages = views
+        .iter()
+        .filter(is_held)
+        .filter_map(|view| Some((view.outage(id, Loss::Stop)?, &view.set)));
+    // `prepare_removal` checks the remaining voters.
+    let outages = outages.filter(|(outage, _)| is_redundant && *outage != Outage::NoMajority);
+    SetOutage::worst(state.document(), outages)
 }
 
 /// Returns the node's routed VIP groups if its agent is unreachable and thus cannot withdraw them.
@@ -193,13 +219,15 @@ fn pools_listing_node(state: &State, name: &str) -> Vec<String> {
     state.document().pools.iter().filter(lists_node).map(|pool| pool.name.clone()).collect()
 }
 
-/// Refuses to remove a voter if the others would have no majority. If the node to remove is this leader, hands over the
-/// leadership and returns `NotLeader`, so that the request goes to the successor.
+/// Refuses to remove a voter if the others would have no majority, and otherwise has it hand over its named sets. If
+/// the node to remove is this leader, also hands over the leadership and returns `NotLeader`, so that the request goes
+/// to the successor.
 async fn prepare_removal(
     handover: &Handover,
     name: &str,
-    deadline: Instant,
+    context: &CallContext,
 ) -> Result<(), CallError> {
+    let deadline = context.deadline;
     let state = handover.fleet.applied_state();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
     let mut status_rx = handover.fleet.raft.status.clone();
@@ -224,6 +252,11 @@ async fn prepare_removal(
             silent: names.collect::<Vec<_>>().join(", "),
         });
     }
+    let handover_context = CallContext {
+        deadline: deadline.min(Instant::now() + HANDOVER_TIMEOUT),
+        ..context.clone()
+    };
+    set_failover::hand_over_before_removal(&handover.fleet, &handover_context, member).await;
     if status.voters.len() < 2 || member.id != status.id {
         return Ok(());
     }
@@ -252,4 +285,29 @@ async fn wait_for_raft_removal(
 fn keeps_majority_without(status: &RaftStatus, id: NodeId) -> bool {
     let is_one_of_several_voters = status.voters.len() > 1 && status.voters.contains(&id);
     !is_one_of_several_voters || status.configuration().can_spare(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet, active_active};
+
+    #[test]
+    fn only_director_of_a_named_set_can_be_removed_only_if_it_is_down() {
+        let outage = |directors: &[&str], is_running: bool| {
+            let mut document = active_active::document();
+            document.vips[1].directors = directors.iter().map(|&name| name.to_owned()).collect();
+            let state = TestFleet::with_document(document).state;
+            let mut responses = active_active::responses(active_active::statuses());
+            responses.retain(|id, _| *id == LVS_1 || is_running);
+            let views = all_set_views(&state, &[LVS_1, LVS_2].into(), &responses);
+            removal_outage(&state, &views, LVS_1, LVS_2).map(|outage| outage.to_string())
+        };
+        assert_eq!(outage(&[], true), None);
+        assert_eq!(
+            outage(&["lvs-2"], true).as_deref(),
+            Some("in failover set db, no other director can hold the VIPs")
+        );
+        assert_eq!(outage(&["lvs-2"], false), None);
+    }
 }

@@ -38,7 +38,7 @@ fn simulate(
         return Err(CallError::UnknownNode { name: name.clone() });
     }
     let impact = FailureImpact::new(state, voters, responses);
-    let mut simulation = simulate_failures(state.clone(), impact.fleet_view.clone(), dead);
+    let mut simulation = simulate_failures(state.clone(), impact.views().cloned().collect(), dead);
     // A director that does not announce a routed group now cannot be relied on to do so afterwards.
     for vip in state.document().routed() {
         let Some(directors) = simulation.routed.get_mut(&vip.name) else { continue };

@@ -220,6 +220,13 @@ pub enum CallError {
         /// Message that names the current holder.
         holder: String,
     },
+    #[error("no reachable director holds failover set {set}")]
+    NoSetHolder { set: String },
+    /// The holder of a named set did not report the result of a move in time.
+    #[error(
+        "failover set {set} may or may not have moved: its holder `{holder}` reported no result"
+    )]
+    SetMoveUnconfirmed { set: String, holder: String },
     #[error("node `{name}` at {address} is unreachable: {reason}")]
     Unreachable {
         name: String,
@@ -304,6 +311,7 @@ impl CallError {
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }
+            | Self::NoSetHolder { .. }
             | Self::NoIpvs { .. }
             | Self::NoPage { .. }
             | Self::NoMember(_)
@@ -319,7 +327,7 @@ impl CallError {
             | Self::Stopping
             | Self::NoLog { .. }
             | Self::Unreachable { .. } => Code::Unavailable,
-            Self::NotMoved { .. } => Code::DeadlineExceeded,
+            Self::NotMoved { .. } | Self::SetMoveUnconfirmed { .. } => Code::DeadlineExceeded,
             Self::Internal { .. } => Code::Internal,
             Self::Remote(status) => status.code(),
         }
@@ -366,6 +374,9 @@ impl CallError {
             ),
             Self::NotMoved { .. } | Self::Unfit { .. } | Self::NobodyFit { .. } => {
                 Some("`lvsctl status` shows the warnings of each node".to_owned())
+            }
+            Self::NoSetHolder { .. } | Self::SetMoveUnconfirmed { .. } => {
+                Some("`lvsctl vip status` shows the holder of each VIP group".to_owned())
             }
             Self::TooNew { .. } => Some(
                 "upgrade lvs-agent on every node first, see `lvsctl upgrade status`; `lvsctl node remove` removes a node that is permanently gone".to_owned(),
@@ -509,6 +520,8 @@ impl CallError {
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }
             | Self::NotMoved { .. }
+            | Self::NoSetHolder { .. }
+            | Self::SetMoveUnconfirmed { .. }
             | Self::Unreachable { .. }
             | Self::NoIpvs { .. }
             | Self::NoPage { .. }

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::command::Announcement;
+use lvsmesh_core::failover::internal::SetOutage;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::kernel_planner::ServiceView;
+use lvsmesh_core::kernel_planner::internal::set_directors;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::routed_vips::{Director, route_without};
 use lvsmesh_core::state::State;
@@ -17,7 +19,9 @@ use super::route_announcement_status::director_routes;
 /// Snapshot of the fleet for predicting the impact of a node's loss.
 pub(crate) struct FailureImpact<'a> {
     state: &'a State,
+    /// The view of the default set.
     pub(crate) fleet_view: FleetView,
+    named_set_views: Vec<FleetView>,
     /// The directors of each routed VIP group.
     routed_directors: BTreeMap<&'a str, Vec<Director<'a>>>,
 }
@@ -29,13 +33,20 @@ impl<'a> FailureImpact<'a> {
         responses: &NodeResponses,
     ) -> Self {
         let fleet_view = fleet_view::from_responses(state, voters, responses);
+        let view_of = |set| fleet_view::set_view(state, voters, set, responses);
+        let named_set_views = state.document().named_sets().map(view_of).collect();
         let routed = state.document().routed().map(|vip| {
             let directors = director_routes(state, vip, responses)
                 .into_iter()
                 .map(|(member, it)| Director { member, route: it.route(), drained: it.drained });
             (vip.name.as_str(), directors.collect())
         });
-        Self { state, fleet_view, routed_directors: routed.collect() }
+        Self { state, fleet_view, named_set_views, routed_directors: routed.collect() }
+    }
+
+    /// Returns the view of the default set, and then of each named set.
+    pub(crate) fn views(&self) -> impl Iterator<Item = &FleetView> {
+        std::iter::once(&self.fleet_view).chain(&self.named_set_views)
     }
 
     /// Returns one message for each broken link between voters.
@@ -61,6 +72,16 @@ impl<'a> FailureImpact<'a> {
 
     /// Returns why the loss of `node` would take VIPs down, or `None` if it would not.
     pub(crate) fn outage_reason(&self, node: NodeId, loss: Loss) -> Option<String> {
+        self.outage_reason_in(self.views(), node, loss)
+    }
+
+    /// Like [`Self::outage_reason`], but for only some of the failover sets.
+    fn outage_reason_in<'v>(
+        &self,
+        views: impl Iterator<Item = &'v FleetView>,
+        node: NodeId,
+        loss: Loss,
+    ) -> Option<String> {
         let routed = self.routed_directors.iter().find_map(|(group, directors)| {
             if route_without(directors, node)? == Announcement::Withdrawn {
                 return Some(format!("no other director is known to announce VIP group {group}"));
@@ -69,16 +90,21 @@ impl<'a> FailureImpact<'a> {
             (loss != Loss::Crash)
                 .then(|| format!("no other director of VIP group {group} is ready"))
         });
-        self.fleet_view.outage(node, loss).map(|outage| outage.to_string()).or(routed)
+        let outages = views.filter_map(|view| Some((view.outage(node, loss)?, &view.set)));
+        SetOutage::worst(self.state.document(), outages).map(|it| it.to_string()).or(routed)
     }
 
-    /// Returns the names of the nodes whose failure would take VIPs down, grouped by reason. Empty in a fleet with a
-    /// single director, where such an outage is expected.
+    /// Returns the names of the nodes whose failure would take VIPs down, grouped by reason. A fleet or a failover
+    /// set with a single director is left out, because such an outage is expected there.
     pub(crate) fn single_points_of_failure(&self) -> BTreeMap<String, Vec<&'a str>> {
         let mut points = BTreeMap::<String, Vec<&str>>::new();
         let is_redundant = self.state.members().filter(|it| it.is_director()).count() > 1;
+        let views: Vec<&FleetView> =
+            self.views().filter(|view| set_directors(self.state, &view.set).len() > 1).collect();
         for member in self.state.members().filter(|_| is_redundant) {
-            if let Some(reason) = self.outage_reason(member.id, Loss::Crash) {
+            if let Some(reason) =
+                self.outage_reason_in(views.iter().copied(), member.id, Loss::Crash)
+            {
                 points.entry(reason).or_default().push(&member.name);
             }
         }
@@ -123,4 +149,64 @@ pub(crate) fn critical_real_server_nodes(
         }
     }
     nodes
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::kernel_planner::service_keys;
+    use lvsmesh_proto::internal::v1::SelfResponse;
+
+    use super::*;
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet, active_active};
+
+    /// Returns why `node` cannot be stopped after `change` to the responses of `lvs-1` and `lvs-2`.
+    fn stop_outage(node: NodeId, change: impl FnOnce(&mut [SelfResponse; 2])) -> Option<String> {
+        let (fleet, mut responses) =
+            (TestFleet::with_document(active_active::document()), active_active::statuses());
+        change(&mut responses);
+        let responses = active_active::responses(responses);
+        FailureImpact::new(&fleet.state, &[LVS_1, LVS_2].into(), &responses)
+            .outage_reason(node, Loss::Stop)
+    }
+
+    #[test]
+    fn outage_names_the_failover_set() {
+        assert_eq!([LVS_1, LVS_2].map(|node| stop_outage(node, |_| {})), [None, None]);
+        let lacks_db = |responses: &mut [SelfResponse; 2]| responses[0].sets.clear();
+        assert_eq!(stop_outage(LVS_1, lacks_db), None);
+        assert_eq!(
+            stop_outage(LVS_2, lacks_db).as_deref(),
+            Some("in failover set db, no other director can hold the VIPs")
+        );
+    }
+
+    #[test]
+    fn standby_is_compared_with_the_holder_of_each_set() {
+        let awaits_db = |responses: &mut [SelfResponse; 2]| {
+            responses[0].awaiting_first_advert = vec!["db".into()];
+        };
+        assert!(stop_outage(LVS_2, awaits_db).unwrap().contains("network of VIP group db"));
+
+        let document = active_active::document();
+        let keys = service_keys(&document.services[1], &document.vips[1]);
+        let db_keys: Vec<String> = keys.into_iter().map(|key| key.to_string()).collect();
+        let on_standby = stop_outage(LVS_2, |responses| responses[0].refused.clone_from(&db_keys));
+        assert!(on_standby.unwrap().contains("its kernel refuses"));
+        let in_other_set =
+            stop_outage(LVS_1, |responses| responses[1].refused.clone_from(&db_keys));
+        assert_eq!(in_other_set, None);
+    }
+
+    #[test]
+    fn set_with_one_director_blocks_a_stop_but_causes_no_warning() {
+        let mut document = active_active::document();
+        document.vips[1].directors = vec!["lvs-2".into()];
+        let (fleet, responses) = (
+            TestFleet::with_document(document),
+            active_active::responses(active_active::statuses()),
+        );
+        let impact = FailureImpact::new(&fleet.state, &[LVS_1, LVS_2].into(), &responses);
+        assert!(impact.outage_reason(LVS_2, Loss::Stop).is_some());
+        assert!(impact.warnings().is_empty(), "{:?}", impact.warnings());
+    }
 }

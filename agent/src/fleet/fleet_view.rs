@@ -1,15 +1,20 @@
-//! Builds the [`FleetView`] from the nodes' status responses.
+//! Builds the [`FleetView`] of each failover set from the nodes' status responses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{FleetView, Hold, NodeView};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 
+use super::fitness_report::set_reports;
 use super::handle::FleetHandle;
-use super::node_status::{NodeResponses, reported_holder, successful_responses};
+use super::held_sets::groups_by_ipvs_service;
+use super::node_status::{
+    NodeResponses, holds_set, reported_holder, reported_set_holder, successful_responses,
+};
 
 pub(crate) const fn hold_state(holding: bool, leased: bool) -> Hold {
     match (holding, leased) {
@@ -42,21 +47,52 @@ pub(crate) fn node_view(response: &SelfResponse) -> NodeView {
         awaiting_first_probe: response.awaiting_first_probe.iter().cloned().collect(),
         awaiting_first_advert: response.awaiting_first_advert.iter().cloned().collect(),
         is_waiting_to_vote: response.is_waiting_to_vote,
+        revision: response.status.as_ref().map_or(0, |status| status.revision),
+        sets: set_reports(response),
     }
 }
 
 pub(crate) const LOG_LAG_WARNING: &str =
     "its Raft log lags behind the other voters; check its disk, firewall and MTU";
 
+/// Returns the view of the default set.
 pub(crate) fn from_responses(
     state: &State,
     voters: &BTreeSet<NodeId>,
     responses: &NodeResponses,
 ) -> FleetView {
+    set_view(state, voters, &SetName::DEFAULT, responses)
+}
+
+/// Returns the views of the default set, even if that has no groups, and then of each named set.
+pub(crate) fn all_set_views(
+    state: &State,
+    voters: &BTreeSet<NodeId>,
+    responses: &NodeResponses,
+) -> Vec<FleetView> {
+    let named = state.document().named_sets().map(|set| set_view(state, voters, set, responses));
+    std::iter::once(from_responses(state, voters, responses)).chain(named).collect()
+}
+
+pub(crate) fn set_view(
+    state: &State,
+    voters: &BTreeSet<NodeId>,
+    set: &SetName,
+    responses: &NodeResponses,
+) -> FleetView {
     // Ignore broken links to a node that has just started, because those reports predate its start.
     let has_tested_links =
         |id: &NodeId| matches!(responses.get(id), Some(Ok(response)) if response.links.is_some());
-    let holder = reported_holder(responses).map(|(_, response)| response);
+    let holder = reported_set_holder(responses, set).map(|(_, response)| response);
+    let mut sets_by_service: BTreeMap<String, &SetName> = BTreeMap::new();
+    if successful_responses(responses).any(|(_, response)| !response.refused.is_empty()) {
+        let groups = groups_by_ipvs_service(state.document()).into_iter();
+        sets_by_service.extend(groups.map(|(key, vip)| (key.to_string(), &vip.failover_set)));
+    }
+    let is_served_by_holder = |key: &&String| {
+        sets_by_service.get(*key).map_or(set.is_default(), |other| *other == set)
+            && holder.is_some_and(|it| !it.refused.contains(*key))
+    };
     let node = |(id, response): (NodeId, &SelfResponse)| {
         let mut node = node_view(response);
         node.unreachable.retain(has_tested_links);
@@ -64,17 +100,15 @@ pub(crate) fn from_responses(
         // The holder sends adverts only for the groups that it has claimed.
         node.awaiting_first_advert
             .retain(|group| holder.is_some_and(|it| it.claimed_groups.contains(group)));
-        if let Some(service) =
-            response.refused.iter().find(|key| holder.is_some_and(|it| !it.refused.contains(key)))
-        {
+        if let Some(service) = response.refused.iter().find(is_served_by_holder) {
             node.obstacle
                 .get_or_insert_with(|| format!("its kernel refuses the IPVS service {service}"));
         }
         (id, node)
     };
     let relevant = successful_responses(responses)
-        .filter(|(id, response)| voters.contains(id) || response.holding);
-    FleetView::new(state, voters, relevant.map(node).collect())
+        .filter(|(id, response)| voters.contains(id) || holds_set(response, set));
+    FleetView::of_set(state, voters, set, relevant.map(node).collect())
 }
 
 /// Returns evidence that an unreachable voter's agent is still running, if there is any.

@@ -355,7 +355,7 @@ impl Leader {
 }
 
 /// Converts the error status of a forwarded call to a [`CallError`].
-pub(super) fn map_remote_status(status: Status) -> CallError {
+pub(crate) fn map_remote_status(status: Status) -> CallError {
     // The peer is no longer the leader or a member. The call had no effect, and another node leads or soon will.
     let is_wrong_peer = matches!(
         reason(&status),

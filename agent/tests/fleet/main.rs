@@ -238,17 +238,33 @@ async fn leader_hands_over_on_failover_request_and_on_shutdown() {
     .await;
 
     // Send the requests through an agent that is neither the leader nor a director.
-    let refused = n3.control().failover(v1::FailoverRequest { to: "n3".into() }).await.unwrap_err();
+    let refused = n3
+        .control()
+        .failover(v1::FailoverRequest { to: "n3".into(), ..Default::default() })
+        .await
+        .unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
     assert!(refused.message().contains("not a director"), "{refused}");
-    let refused = n3.control().failover(v1::FailoverRequest { to: "n9".into() }).await.unwrap_err();
+    let refused = n3
+        .control()
+        .failover(v1::FailoverRequest { to: "n9".into(), ..Default::default() })
+        .await
+        .unwrap_err();
     assert_eq!(refused.code(), Code::NotFound, "{refused}");
-    let moved = n3.control().failover(v1::FailoverRequest { to: "n2".into() }).await.unwrap();
+    let moved = n3
+        .control()
+        .failover(v1::FailoverRequest { to: "n2".into(), ..Default::default() })
+        .await
+        .unwrap();
     assert_eq!(moved.into_inner().to, "n2");
     n3.wait_for_status("n2 leads", |status| status.leader == "n2").await;
 
     // Fail back to the only other director. The first failover did not exclude it permanently.
-    let moved = n2.control().failover(v1::FailoverRequest { to: String::new() }).await.unwrap();
+    let moved = n2
+        .control()
+        .failover(v1::FailoverRequest { to: String::new(), ..Default::default() })
+        .await
+        .unwrap();
     assert_eq!(moved.into_inner().to, "n1");
     n3.wait_for_status("n1 leads", |status| status.leader == "n1").await;
 

@@ -1,4 +1,4 @@
-//! Simulates a fleet with failed machines to predict the holder and which real servers get traffic.
+//! Simulates a fleet with failed machines to predict the holders and which real servers get traffic.
 //!
 //! The inputs are a live fleet or a document with its machines, and the names of the dead machines. The result is the
 //! steady state after all failures are detected.
@@ -6,9 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
+use crate::director_ranking::Programs;
+use crate::failover::internal::{SetOutage, SetReport};
 use crate::failover::{FleetView, Hold, Loss, NodeView, Outage};
 use crate::kernel_planner::{ServiceView, explain, plan_node};
 use crate::membership::voters;
+use crate::model::internal::SetName;
 use crate::model::{Document, Member, NodeId, Unserved, Vip};
 use crate::state::State;
 
@@ -18,7 +21,7 @@ const DEAD_MACHINE_FAULT: &str = "its machine is dead";
 /// The predicted state of a simulated fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Simulation {
-    /// Name of the director that would hold the VIPs, or `None` if no director could.
+    /// Name of the director that would hold the default failover set, or `None` if no director could.
     pub holder: Option<String>,
     pub voters: usize,
     /// Number of voters that are alive.
@@ -33,8 +36,21 @@ pub struct Simulation {
     pub routed: BTreeMap<String, Vec<String>>,
     /// Whether the document has VIP groups and all are routed, so that no holder is needed.
     pub all_routed: bool,
-    /// Why the failures would take down VIPs that need a holder, if they would.
+    /// Why the failures would take down VIPs that need a holder, if they would. The worst set counts.
+    pub outage: Option<SetOutage>,
+    /// Each failover set that has a VIP group, the default set first. Empty in a fleet without named sets.
+    pub sets: Vec<SimulatedSet>,
+}
+
+/// The predicted state of one failover set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SimulatedSet {
+    pub name: SetName,
+    /// Name of the director that would hold the set, or `None` if no director could.
+    pub holder: Option<String>,
     pub outage: Option<Outage>,
+    /// By name, the set's directors that have a fault before the failures, each with the reason.
+    pub unready: BTreeMap<String, String>,
 }
 
 /// Simulates a healthy fleet in which the machines named in `dead` fail. `first` creates the fleet, and `others` join
@@ -62,19 +78,25 @@ pub fn simulate(
     let reports = state.members().filter(|member| member.is_real_server()).map(report).collect();
     run(&mut state, Command::Reports(reports));
 
-    let nodes = state.members().map(|member| (member.id, NodeView::default()));
-    let mut view = FleetView::new(&state, &voters(state.members()), nodes.collect());
-    if let Some(preferred) = view.directors.first().and_then(|id| view.nodes.get_mut(id)) {
-        preferred.hold = Hold::Leased;
+    let sets = state.document().named_sets().map(|set| (set.clone(), SetReport::default()));
+    let healthy = NodeView { sets: sets.collect(), ..NodeView::default() };
+    let nodes = state.members().map(|member| (member.id, healthy.clone())).collect();
+    let mut views = FleetView::of_all_sets(&state, &voters(state.members()), &nodes);
+    for view in &mut views {
+        let hold = if view.set.is_default() { Hold::Leased } else { Hold::Unleased };
+        if let Some(preferred) = view.directors.first().and_then(|id| view.nodes.get_mut(id)) {
+            preferred.hold = hold;
+        }
     }
-    simulate_failures(state, view, dead)
+    simulate_failures(state, views, dead)
 }
 
-/// Simulates the failure of the machines named in `dead`, in the fleet that `state` and `view` describe.
+/// Simulates the failure of the machines named in `dead`, in the fleet that `state` and `views` describe. `views` are
+/// ordered as by [`FleetView::of_all_sets`].
 #[must_use]
 pub fn simulate_failures(
     mut state: State,
-    mut view: FleetView,
+    mut views: Vec<FleetView>,
     dead: &BTreeSet<String>,
 ) -> Simulation {
     let lost = |member: &&Member| dead.contains(&member.name);
@@ -96,12 +118,18 @@ pub fn simulate_failures(
     }
     state.apply_locally(0, Command::Health(down));
 
-    let crashed = state.members().filter(lost).map(|member| member.id).collect();
-    let outage = remove_nodes(&mut view, crashed);
+    let crashed: Vec<NodeId> = state.members().filter(lost).map(|member| member.id).collect();
+    let mut sets: Vec<SimulatedSet> =
+        views.iter_mut().map(|view| simulate_set(&state, view, &crashed)).collect();
+    let holder = sets.first().and_then(|set| set.holder.clone());
+    let outages = sets.iter().filter_map(|set| Some((set.outage.clone()?, &set.name)));
+    let outage = SetOutage::worst(state.document(), outages);
+    let (has_named_sets, used_sets) = (sets.len() > 1, state.document().failover_sets());
+    sets.retain(|set| has_named_sets && used_sets.contains(&set.name));
+    let (voters, living) = views.first().map_or((0, 0), |view| {
+        (view.voters.len(), view.voters.iter().filter(|id| view.nodes.contains_key(id)).count())
+    });
     let is_alive = |member: &&Member| !dead.contains(&member.name);
-    let living = view.voters.iter().filter(|id| view.nodes.contains_key(id)).count();
-    let holder =
-        view.next_holder().and_then(|id| state.member(id)).map(|member| member.name.clone());
     let services = explain(&state);
     let announcing_directors = |vip: &Vip| {
         let serves = |view: &ServiceView| {
@@ -116,8 +144,34 @@ pub fn simulate_failures(
         state.document().routed().map(announcing_directors).collect(),
         state.document().is_all_routed(),
     );
-    let voters = view.voters.len();
-    Simulation { holder, voters, living, services, unnoticed, routed, all_routed, outage }
+    Simulation { holder, voters, living, services, unnoticed, routed, all_routed, outage, sets }
+}
+
+/// Removes crashed nodes from `view`, and returns the effect on its set.
+fn simulate_set(state: &State, view: &mut FleetView, crashed: &[NodeId]) -> SimulatedSet {
+    let name_of = |id: NodeId| state.member(id).map(|member| member.name.clone());
+    let unready = view
+        .directors
+        .iter()
+        .filter_map(|id| Some((name_of(*id)?, unready_reason(view.nodes.get(id)?)?)))
+        .collect();
+    let outage = remove_nodes(view, crashed.to_vec());
+    SimulatedSet {
+        name: view.set.clone(),
+        holder: view.next_holder().and_then(name_of),
+        outage,
+        unready,
+    }
+}
+
+fn unready_reason(node: &NodeView) -> Option<String> {
+    let fitness = &node.fitness;
+    let failure = match &fitness.programs {
+        Programs::Fail(reason) => Some(reason),
+        Programs::Pass | Programs::Unknown => None,
+    };
+    let fault = node.ineligible.as_ref().or(failure).or(fitness.unclaimable.values().next());
+    fault.cloned().or_else(|| fitness.drained.then(|| "it is drained".to_owned()))
 }
 
 /// Removes crashed nodes from `view`, and returns the first outage that this causes.
@@ -135,7 +189,6 @@ fn remove_nodes(view: &mut FleetView, mut crashed: Vec<NodeId>) -> Option<Outage
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::director_ranking::Programs;
     use crate::model::{Check, CheckKind, Fleet, NoQuorum, Pool, RealServer, Role, Service, Vip};
 
     fn candidate(name: &str, last: u8, role: Role) -> Candidate {
@@ -168,8 +221,9 @@ mod tests {
             nodes.extend(standby.map(|node| (NodeId(1), node)));
             let view = FleetView::new(&state, &voters(state.members()), nodes);
             let dead = dead.iter().map(|&name| name.to_owned()).collect();
-            let simulation = simulate_failures(state.clone(), view, &dead);
-            (simulation.holder, simulation.living, simulation.outage)
+            let simulation = simulate_failures(state.clone(), vec![view], &dead);
+            assert!(simulation.sets.is_empty());
+            (simulation.holder, simulation.living, simulation.outage.map(|it| it.outage))
         };
         let held_by = |name: &str| Some(name.to_owned());
         let healthy = || Some(NodeView::default());
@@ -225,5 +279,48 @@ mod tests {
         assert_eq!(run(&["rs-1"]), (held_by("lvs-2"), 2, 3, 1, 1));
         assert_eq!(run(&["lvs-2", "rs-1"]), (None, 1, 3, 1, 1));
         assert_eq!(run(&["rs-2"]), (held_by("lvs-2"), 3, 3, 1, 0), "it has no vote");
+    }
+
+    #[test]
+    fn each_failover_set_has_its_own_holder_and_outage() {
+        let web = Vip::new("web", "eth0", 51, vec![[192, 0, 2, 100].into()]);
+        let db = Vip {
+            failover_set: SetName::new("db"),
+            directors: vec!["lvs-2".into(), "lvs-3".into()],
+            preference: vec!["lvs-2".into()],
+            ..Vip::new("db", "eth0", 52, vec![[192, 0, 2, 101].into()])
+        };
+        let run = |vips: &[&Vip], dead: &[&str]| {
+            let document = Document {
+                fleet: Fleet { name: "blue".into(), no_quorum: NoQuorum::Auto, ..Fleet::default() },
+                vips: vips.iter().map(|&vip| vip.clone()).collect(),
+                pools: Vec::new(),
+                services: Vec::new(),
+            };
+            let director = |last: u8| candidate(&format!("lvs-{last}"), last, Role::Director);
+            let dead = dead.iter().map(|&name| name.to_owned()).collect();
+            simulate(document, director(1), vec![director(2), director(3)], &dead)
+        };
+        let holders = |simulation: &Simulation| -> Vec<String> {
+            let line = |set: &SimulatedSet| {
+                format!("{} {}", set.name, set.holder.as_deref().unwrap_or("none"))
+            };
+            simulation.sets.iter().map(line).collect()
+        };
+        assert_eq!(holders(&run(&[&web, &db], &[])), ["default lvs-1", "db lvs-2"]);
+        let moved = run(&[&web, &db], &["lvs-2"]);
+        assert_eq!(holders(&moved), ["default lvs-1", "db lvs-3"]);
+        assert_eq!(moved.outage, None);
+
+        let without_quorum = run(&[&web, &db], &["lvs-1", "lvs-2"]);
+        assert_eq!(holders(&without_quorum), ["default none", "db lvs-3"]);
+        assert_eq!(without_quorum.outage.unwrap().set, Some(SetName::DEFAULT));
+
+        let only_named = run(&[&db], &["lvs-2", "lvs-3"]);
+        assert_eq!(holders(&only_named), ["db none"]);
+        assert_eq!(
+            only_named.outage.unwrap().to_string(),
+            "in failover set db, no other director can hold the VIPs"
+        );
     }
 }

@@ -4,7 +4,8 @@ use std::fmt;
 
 use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
 use crate::director_ranking::{Criterion, Programs};
-use crate::model::NodeId;
+use crate::model::internal::SetName;
+use crate::model::{Document, NodeId};
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// The way in which a node is lost.
@@ -58,6 +59,35 @@ impl fmt::Display for Outage {
             Self::WaitingToVote => f.write_str(
                 "the standby has just started and cannot vote yet; retry in a few seconds",
             ),
+        }
+    }
+}
+
+/// An outage, and the failover set that has it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SetOutage {
+    pub outage: Outage,
+    /// `None` in a fleet without named sets.
+    pub set: Option<SetName>,
+}
+
+impl SetOutage {
+    /// Returns the worst of the sets' outages, which is the one that [`Outage`] lists first.
+    #[must_use]
+    pub fn worst<'a>(
+        document: &Document,
+        outages: impl IntoIterator<Item = (Outage, &'a SetName)>,
+    ) -> Option<Self> {
+        let (outage, set) = outages.into_iter().min()?;
+        Some(Self { outage, set: document.named_sets().next().map(|_| set.clone()) })
+    }
+}
+
+impl fmt::Display for SetOutage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.set {
+            Some(set) => write!(f, "in failover set {set}, {}", self.outage),
+            None => write!(f, "{}", self.outage),
         }
     }
 }

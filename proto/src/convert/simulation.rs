@@ -1,14 +1,24 @@
 //! Converts the result of a failure simulation to its form in the public API.
 
 use lvsmesh_core::change_preview::Simulation;
+use lvsmesh_core::change_preview::internal::SimulatedSet;
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 
 use crate::v1;
 
 impl From<Simulation> for v1::Simulation {
     fn from(simulation: Simulation) -> Self {
-        let Simulation { holder, voters, living, services, unnoticed, routed, all_routed, outage } =
-            simulation;
+        let Simulation {
+            holder,
+            voters,
+            living,
+            services,
+            unnoticed,
+            routed,
+            all_routed,
+            outage,
+            sets,
+        } = simulation;
         let routed =
             routed.into_iter().map(|(vip, directors)| v1::SimulatedRoutes { vip, directors });
         Self {
@@ -20,7 +30,17 @@ impl From<Simulation> for v1::Simulation {
             routed: routed.collect(),
             all_routed,
             outage: outage.map(|outage| outage.to_string()).unwrap_or_default(),
+            sets: sets.into_iter().map(simulated_set).collect(),
         }
+    }
+}
+
+fn simulated_set(set: SimulatedSet) -> v1::SimulatedSet {
+    v1::SimulatedSet {
+        name: set.name.as_str().to_owned(),
+        holder: set.holder.unwrap_or_default(),
+        outage: set.outage.map(|outage| outage.to_string()).unwrap_or_default(),
+        unready: set.unready.into_iter().collect(),
     }
 }
 

@@ -127,6 +127,8 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::NotThere { .. } => ("NOT_THERE", vec![]),
         CallError::Unfit { name, .. } => ("NODE_UNFIT", node(name)),
         CallError::NobodyFit { .. } => ("NOBODY_FIT", vec![]),
+        CallError::NoSetHolder { .. } => ("NO_SET_HOLDER", vec![]),
+        CallError::SetMoveUnconfirmed { holder, .. } => ("SET_MOVE_UNCONFIRMED", node(holder)),
         CallError::NotMoved { to, .. } => ("NOT_MOVED", node(to)),
         CallError::Needed { name, .. }
         | CallError::LastDirector { name, .. }
