@@ -94,6 +94,16 @@ fn what_still_works(status: &StatusResponse) -> Vec<String> {
         false => "tracking, notify scripts",
     };
     lines.push(format!("Still working: {working}, `status`, `events` and `get`."));
+    let directors = status.nodes.iter().filter(|node| node.reachable && node.is_director()).count();
+    if let Some(vip) = served.iter().find(|vip| !vip.failover_set.is_empty()) {
+        lines.push(match directors {
+            0 | 1 => "Named failover sets need no quorum.".to_owned(),
+            _ => format!(
+                "Named failover sets need no quorum, and can be moved: `lvsctl failover --vip {}`.",
+                vip.name
+            ),
+        });
+    }
     lines
 }
 
@@ -180,5 +190,16 @@ mod tests {
         let text = rendered(&status);
         assert!(text.contains("May be down: www."), "{text}");
         assert!(!text.contains("Still served") && !text.contains("`drain`"), "{text}");
+    }
+
+    #[test]
+    fn refusal_offers_to_move_a_named_set_if_another_director_is_reachable() {
+        let mut status = status_with_reachable(&[false, true, true, false, false]);
+        assert!(!rendered(&status).contains("Named failover sets"));
+        status.vips[0].failover_set = "db".into();
+        status.nodes[1].roles = vec!["director".into()];
+        assert!(rendered(&status).contains("Named failover sets need no quorum."));
+        status.nodes[2].roles = vec!["director".into()];
+        assert!(rendered(&status).contains("`lvsctl failover --vip www`"));
     }
 }

@@ -6,6 +6,7 @@ use lvsmesh_core::document::reading::nearest;
 use lvsmesh_proto::v1;
 
 use super::get::fetch_latest_revision;
+use super::simulate::simulate_live_fleet;
 use super::watch::WatchOption;
 use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
@@ -94,7 +95,14 @@ async fn explain_vip_group(
     };
     let vip = status.vips.iter().find(is_named).ok_or_else(|| not_found_error(&status, name))?;
     let document = fetch_latest_revision(client).await?.document;
-    let explanation = VipExplanation::new(&document, &status, vip);
+    // A node's status covers all its failover sets. The simulation of the holder's failure tells them apart.
+    let mut sets = Vec::new();
+    if vip.routed.is_none() && document.named_sets().next().is_some() {
+        let holder = Some(vip.holder.clone()).filter(|holder| !holder.is_empty());
+        sets = simulate_live_fleet(client, Vec::from_iter(holder)).await?.sets;
+    }
+    let set = sets.iter().find(|set| set.name == vip.failover_set);
+    let explanation = VipExplanation::new(&document, &status, vip, set);
     format_output(format, &explanation, || explanation.render()).map(Outcome::success)
 }
 

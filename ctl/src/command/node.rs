@@ -4,6 +4,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::prompt;
+use super::vip::is_left_to_external_master;
 use super::watch::WatchOption;
 use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
@@ -99,6 +100,10 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
     let unheld_vip = status.vips.iter().find(|vip| vip.holder.is_empty());
     let reason = unheld_vip.map_or(outage, |vip| match vip.routed {
         Some(_) => render::routed_vips::unserved_message(vip),
+        // That master may run on the node.
+        None if is_left_to_external_master(vip) => {
+            format!("VIP group {} depends on a VRRP master outside the fleet", vip.name)
+        }
         None => format!("VIP group {} already has no holder", vip.name),
     });
     let json = CanStopJson { name, can_stop: reason.is_empty(), reason: &reason };

@@ -10,7 +10,7 @@ use lvsmesh_core::command::Candidate;
 use lvsmesh_core::model::{Role, text};
 use lvsmesh_proto::v1;
 
-use crate::client::RetryPolicy;
+use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -96,21 +96,20 @@ impl Simulate {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let result = match &self.file {
             Some(file) => simulate_document(options, file, self.node, self.kill).await?,
-            None => simulate_live_fleet(options, self.kill).await?,
+            None => simulate_live_fleet(&options.client()?, self.kill).await?,
         };
         let table = || simulation::render_simulation(&result);
         format_output(options.format(), &simulation::json(&result), table).map(Outcome::success)
     }
 }
 
-async fn simulate_live_fleet(
-    options: &Options,
+pub(super) async fn simulate_live_fleet(
+    client: &Client,
     kill: Vec<String>,
 ) -> Result<v1::Simulation, Failure> {
     let failures = v1::NodeFailures { nodes: kill };
     let request = v1::PlanRequest { simulate: Some(failures), ..Default::default() };
-    let response = options
-        .client()?
+    let response = client
         .call(RetryPolicy::Idempotent, request, async |control, request| {
             control.plan(request).await
         })

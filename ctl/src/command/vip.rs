@@ -87,16 +87,34 @@ async fn check_can_preempt(client: &Client, group: &str, priority: u8) -> Result
             control.status(request).await
         })
         .await?;
-    match status.vips.iter().find(|vip| vip.name == group).map(|vip| vip.external_priority) {
-        Some(external_priority) if external_priority > priority.into() => {
-            let message = format!(
-                "priority {priority} cannot preempt the external VRRP master, which has {external_priority}"
-            );
-            Err(Failure::new(Exit::Failed, message)
-                .with_hint("lower its priority, or stop it: the fleet then takes over"))
-        }
-        Some(_) | None => Ok(()),
+    status
+        .vips
+        .iter()
+        .filter(|vip| vip.name == group)
+        .try_for_each(|vip| check_priority(vip, priority))
+}
+
+fn check_priority(vip: &v1::VipStatus, priority: u8) -> Result<(), Failure> {
+    let (external_priority, priority) = (vip.external_priority, u32::from(priority));
+    // A named set advertises at most `priority - 1`, which must exceed the master's.
+    let is_named = !vip.failover_set.is_empty();
+    let highest_preemptible = if is_named { priority.saturating_sub(2) } else { priority };
+    if external_priority <= highest_preemptible {
+        return Ok(());
     }
+    let mut message = format!(
+        "priority {priority} cannot preempt the external VRRP master, which has {external_priority}"
+    );
+    if is_named {
+        message += "; a named failover set advertises less than its `vrrp.priority`";
+    }
+    Err(Failure::new(Exit::Failed, message)
+        .with_hint("lower its priority, or stop it: the fleet then takes over"))
+}
+
+/// Whether an external VRRP master serves a group of a named set. Unlike the default set, that then has no holder.
+pub(super) fn is_left_to_external_master(vip: &v1::VipStatus) -> bool {
+    !vip.failover_set.is_empty() && vip.holder.is_empty() && vip.external_priority > 0
 }
 
 /// Submits a revision that sets the group's `vrrp.coexist` and `vrrp.priority`.
@@ -127,7 +145,9 @@ async fn submit_coexistence(
     let response = client
         .call_mutating(&id, request, async |control, request| control.apply(request).await)
         .await?;
-    format_output(format, &response, || render_result(&response, group, coexist, priority))
+    let is_named = document.held().any(|vip| vip.name == group && !vip.failover_set.is_default());
+    let adverts = describe_adverts(group, priority, is_named);
+    format_output(format, &response, || render_result(&response, &adverts, coexist))
         .map(Outcome::success)
 }
 
@@ -197,12 +217,18 @@ fn set_coexistence(
     Ok(())
 }
 
-fn render_result(
-    response: &v1::ApplyResponse,
-    group: &str,
-    coexist: Coexist,
-    priority: u8,
-) -> String {
+fn describe_adverts(group: &str, priority: u8, is_in_named_set: bool) -> String {
+    if is_in_named_set {
+        let highest = priority.saturating_sub(1).max(1);
+        format!(
+            "the set's holder or best standby advertises `{group}` with priority {highest} or less"
+        )
+    } else {
+        format!("the holder advertises `{group}` with priority {priority}")
+    }
+}
+
+fn render_result(response: &v1::ApplyResponse, adverts: &str, coexist: Coexist) -> String {
     let v1::ApplyResponse { revision, unchanged, changes, .. } = response;
     let mut text = if *unchanged {
         format!("revision {revision} already matches; nothing changed\n")
@@ -214,12 +240,11 @@ fn render_result(
     }
     text += &match coexist {
         Coexist::Contest => format!(
-            "the holder advertises `{group}` with priority {priority}, and takes over the VIPs when the other VRRP router steps down; `lvsctl status` warns if that router remains master\n"
+            "{adverts}, and takes over the VIPs when the other VRRP router steps down; \
+             `lvsctl status` warns if that router remains master\n"
         ),
         Coexist::Yield => {
-            format!(
-                "the holder advertises `{group}` with priority {priority}, and yields when another VRRP router is master\n"
-            )
+            format!("{adverts}, and yields when another VRRP router is master\n")
         }
     };
     text
@@ -282,7 +307,7 @@ mod tests {
             changes: vec!["vips/web: vrrp.coexist yield -> contest".into()],
             ..Default::default()
         };
-        let text = render_result(&response, "web", Coexist::Contest, 254);
+        let text = render_result(&response, &describe_adverts("web", 254, false), Coexist::Contest);
         assert!(
             text.starts_with(
                 "revision 7\n  vips/web: vrrp.coexist yield -> contest\nthe holder advertises `web` with priority 254, and takes "
@@ -290,12 +315,24 @@ mod tests {
             "{text}"
         );
         let repeated = v1::ApplyResponse { unchanged: true, changes: vec![], ..response };
-        let text = render_result(&repeated, "web", Coexist::Yield, 1);
+        let text = render_result(&repeated, &describe_adverts("web", 1, false), Coexist::Yield);
         assert!(
             text.starts_with(
                 "revision 7 already matches; nothing changed\nthe holder advertises `web` with priority 1, and yields "
             ),
             "{text}"
         );
+    }
+
+    #[test]
+    fn named_set_contests_with_a_lower_priority() {
+        let can_take = |set: &str, external_priority| {
+            let vip =
+                v1::VipStatus { failover_set: set.into(), external_priority, ..Default::default() };
+            check_priority(&vip, 200).is_ok()
+        };
+        assert_eq!([can_take("", 200), can_take("", 201)], [true, false]);
+        assert_eq!([can_take("db", 198), can_take("db", 199)], [true, false]);
+        assert!(describe_adverts("db", 200, true).ends_with("priority 199 or less"));
     }
 }

@@ -1,9 +1,10 @@
 //! Output of `lvsctl explain` for a VIP group: each director's standing, and the effect of the holder's failure.
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, Failback};
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::{
-    DirectorRoute, NodeStatus, Reason, StatusResponse, TrackedItem, VipStatus,
+    DirectorRoute, NodeStatus, Reason, SimulatedSet, StatusResponse, TrackedItem, VipStatus,
 };
 use serde::Serialize;
 
@@ -15,12 +16,16 @@ use super::{escape_to_one_line, time};
 const HOLDER: &str = "holder";
 const STANDBY: &str = "standby";
 const NOT_READY: &str = "not ready";
+const DRAINED: &str = "drained";
+const EXCLUDED: &str = "excluded";
 const UNREACHABLE: &str = "unreachable";
 
 #[derive(Debug, Serialize)]
 pub(crate) struct VipExplanation<'a> {
     vip: &'a str,
     addresses: &'a [String],
+    /// Empty for the default set.
+    failover_set: &'a str,
     verdict: &'a str,
     reasons: &'a [Reason],
     holder: &'a str,
@@ -36,7 +41,7 @@ pub(crate) struct VipExplanation<'a> {
 #[derive(Debug, Serialize)]
 struct Standing<'a> {
     name: &'a str,
-    /// As in `NodeStatus.state`. For a routed group, the state of the director's route.
+    /// As in `NodeStatus.state`, or `excluded` by `directors`. For a routed group, the state of the director's route.
     state: &'a str,
     state_since_unix_ms: u64,
     reasons: Vec<String>,
@@ -51,7 +56,13 @@ struct ServiceVerdict<'a> {
 }
 
 impl<'a> VipExplanation<'a> {
-    pub(crate) fn new(document: &Document, status: &'a StatusResponse, vip: &'a VipStatus) -> Self {
+    /// In a fleet with named sets, `set` is the effect of the holder's failure on the group's set.
+    pub(crate) fn new(
+        document: &Document,
+        status: &'a StatusResponse,
+        vip: &'a VipStatus,
+        set: Option<&'a SimulatedSet>,
+    ) -> Self {
         let (directors, outlook) = match &vip.routed {
             Some(routed) => {
                 let standing = |route: &DirectorRoute| {
@@ -61,8 +72,8 @@ impl<'a> VipExplanation<'a> {
                 (routed.directors.iter().filter_map(standing).collect(), String::new())
             }
             None => {
-                let directors = held_group_standings(document, status, vip);
-                let outlook = describe_outlook(document, status, vip, &directors);
+                let directors = held_group_standings(document, status, vip, set);
+                let outlook = describe_outlook(document, status, vip, set, &directors);
                 (directors, outlook)
             }
         };
@@ -75,6 +86,7 @@ impl<'a> VipExplanation<'a> {
         Self {
             vip: &vip.name,
             addresses: &vip.addresses,
+            failover_set: &vip.failover_set,
             verdict: &vip.verdict,
             reasons: &vip.reasons,
             holder: &vip.holder,
@@ -91,6 +103,9 @@ impl<'a> VipExplanation<'a> {
             self.addresses.join(", "),
             self.verdict
         )];
+        if !self.failover_set.is_empty() {
+            lines.push(format!("  in failover set {}", self.failover_set));
+        }
         lines.extend(self.reasons.iter().map(|reason| format!("  {}", reason.message)));
         lines.extend(self.services.iter().map(|ServiceVerdict { name, verdict }| {
             format!("  service {name}: {verdict}; see `lvsctl explain {name}`")
@@ -125,8 +140,25 @@ impl<'a> Standing<'a> {
         Self::new(node, route_state(route), reasons)
     }
 
-    fn of_non_holder(node: &'a NodeStatus, vip: &VipStatus) -> Self {
-        let (state, reason) = match node.state.as_str() {
+    fn of_non_holder(
+        document: &Document,
+        node: &'a NodeStatus,
+        vip: &VipStatus,
+        set: Option<&SimulatedSet>,
+    ) -> Self {
+        let set_name = SetName::new(&vip.failover_set);
+        let excluding_group = document
+            .groups_in(&set_name)
+            .find(|group| !group.directors.is_empty() && !group.directors.contains(&node.name));
+        if let Some(group) = excluding_group {
+            let reason = format!("it is not in the `directors` of VIP group {}", group.name);
+            return Self { tracked: &[], ..Self::new(node, EXCLUDED, vec![reason]) };
+        }
+        let unready = unready_reason(node, set).to_owned();
+        // With several sets, the node's own state may be that of another set.
+        let own_state =
+            if set.is_none() || node.state == DRAINED { node.state.as_str() } else { "" };
+        let (state, reason) = match own_state {
             _ if !node.reachable && node.sign_of_life.is_empty() => {
                 (UNREACHABLE, "its agent does not answer".to_owned())
             }
@@ -135,9 +167,9 @@ impl<'a> Standing<'a> {
             }
             _ if !is_voter(node) => (NOT_READY, "only a voter can hold VIPs".to_owned()),
             // An older agent reports no state, and a holder may hold other groups.
-            "" | HOLDER if node.unready.is_empty() => (STANDBY, String::new()),
-            "" | HOLDER => (NOT_READY, node.unready.clone()),
-            state => (state, node.unready.clone()),
+            "" | HOLDER if unready.is_empty() => (STANDBY, String::new()),
+            "" | HOLDER => (NOT_READY, unready),
+            state => (state, unready),
         };
         let mut reasons = vec![reason];
         if vip.also_on.contains(&node.name) {
@@ -168,17 +200,35 @@ fn is_voter(node: &NodeStatus) -> bool {
     node.raft_role() != Some(RaftRole::Learner)
 }
 
+/// Returns why `node` is not ready for the group's set, or an empty string.
+fn unready_reason<'a>(node: &'a NodeStatus, set: Option<&'a SimulatedSet>) -> &'a str {
+    set.map_or(node.unready.as_str(), |set| set.unready.get(&node.name).map_or("", String::as_str))
+}
+
 fn held_group_standings<'a>(
     document: &Document,
     status: &'a StatusResponse,
     vip: &VipStatus,
+    set: Option<&'a SimulatedSet>,
 ) -> Vec<Standing<'a>> {
     let others = status.nodes.iter().filter(|node| node.is_director() && node.name != vip.holder);
-    let mut standings: Vec<_> = others.map(|node| Standing::of_non_holder(node, vip)).collect();
+    let (excluded, mut standings): (Vec<_>, Vec<_>) = others
+        .map(|node| Standing::of_non_holder(document, node, vip, set))
+        .partition(|it| it.state == EXCLUDED);
     if let Some(holder) = status.nodes.iter().find(|node| node.name == vip.holder) {
-        let reasons = holder_reasons(document, vip, holder, &standings);
-        standings.insert(0, Standing::new(holder, HOLDER, reasons));
+        let mut reasons = holder_reasons(document, vip, holder, &standings);
+        let unready = unready_reason(holder, set);
+        if !unready.is_empty() {
+            reasons.push(format!("it is not ready itself: {unready}"));
+        }
+        let mut standing = Standing::new(holder, HOLDER, reasons);
+        if let Some(set) = set {
+            // The node's own time and outage may be those of another set.
+            (standing.state_since_unix_ms, standing.failure_outage) = (0, set.outage.as_str());
+        }
+        standings.insert(0, standing);
     }
+    standings.extend(excluded);
     standings
 }
 
@@ -189,13 +239,16 @@ fn holder_reasons(
     holder: &NodeStatus,
     others: &[Standing<'_>],
 ) -> Vec<String> {
+    let is_named = !vip.failover_set.is_empty();
     let authority = match is_leased(vip) {
+        _ if is_named => "it was elected on the segment; a named set needs no lease".to_owned(),
         true => "a majority of the voters has elected it, and renews its lease".to_owned(),
         false => format!(
             "it has no lease from a majority of the voters, which `no_quorum: {}` allows",
             document.fleet.no_quorum.name()
         ),
     };
+    let vip_option = if is_named { format!(" --vip {}", vip.name) } else { String::new() };
     let group = document.vips.iter().find(|group| group.name == vip.name);
     let preferred = group.and_then(|group| group.preference.first());
     let is_standby = |name: &str| others.iter().any(|it| it.name == name && it.state == STANDBY);
@@ -207,26 +260,28 @@ fn holder_reasons(
         (None, Some(name)) if is_standby(name) && document.fleet.failback == Failback::Never => {
             format!(
                 "{name} is first in `preference`, but `failback` is `never`; \
-                 `lvsctl failover --to {name}` moves the VIPs"
+                 `lvsctl failover{vip_option} --to {name}` moves the VIPs"
             )
         }
         (None, _) => "it keeps the VIPs until it fails or another director is better".to_owned(),
     };
-    let mut reasons = vec![authority, choice];
-    if !holder.unready.is_empty() {
-        reasons.push(format!("it is not ready itself: {}", holder.unready));
-    }
-    reasons
+    vec![authority, choice]
 }
 
 fn describe_outlook(
     document: &Document,
     status: &StatusResponse,
     vip: &VipStatus,
+    set: Option<&SimulatedSet>,
     directors: &[Standing<'_>],
 ) -> String {
     let Some(holder) = status.nodes.iter().find(|node| node.name == vip.holder) else {
-        return match status.quorum {
+        let is_named = !vip.failover_set.is_empty();
+        return match status.quorum || is_named {
+            _ if is_named && vip.external_priority > 0 => format!(
+                "a VRRP master outside the fleet has the group; `lvsctl vip take {}` takes it over",
+                vip.name
+            ),
             true => "no reachable director holds the group".to_owned(),
             false => format!(
                 "no reachable director holds the group: there is no quorum, and `no_quorum` is `{}`",
@@ -235,8 +290,17 @@ fn describe_outlook(
         };
     };
     let name = &holder.name;
-    let successors: Vec<&Standing<'_>> =
-        directors.iter().filter(|it| ![HOLDER, UNREACHABLE].contains(&it.state)).collect();
+    if let Some(SimulatedSet { holder: successor, outage, .. }) = set {
+        return match (outage.as_str(), successor.as_str()) {
+            ("", "") => format!("if {name} fails: an outage: no other director takes over"),
+            ("", _) => format!("if {name} fails: {successor} takes over"),
+            _ => format!("if {name} fails: an outage: {outage}"),
+        };
+    }
+    let successors: Vec<&Standing<'_>> = directors
+        .iter()
+        .filter(|it| ![HOLDER, UNREACHABLE, EXCLUDED].contains(&it.state))
+        .collect();
     let effect = match successors.as_slice() {
         _ if holder.stop_outage.is_none() => "unknown, because the agent is too old".to_owned(),
         _ if !holder.failure_outage.is_empty() => format!("an outage: {}", holder.failure_outage),

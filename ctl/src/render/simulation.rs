@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_proto::v1::{RealServerStatus, SimulatedRoutes, Simulation};
 use serde::Serialize;
 
@@ -18,16 +19,32 @@ pub(crate) fn render_simulation(simulation: &Simulation) -> String {
         routed,
         all_routed,
         outage,
+        sets,
     } = simulation;
     let has_quorum = *living_voters > voters / 2;
-    let holder = match holder.as_str() {
+    let describe_holder = |holder: &str, needs_lease: bool| match holder {
         "" => "none".to_owned(),
-        name if has_quorum => name.to_owned(),
-        name => format!("{name}, without a lease"),
+        name if needs_lease && !has_quorum => format!("{name}, without a lease"),
+        name => name.to_owned(),
     };
-    let mut text = if *all_routed { String::new() } else { format!("holder  {holder}\n") };
+    let mut text = String::new();
+    if sets.is_empty() && !*all_routed {
+        text += &format!("holder  {}\n", describe_holder(holder, true));
+    }
+    let mut outages = Vec::new();
+    for set in sets {
+        let name = SetName::new(&set.name);
+        let holder = describe_holder(&set.holder, name.is_default());
+        text += &format!("holder  {holder} (failover set {name})\n");
+        if !set.outage.is_empty() {
+            outages.push(format!("in failover set {name}, {}", set.outage));
+        }
+    }
     text += &format!("voters  {living_voters} of {voters} alive\n");
-    if !outage.is_empty() {
+    if outages.is_empty() && !outage.is_empty() {
+        outages.push(outage.clone());
+    }
+    for outage in &outages {
         text += &format!("outage  {}\n", escape_to_one_line(outage));
     }
     for SimulatedRoutes { vip, directors } in routed {
@@ -85,6 +102,16 @@ pub(crate) struct Json<'a> {
     unnoticed: &'a [String],
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     routed: BTreeMap<&'a str, &'a [String]>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sets: Vec<SetJson<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct SetJson<'a> {
+    /// Empty for the default set.
+    name: &'a str,
+    holder: &'a str,
+    outage: &'a str,
 }
 
 #[derive(Debug, Serialize)]
@@ -119,6 +146,11 @@ pub(crate) fn json(simulation: &Simulation) -> Json<'_> {
         }
     });
     let routed = simulation.routed.iter().map(|it| (it.vip.as_str(), it.directors.as_slice()));
+    let sets = simulation.sets.iter().map(|set| SetJson {
+        name: &set.name,
+        holder: &set.holder,
+        outage: &set.outage,
+    });
     Json {
         holder: &simulation.holder,
         voters: simulation.voters,
@@ -127,5 +159,6 @@ pub(crate) fn json(simulation: &Simulation) -> Json<'_> {
         services: services.collect(),
         unnoticed: &simulation.unnoticed,
         routed: routed.collect(),
+        sets: sets.collect(),
     }
 }

@@ -270,7 +270,7 @@ impl Control for MockAgent {
         let to = request.get_ref().to.clone();
         self.respond(
             request,
-            v1::FailoverResponse { from: "lvs-1".into(), to, epoch: 5, only_leadership: false },
+            v1::FailoverResponse { from: "lvs-1".into(), to, epoch: 5, ..Default::default() },
         )
         .await
     }

@@ -7,32 +7,34 @@ use crate::agent::{Behaviour, MockAgent, serve};
 use crate::{DOCUMENT, RunOutput, run_lvsctl, write_temp_file};
 
 /// A mock agent with the director `lvs-1`.
-struct Fleet {
-    agent: MockAgent,
+pub(super) struct Fleet {
+    pub(super) agent: MockAgent,
     endpoint: String,
 }
 
 impl Fleet {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let agent = MockAgent { behaviour: Behaviour::AllFields, ..MockAgent::default() };
         let endpoint = serve(agent.clone(), None).await.to_string();
         Self { agent, endpoint }
     }
 
-    async fn with_document(document: &str) -> Self {
+    pub(super) async fn with_document(document: &str) -> Self {
         let (fleet, (_directory, path)) = (Self::start().await, write_temp_file(document));
+        let level = lvsmesh_core::version::LEVEL;
+        fleet.agent.script.respond(v1::VersionResponse { level, ..Default::default() });
         fleet.succeed(&format!("apply -f {path}")).await;
         fleet
     }
 
-    async fn run(&self, line: &str) -> RunOutput {
+    pub(super) async fn run(&self, line: &str) -> RunOutput {
         let connection = ["--insecure", "--endpoint", &self.endpoint];
         let arguments: Vec<&str> = connection.into_iter().chain(line.split(' ')).collect();
         run_lvsctl(&arguments).await
     }
 
     /// Asserts that the command exits with 0, and returns its standard output followed by its standard error.
-    async fn succeed(&self, line: &str) -> String {
+    pub(super) async fn succeed(&self, line: &str) -> String {
         let output = self.run(line).await;
         assert_eq!(output.code, 0, "{line}: {}", output.stderr);
         format!("{}{}", output.stdout, output.stderr)
@@ -48,7 +50,7 @@ async fn every_way_to_ask_for_help_lists_everyday_commands_first() {
         let entry = format!("\n  {} ", command.get_name());
         assert_eq!(help.matches(entry.as_str()).count(), 1, "{entry} in {help}");
     }
-    assert!(help.contains("\nGlobal options:\n") && help.contains("(status, doctor,"), "{help}");
+    assert!(help.contains("\nGlobal options:\n") && help.contains("\n  3  status: "), "{help}");
     for argument in ["-h", "help"] {
         let output = run_lvsctl(&[argument]).await;
         assert!(output.code == 0 && output.stdout.contains(start), "{}", output.stdout);
@@ -167,7 +169,7 @@ async fn rollback_without_a_number_undoes_the_last_change_only() {
 }
 
 /// Returns the status of a pair in which `lvs-2` holds the VIP group `www`, as an agent without director states does.
-fn pair_status() -> v1::StatusResponse {
+pub(super) fn pair_status() -> v1::StatusResponse {
     let director = |name: &str| v1::NodeStatus {
         name: name.into(),
         roles: vec!["director".into()],

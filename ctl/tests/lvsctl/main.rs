@@ -5,6 +5,7 @@
 mod agent;
 mod changes;
 mod contexts;
+mod failover_sets;
 mod habits;
 mod import;
 mod released;

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::client::{Client, RetryPolicy};
 use crate::command::submit_revision::local_author;
+use crate::command::vip::is_left_to_external_master;
 use crate::error::{Exit, Failure};
 use crate::output::{Format, Outcome, format_output, print_stderr};
 
@@ -157,6 +158,12 @@ async fn wait_until_idle(
 /// Returns why the drained director `name` may still receive packets, or `None` if it is idle.
 fn drain_incomplete_reason(status: &v1::StatusResponse, name: &str) -> Option<String> {
     status.vips.iter().find_map(|vip| {
+        if !vip.failover_set.is_empty() && vip.also_on.iter().any(|node| node == name) {
+            return Some(format!("it still has an address of {}", vip.name));
+        }
+        if is_left_to_external_master(vip) {
+            return None;
+        }
         if vip.routed.is_none() && [name, ""].contains(&vip.holder.as_str()) {
             return Some(format!("no other director holds {}", vip.name));
         }
@@ -181,4 +188,23 @@ fn drain_incomplete_reason(status: &v1::StatusResponse, name: &str) -> Option<St
         }
         (!route.idle).then(|| format!("checking that no more packets arrive for {group}"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drain_waits_until_the_director_has_left_every_set() {
+        let is_idle = |db: v1::VipStatus| {
+            let web = v1::VipStatus { holder: "lvs-2".into(), ..Default::default() };
+            let vips = vec![web, v1::VipStatus { failover_set: "db".into(), ..db }];
+            drain_incomplete_reason(&v1::StatusResponse { vips, ..Default::default() }, "lvs-1")
+                .is_none()
+        };
+        let held_by = |holder: &str| v1::VipStatus { holder: holder.into(), ..Default::default() };
+        assert_eq!(["lvs-1", "", "lvs-2"].map(|it| is_idle(held_by(it))), [false, false, true]);
+        assert!(!is_idle(v1::VipStatus { also_on: vec!["lvs-1".into()], ..held_by("lvs-2") }));
+        assert!(is_idle(v1::VipStatus { external_priority: 100, ..held_by("") }));
+    }
 }

@@ -7,6 +7,7 @@ use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
 
 use crate::client::{Client, RetryPolicy};
+use crate::command::vip::is_left_to_external_master;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 use crate::render::service_health;
@@ -124,6 +125,8 @@ impl RolloutProgress {
             unmet_conditions.extend(wanted.iter().filter(|(_, real)| !gets_traffic(real)).map(
                 |(service, real)| format!("{} of service {service}: {}", real.address, real.reason),
             ));
+            // Any other group without a holder is an unmet condition of its own.
+            let has_external_master = status.vips.iter().any(is_left_to_external_master);
             for service in &status.services {
                 let name = &service.name;
                 if service.pending_checks > 0 {
@@ -134,8 +137,10 @@ impl RolloutProgress {
                 }
                 // Two states are intended: no real server, and a VIP left to another VRRP router.
                 let verdict = service_health::ServiceHealth::for_service(service, &status.vips);
-                let yields =
-                    service.reasons.first().is_some_and(|it| it.kind == Why::Silent.kind());
+                let yields = service.reasons.first().is_some_and(|it| {
+                    it.kind == Why::Silent.kind()
+                        || (has_external_master && it.kind == Why::NoHolder.kind())
+                });
                 if verdict.may_be_down() && !yields && service.real_servers.iter().any(gets_traffic)
                 {
                     unmet_conditions.push(format!("service {name} is {verdict}"));
@@ -152,6 +157,9 @@ impl RolloutProgress {
 
 /// Returns the reason why `vip` is not served, if any. A group that yields to another VRRP router counts as served.
 fn unserved_reason(vip: &VipStatus) -> Option<String> {
+    if is_left_to_external_master(vip) {
+        return None;
+    }
     if vip.holder.is_empty() {
         return Some(crate::render::routed_vips::unserved_message(vip));
     }
@@ -194,6 +202,28 @@ mod tests {
             RolloutProgress::from_status(&status, 1, WaitUntil::Ready).unmet_conditions.len()
         };
         assert_eq!([missing(Why::Silent), missing(Why::Disconnected)], [0, 1]);
+    }
+
+    #[test]
+    fn named_set_needs_a_holder_or_an_external_master() {
+        let missing = |external_priority| {
+            let service = ServiceStatus {
+                verdict: Why::NoHolder.level().name().into(),
+                reasons: vec![Reason::from(&Why::NoHolder)],
+                real_servers: vec![RealServerStatus {
+                    weight: 1,
+                    serving: true,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let vip =
+                VipStatus { failover_set: "db".into(), external_priority, ..Default::default() };
+            let status =
+                StatusResponse { services: vec![service], vips: vec![vip], ..Default::default() };
+            RolloutProgress::from_status(&status, 1, WaitUntil::Ready).unmet_conditions.len()
+        };
+        assert_eq!([missing(100), missing(0)], [0, 2]);
     }
 
     #[test]
