@@ -16,6 +16,7 @@ mod ipvs_drain;
 mod ipvs_exclusion;
 mod ipvs_explain;
 mod ipvs_failover;
+mod ipvs_failover_sets;
 mod ipvs_import;
 mod ipvs_instance;
 mod ipvs_manual;

@@ -7,6 +7,7 @@ mod changes;
 mod clients;
 mod deploy;
 mod failover;
+mod failover_sets;
 mod fencing;
 mod floating_ip;
 mod harness;

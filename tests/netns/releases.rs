@@ -3,4 +3,4 @@
 mod package;
 pub(crate) mod readme;
 mod stored;
-mod upgrade;
+pub(crate) mod upgrade;

@@ -11,6 +11,8 @@ pub const VIP_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 3, 0, 0, 0, 0, 0, 0x100);
 pub const LVS_1: (&str, Ipv4Addr) = ("lvs-1", Ipv4Addr::new(192, 168, 3, 101));
 /// Name and address of the second director, which is also a real server.
 pub const LVS_2: (&str, Ipv4Addr) = ("lvs-2", Ipv4Addr::new(192, 168, 3, 102));
+/// Name and address of a third director, which the reference deployment does not have.
+pub const LVS_3: (&str, Ipv4Addr) = ("lvs-3", Ipv4Addr::new(192, 168, 3, 103));
 /// Name and address of a real server.
 pub const RS_1: (&str, Ipv4Addr) = ("rs-1", Ipv4Addr::new(192, 168, 3, 3));
 /// The client, which is not part of the fleet. It sends requests and runs lvsctl.

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 
 use crate::agent::{Agent, Settings};
 use crate::ctl::{Lvsctl, Status};
-use crate::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
+use crate::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, LVS_3, RS_1, VIP};
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateAuthority;
 use crate::{link, timing};
@@ -41,6 +41,8 @@ pub struct Options {
     pub realtime: bool,
     /// Whether the egress filter enforces lease expiry.
     pub egress_filter: bool,
+    /// The names and roles of the voters, starting with `lvs-1`. Defaults to those of the reference deployment.
+    pub voters: &'static [(&'static str, &'static [&'static str])],
     /// Whether the second director is only a director, and not also a real server.
     pub dedicated_directors: bool,
     /// Whether to leave out the third node, `rs-1`.
@@ -62,6 +64,7 @@ impl Default for Options {
             otlp_endpoint: None,
             realtime: false,
             egress_filter: true,
+            voters: &ROLES,
             dedicated_directors: false,
             without_witness: false,
             extra_real_servers: &[],
@@ -94,7 +97,7 @@ impl Fleet {
     pub fn start_on(lab: Lab, options: &Options) -> Self {
         let ca = CertificateAuthority::new(FLEET);
         let mut agents = BTreeMap::new();
-        let nodes = if options.without_witness { &ROLES[..2] } else { &ROLES[..] };
+        let nodes = if options.without_witness { &options.voters[..2] } else { options.voters };
         let extra_nodes =
             options.extra_real_servers.iter().map(|name| (*name, &["realserver"][..]));
         let all_nodes: Vec<(&str, &[&str])> = nodes.iter().copied().chain(extra_nodes).collect();
@@ -125,7 +128,7 @@ impl Fleet {
         let directory = lab.directory(CLIENT.0);
         let ctl = Lvsctl {
             namespace: lab.node(CLIENT.0).namespace.clone(),
-            endpoints: [LVS_1, LVS_2, RS_1]
+            endpoints: [LVS_1, LVS_2, LVS_3, RS_1]
                 .iter()
                 .filter(|(name, _)| agents.contains_key(*name))
                 .map(|(_, address)| format!("{address}:7400"))
@@ -178,6 +181,13 @@ impl Fleet {
     #[must_use]
     pub fn client(&self) -> &Node {
         self.lab.node(CLIENT.0)
+    }
+
+    /// Returns [`Self::ctl`] with the node `name` as its only endpoint.
+    #[must_use]
+    pub fn ctl_via(&self, name: &str) -> Lvsctl {
+        let endpoints = vec![format!("{}:7400", self.lab.node(name).address)];
+        Lvsctl { endpoints, ..self.ctl.clone() }
     }
 
     /// Waits for a status that satisfies `predicate` and returns it. Panics with the last status after `timeout`

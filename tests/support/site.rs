@@ -114,6 +114,26 @@ impl Site {
         }
     }
 
+    /// Repeats the command in `transcript` on machine `name` until it prints the output in `transcript`, ignoring
+    /// numbers, times, spacing, and the stalls of a busy machine. Returns the last real transcript if it never does.
+    #[must_use]
+    pub fn transcript_mismatch(&self, name: &str, transcript: &str) -> Option<String> {
+        let transcript = transcript.trim_start_matches("$ ");
+        let (command, expected) = transcript.split_once('\n').unwrap_or((transcript, ""));
+        let normalize = |line: &str| {
+            line.split_whitespace()
+                .filter(|it| !it.chars().all(|c| ".-:TZ".contains(c) || c.is_ascii_digit()))
+                .collect::<String>()
+        };
+        let mut output = String::new();
+        let matched = timing::poll_until(Duration::from_secs(30), || {
+            output = String::from_utf8_lossy(&self.machine(name).run(command).stdout).into_owned();
+            let lines = output.lines().filter(|line| !line.contains(": longest stall "));
+            expected.lines().map(normalize).eq(lines.map(normalize)).then_some(())
+        });
+        matched.is_none().then(|| format!("$ {command}\n{output}"))
+    }
+
     /// Waits until `lvsctl status` reports no problem other than a missing IPVS. With IPVS, also checks that the VIP
     /// serves HTTP.
     fn wait_until_up(&self, status: &str) {

@@ -19,23 +19,11 @@ fn append_config_command(text: &str) -> String {
     format!("cat >>/etc/lvsmesh/agent.toml <<'END'\n{text}\nEND\n")
 }
 
-/// Waits until the command in `block` prints the output in `block`, ignoring numbers, times, spacing, and
-/// the stalls of a busy machine.
+#[track_caller]
 fn assert_output_matches_guide(site: &Site, block: &str) {
-    let (command, expected) =
-        block.trim_start_matches("$ ").split_once('\n').expect("a command and its output");
-    let normalize = |line: &str| {
-        line.split_whitespace()
-            .filter(|it| !it.chars().all(|c| ".-:TZ".contains(c) || c.is_ascii_digit()))
-            .collect::<String>()
-    };
-    let mut output = String::new();
-    let matched = timing::poll_until(Duration::from_secs(30), || {
-        output = String::from_utf8_lossy(&site.machine(A).run(command).stdout).into_owned();
-        let lines = output.lines().filter(|line| !line.contains(": longest stall "));
-        expected.lines().map(normalize).eq(lines.map(normalize)).then_some(())
-    });
-    assert!(matched.is_some(), "{output}");
+    if let Some(real) = site.transcript_mismatch(A, block) {
+        panic!("{real}");
+    }
 }
 
 #[test]

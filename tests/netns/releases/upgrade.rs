@@ -28,7 +28,7 @@ const ARP_CLIENT: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
 const MAX_PLANNED_FAILOVER_LOSS: u64 = 1000;
 
 /// Returns the directory with the binaries of `previous` (feature level 5), `level4`, `level3` or `oldest` (level 2).
-fn release_dir(name: &str) -> PathBuf {
+pub(crate) fn release_dir(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
     assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build {name}` first");
     directory
@@ -112,8 +112,7 @@ impl Upgrade {
 
     /// Returns this version's lvsctl, with the node `name` as its only endpoint.
     fn ctl(&self, name: &str) -> Lvsctl {
-        let endpoints = vec![format!("{}:7400", self.fleet.lab.node(name).address)];
-        Lvsctl { endpoints, ..self.fleet.ctl.clone() }
+        self.fleet.ctl_via(name)
     }
 
     /// Returns the cluster version that the node `name` reports.
