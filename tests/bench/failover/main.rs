@@ -6,6 +6,7 @@
 //! target/debug/failover                    # needs root, keepalived and nftables; ten rounds, about 20 minutes
 //! target/debug/failover --rounds 3 paused  # only the cases whose EVENT/PROFILE contains this text
 //! target/debug/failover --pair --hogs 2    # two directors with `no_quorum: auto`, and no witness
+//! target/debug/failover --sets             # one VIP of an active/active pair: a dead host and a planned move
 //! target/debug/failover --hogs 10          # also ten minutes with 24 busy processes; with --rounds 0, only that
 //! target/debug/failover --quick-hogs 10    # as --hogs, with a 60 ms promise and 10 ms adverts; --realtime, --nice
 //! target/debug/failover --quick-stalls 40  # stall all daemons for 40 to 320 ms, 40 times; timing as --quick-hogs
@@ -24,6 +25,7 @@
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 mod results;
+mod sets;
 mod stress;
 
 use std::net::Ipv4Addr;
@@ -80,11 +82,22 @@ struct Options {
     /// Two directors with `no_quorum: auto`, beside keepalived at its defaults.
     #[arg(long)]
     pair: bool,
+    /// Measure only a named failover set of a pair, beside one of two keepalived instances.
+    #[arg(long, conflicts_with_all = ["pair", "realtime", "nice"])]
+    sets: bool,
     /// Report only.
     #[arg(long)]
     no_gate: bool,
     /// Measure only the cases whose EVENT/PROFILE contains one of these texts, such as `paused` or `silent/default`.
     filters: Vec<String>,
+}
+
+impl Options {
+    fn selects(&self, event: Event, profile: &str) -> bool {
+        let name = format!("{event:?}/{profile}").to_lowercase();
+        self.filters.is_empty()
+            || self.filters.iter().any(|filter| name.contains(&filter.to_lowercase()))
+    }
 }
 
 /// The fault or operation that is applied to the holder.
@@ -462,11 +475,7 @@ fn run_phase(
     options: &Options,
     scheduling: Scheduling,
 ) -> Vec<Comparison> {
-    let is_selected = |(event, ..): &Case| {
-        let name = format!("{event:?}/{profile}").to_lowercase();
-        options.filters.is_empty()
-            || options.filters.iter().any(|filter| name.contains(&filter.to_lowercase()))
-    };
+    let is_selected = |(event, ..): &Case| options.selects(*event, profile);
     let cases: Vec<Case> = cases.iter().copied().filter(is_selected).collect();
     if cases.is_empty() || options.rounds == 0 {
         return Vec::new();
@@ -532,8 +541,11 @@ fn main() -> ExitCode {
     );
 
     let phases = if options.pair { PAIR_PHASES } else { PHASES };
-    let comparisons: Vec<Comparison> =
-        phases.iter().flat_map(|phase| run_phase(*phase, &options, scheduling)).collect();
+    let comparisons: Vec<Comparison> = if options.sets {
+        sets::run(&options)
+    } else {
+        phases.iter().flat_map(|phase| run_phase(*phase, &options, scheduling)).collect()
+    };
     let mut under_load = Vec::new();
     if options.hogs > 0 {
         under_load.push(run_stress_test(

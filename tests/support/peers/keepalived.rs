@@ -90,6 +90,12 @@ impl Instance {
     }
 }
 
+fn render_config(instances: &[Instance], globals: &str) -> String {
+    let mut config = format!("global_defs {{\n  vrrp_garp_master_refresh 0\n{globals}}}\n");
+    config.extend(instances.iter().map(Instance::to_config));
+    config
+}
+
 impl Keepalived {
     /// Starts keepalived with one [backup](Instance::backup) instance, on a machine outside the fleet.
     #[must_use]
@@ -118,8 +124,7 @@ impl Keepalived {
         globals: &str,
     ) -> Self {
         let directory = lab.directory(&node.name);
-        let mut config = format!("global_defs {{\n  vrrp_garp_master_refresh 0\n{globals}}}\n");
-        config.extend(instances.iter().map(Instance::to_config));
+        let config = render_config(instances, globals);
         let file = directory.join("keepalived.conf");
         std::fs::write(&file, config).expect("the lab's directory is writable");
         let log = directory.join("keepalived.log");
@@ -173,6 +178,11 @@ impl Keepalived {
         std::fs::write(self.directory.join("keepalived.conf"), config)
             .expect("the lab's directory is writable");
         self.process.signal(Signal::SIGHUP);
+    }
+
+    /// Like [`reload`](Self::reload), with the configuration that [`start`](Self::start) writes for `instances`.
+    pub fn reload_instances(&self, instances: &[Instance]) {
+        self.reload(&render_config(instances, ""));
     }
 
     /// Stops keepalived with SIGTERM, as `systemctl stop` does.
