@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::sync::mpsc;
 
 use lvsmesh_core::failover::Posture;
+use lvsmesh_core::failover::internal::SetConfig;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::vip_engine::internal::MoveError;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
@@ -26,12 +28,15 @@ pub struct WithoutQuorum {
     pub directors: BTreeSet<NodeId>,
 }
 
+/// Receives the one result of a planned move of a named failover set.
+pub(super) type MoveReply = tokio::sync::mpsc::Sender<Result<(), MoveError>>;
+
 /// A command to the lease thread.
 #[derive(Clone, Debug)]
 pub enum LeaseCommand {
     /// An input for the lease state machine.
     Input(Input),
-    /// The VIP groups to hold under a lease, from the applied state.
+    /// The VIP groups that this node may hold, from the applied state.
     Vips(Vec<Vip>),
     /// The sockets of new or changed VIP groups have been opened.
     Opened,
@@ -71,6 +76,14 @@ pub enum LeaseCommand {
     LocalVrrpDaemon(bool),
     /// The IPVS table is programmed for this tenure of a named failover set.
     SetTableReady { set: SetName, epoch: u64 },
+    /// This node's place in each named failover set. It must precede the [`Self::Vips`] of the same revision.
+    NamedSets(BTreeMap<SetName, SetConfig>),
+    /// The document revision that the preceding commands came from. Needed only with named failover sets.
+    Revision(u64),
+    /// Like [`Self::Posture`], for each named failover set.
+    SetPostures(BTreeMap<SetName, Posture>),
+    /// Hand a named failover set over to another director.
+    MoveSet { set: SetName, to: NodeId, reply: MoveReply },
     /// Release the VIPs and stop the thread.
     Stop,
 }
@@ -117,5 +130,13 @@ impl LeaseInputs {
             // Fails only on counter overflow (2^64 - 2 unread wake-ups), and then the thread is already awake.
             let _ = self.wakeup_fd.write(1);
         }
+    }
+
+    /// Hands a named failover set over, and waits for the result. Dropping the future does not cancel the move.
+    pub(crate) async fn move_set(&self, set: SetName, to: NodeId) -> Result<(), MoveError> {
+        let (reply, mut result) = tokio::sync::mpsc::channel(1);
+        self.send_command(LeaseCommand::MoveSet { set, to, reply });
+        // A thread that has exited holds nothing.
+        result.recv().await.unwrap_or(Err(MoveError::NotHolder))
     }
 }

@@ -2,8 +2,9 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// Maximum number of reports queued between two controller ticks. Further reports are dropped.
-const MAX_QUEUED_REPORTS: usize = 64;
+/// Maximum number of datagrams queued between two controller ticks. Further ones are dropped. With many failover sets,
+/// a report takes several.
+const MAX_QUEUED_REPORTS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReportInbox(Mutex<Vec<Vec<u8>>>);

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::failover::Rival;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::notify::hooks::Claim;
+use lvsmesh_core::vip_engine::internal::{self as engine, SetStatus};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 /// The policy under which a node holds the VIPs without a lease.
@@ -44,6 +46,16 @@ pub enum Tenure {
     },
 }
 
+impl Tenure {
+    pub(super) const fn from_engine(tenure: engine::Tenure) -> Self {
+        match tenure {
+            engine::Tenure::None => Self::None,
+            engine::Tenure::Preparing { epoch } => Self::Preparing { epoch },
+            engine::Tenure::Holding { epoch } => Self::Holding { epoch },
+        }
+    }
+}
+
 /// A VRRP master outside the fleet, whose adverts arrive on a VIP group's interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
@@ -78,15 +90,15 @@ pub struct LeaseStatus {
     pub gated: BTreeSet<String>,
     /// The distinct reasons why the egress filter does not protect the other groups.
     pub gate_faults: BTreeSet<FilterFault>,
-    /// The policy under which this node holds VIPs without a lease, if it does.
+    /// The policy under which this node holds the default failover set without a lease, if it does.
     pub unleased: Option<Unleased>,
     /// Whether each group is claimed on this node.
     pub claims: BTreeMap<String, Claim>,
     /// Routers that share a group's VRID but none of its addresses.
     pub neighbours: Vec<Foreign>,
-    /// How the strongest other member that advertises below a group's configured priority compares with this node.
+    /// How the strongest other member that advertises below a default group's configured priority compares.
     pub rival: Option<Rival>,
-    /// Whether adverts from another member have arrived recently.
+    /// Whether adverts for the default failover set have recently arrived from another member.
     pub hears_member: bool,
     /// Whether this node has the lease but yields a group's VIPs to another host.
     pub yielding: bool,
@@ -103,6 +115,12 @@ pub struct LeaseStatus {
     pub is_waiting_to_vote: bool,
     /// VIPs in `attached` that the thread has just removed and added again, to change their labels.
     pub relabelled: BTreeSet<IpAddr>,
+    /// Whether a group of the default failover set is claimed.
+    pub(crate) claims_default_group: bool,
+    /// This node's state in each named failover set.
+    pub(crate) sets: BTreeMap<SetName, SetStatus>,
+    /// Groups that have changed their failover set, and that their previous holder still advertises.
+    pub(crate) awaiting_previous_holder: BTreeSet<String>,
 }
 
 impl LeaseStatus {

@@ -1,6 +1,7 @@
 //! Tests the lease thread on a real link: a veth pair between the holder's network namespace and an observer's.
 
 mod keys;
+mod named_sets;
 mod responder;
 mod sources_and_labels;
 mod without_quorum;

@@ -8,12 +8,14 @@
 //! | `state.rs` | the thread's resources |
 //! | `effects.rs` | steps the engine and performs its effects |
 //! | `handle_commands.rs`, `receive.rs` | turn commands, datagrams and packets into the engine's inputs |
+//! | `named_sets.rs` | heartbeats, tenures and planned moves of named failover sets |
 //! | `vip_group_setup.rs` | follows the desired groups and their interfaces |
 //! | `socket_opener.rs`, `interface_poller.rs` | run blocking calls on other threads |
 
 mod effects;
 mod handle_commands;
 mod interface_poller;
+mod named_sets;
 mod receive;
 mod socket_opener;
 mod state;
@@ -75,6 +77,7 @@ pub(super) fn spawn_with_sink(
         inputs,
         favoured: realtime_handle.clone(),
         tenure: tenure_rx,
+        set_tenures: thread.named_sets.tenures_tx.subscribe(),
         outlook: status_rx,
         takeover: thread.outputs.takeover_tx.subscribe(),
         counters: Arc::clone(&thread.outputs.counters),
@@ -102,6 +105,7 @@ impl LeaseThread {
         self.step(Input::Stop);
         self.for_each_group(VipGroup::remove_leftover_addresses);
         self.publish_status_if_changed();
+        self.end_set_tenures();
         // If a VIP could not be removed from its interface, the egress filter stays attached and keeps fencing it.
         if !self.groups.values().any(VipGroup::is_registered_in_filter) {
             self.kernel.egress_filter.detach_all(self.kernel.guard.as_ref());
@@ -130,6 +134,7 @@ impl LeaseThread {
                 }
             }
         }
+        self.pass_revision_to_engine();
         self.receive_datagrams();
         self.step(Input::Lease(lease::Input::Timer));
         let polled_at = self.clock.now();

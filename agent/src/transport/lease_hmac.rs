@@ -7,6 +7,7 @@ use hmac::{Hmac, Mac as _};
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{self, AUTHENTICATOR_LEN, Header, MAX_LEN};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::vip_engine::internal::Heartbeat;
 use sha2::Sha256;
 
 /// Prefix of a probe datagram. No lease message starts with it.
@@ -14,6 +15,8 @@ const PROBE_MAGIC: [u8; 2] = *b"LP";
 
 /// Prefix of a fitness report datagram.
 const REPORT_MAGIC: [u8; 2] = *b"LF";
+/// Prefix of the heartbeat of named failover sets.
+const SET_HEARTBEAT_MAGIC: [u8; 2] = *b"LS";
 const PROBE_LEN: usize = PROBE_MAGIC.len() + size_of::<u64>() + AUTHENTICATOR_LEN;
 
 /// An HMAC key for lease datagrams. The secret never appears in logs or `Debug` output.
@@ -123,6 +126,15 @@ impl Authenticator {
         self.verify(REPORT_MAGIC, datagram)
     }
 
+    pub(crate) fn write_set_heartbeat(&self, heartbeat: &Heartbeat) -> Option<Vec<u8>> {
+        self.sign(SET_HEARTBEAT_MAGIC, &heartbeat.encode())
+    }
+
+    /// Returns `None` unless the datagram is a member's heartbeat for named failover sets.
+    pub(crate) fn read_set_heartbeat(&self, datagram: &[u8]) -> Option<Heartbeat> {
+        Heartbeat::decode(self.verify(SET_HEARTBEAT_MAGIC, datagram)?)
+    }
+
     /// Verifies and decodes a lease datagram.
     pub(crate) fn read_lease_message(
         &self,
@@ -178,6 +190,20 @@ mod tests {
             (None, None)
         );
         assert_eq!(member.read_lease_message(&probe), Err(DatagramError::Malformed));
+    }
+
+    #[test]
+    fn set_heartbeat_verifies_only_as_a_heartbeat_and_with_the_right_key() {
+        let (member, other) =
+            (sample_authenticator("lab", 1, 7), sample_authenticator("lab", 1, 8));
+        let heartbeat = Heartbeat::decode(&[3; 16]).unwrap();
+        let datagram = member.write_set_heartbeat(&heartbeat).unwrap();
+        let report = member.write_report(&heartbeat.encode()).unwrap();
+        assert_eq!(member.read_set_heartbeat(&datagram), Some(heartbeat));
+        assert_eq!(other.read_set_heartbeat(&datagram), None);
+        assert_eq!(member.read_set_heartbeat(&report), None);
+        assert_eq!(member.read_report(&datagram), None);
+        assert_eq!(member.read_lease_message(&datagram), Err(DatagramError::Malformed));
     }
 
     #[test]

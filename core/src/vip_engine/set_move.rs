@@ -75,6 +75,12 @@ impl IncomingMove {
 }
 
 impl Engine {
+    /// Returns the director from which this node has just taken `set` in a planned move, if any.
+    #[must_use]
+    pub fn handed_over_by(&self, set: &SetName) -> Option<NodeId> {
+        self.named.sets.get(set)?.incoming.filter(|it| it.has_claimed).map(|it| it.holder)
+    }
+
     pub(super) fn begin_move(
         &mut self,
         now: Mono,

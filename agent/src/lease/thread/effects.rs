@@ -5,6 +5,7 @@ use std::time::Duration;
 use lvsmesh_core::lease::wire::MAX_LEN;
 use lvsmesh_core::lease::{Effect as LeaseEffect, Message, Span};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::{self as engine, Effect, Group, GroupEffect, Input};
 
@@ -18,7 +19,8 @@ use crate::raft::Directive;
 struct Before {
     lease_until: Option<Mono>,
     has_lease: bool,
-    is_holding: bool,
+    holds_default_set: bool,
+    holds_any_set: bool,
 }
 
 impl LeaseThread {
@@ -29,7 +31,8 @@ impl LeaseThread {
         let before = Before {
             lease_until: lease.lease_until(),
             has_lease: self.engine.has_lease(),
-            is_holding: self.engine.is_holding(),
+            holds_default_set: self.holds_default_set(),
+            holds_any_set: self.engine.is_holding(),
         };
         let mut effects = Vec::new();
         self.engine.step(now, input, &mut effects);
@@ -38,14 +41,15 @@ impl LeaseThread {
         if let Some(page) = self.outputs.guard_memory {
             // Update the guard before this step's HOLD is sent. VIPs that are still claimed after a tenure are about to
             // be released, or are kept without a lease. For those, the guard keeps the last lease duration.
-            if status.phase.is_some() || !before.is_holding {
+            // The holder of only named sets loops at the rate of the current duration.
+            if status.phase.is_some() || !before.holds_default_set {
                 page.set_lease(status.in_force.lease);
             }
             page.set_tenure(status.phase.map(|_| (status.epoch, status.last_seq)));
         }
         self.report_lease_durations(previous_span, status.span);
         // After giving up a lease, this node stays bound until its addresses are removed, which happens below.
-        let is_persisted = self.persist_promise_record(previous_bound, before.is_holding);
+        let is_persisted = self.persist_promise_record(previous_bound, before.holds_any_set);
         self.probed_arbiters.clear();
         let is_claim_or_release = |effect: &Effect| {
             matches!(effect, Effect::Group(_, GroupEffect::Claim | GroupEffect::Release))
@@ -53,6 +57,7 @@ impl LeaseThread {
         if effects.iter().any(is_claim_or_release) {
             self.update_responders();
         }
+        let (mut set_tenures, mut ended_moves) = (Vec::new(), Vec::new());
         for effect in effects {
             match effect {
                 Effect::Lease(effect) => self.perform_lease_effect(effect, before, is_persisted),
@@ -61,9 +66,25 @@ impl LeaseThread {
                 }
                 Effect::Holding(is_holding) => self.set_holding(is_holding),
                 Effect::Tenure(tenure) => self.publish_tenure(tenure),
+                Effect::SetTenure(set, tenure) => {
+                    set_tenures.push((set, Tenure::from_engine(tenure)));
+                }
+                Effect::Heartbeat(to, heartbeat) => self.send_set_heartbeat(to, &heartbeat),
+                Effect::MoveEnded { set, result, .. } => ended_moves.push((set, result)),
                 Effect::StatusChanged => self.outputs.is_status_outdated = true,
             }
         }
+        // These come last, so that the status is built once, and is current when a move's requester wakes.
+        self.publish_set_tenures(set_tenures);
+        for (set, result) in ended_moves {
+            self.end_move(&set, result);
+        }
+    }
+
+    fn holds_default_set(&self) -> bool {
+        self.engine.is_holding()
+            && (self.engine.has_lease()
+                || self.engine.default_groups().any(Group::is_held_without_lease))
     }
 
     /// Updates the promise duration gauge, and logs a change of the requested durations.
@@ -97,8 +118,8 @@ impl LeaseThread {
                 let reason = "this director was elected and has the lease";
                 tracing::info!(
                     epoch,
-                    groups = self.groups.len(),
-                    vips = self.formatted_vips(),
+                    groups = self.engine.default_groups().count(),
+                    vips = self.formatted_vips(&SetName::DEFAULT),
                     reason,
                     "holding"
                 );
@@ -115,9 +136,9 @@ impl LeaseThread {
                 let silent = self.take_time_since_lease_expiry();
                 tracing::info!(
                     epoch,
-                    held = before.is_holding,
+                    held = before.holds_default_set,
                     ?silent,
-                    vips = self.formatted_vips(),
+                    vips = self.formatted_vips(&SetName::DEFAULT),
                     "lease lost: {why}"
                 );
                 if before.has_lease {
@@ -127,9 +148,9 @@ impl LeaseThread {
         }
     }
 
-    /// Formats the groups that the lease covers.
-    fn formatted_vips(&self) -> String {
-        format_vips(self.groups.values().map(|group| &group.vip))
+    pub(super) fn formatted_vips(&self, set: &SetName) -> String {
+        let vips = self.groups.values().map(|group| &group.vip);
+        format_vips(vips.filter(|vip| vip.failover_set == *set))
     }
 
     /// Returns how long ago the lease expired, if a renewal was pending, and clears that state.
@@ -168,11 +189,7 @@ impl LeaseThread {
 
     fn publish_tenure(&mut self, tenure: engine::Tenure) {
         self.publish_status_if_changed();
-        self.outputs.tenure_tx.send_replace(match tenure {
-            engine::Tenure::None => Tenure::None,
-            engine::Tenure::Preparing { epoch } => Tenure::Preparing { epoch },
-            engine::Tenure::Holding { epoch } => Tenure::Holding { epoch },
-        });
+        self.outputs.tenure_tx.send_replace(Tenure::from_engine(tenure));
     }
 
     pub(super) fn publish_status_if_changed(&mut self) {
@@ -181,7 +198,8 @@ impl LeaseThread {
         }
         let now = self.clock.now();
         let is_waiting_to_vote = now < self.engine.lease().status(now).silent_until;
-        let mut new_status = LeaseStatus { is_waiting_to_vote, ..LeaseStatus::default() };
+        let sets = self.engine.named_sets().map(|(set, status)| (set.clone(), status)).collect();
+        let mut new_status = LeaseStatus { is_waiting_to_vote, sets, ..LeaseStatus::default() };
         self.for_each_group(|group, context| group.add_to_status(now, context, &mut new_status));
         self.outputs.status_tx.send_if_modified(|status| {
             let changed = *status != new_status;
@@ -193,7 +211,9 @@ impl LeaseThread {
     /// Publishes the timestamps of a failover to this node, once its last announcement has been sent.
     pub(super) fn publish_takeover_timing(&mut self) {
         let recorder = &mut self.outputs.takeover_recorder;
-        if recorder.is_announcing() && !self.engine.groups().any(Group::is_claim_in_progress) {
+        if recorder.is_announcing()
+            && !self.engine.default_groups().any(Group::is_claim_in_progress)
+        {
             self.outputs
                 .takeover_tx
                 .send_replace(recorder.finish_recording(self.engine.last_announced_at()));

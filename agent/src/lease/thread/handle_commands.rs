@@ -81,6 +81,17 @@ impl LeaseThread {
                 self.timers.next_periodic_check_at = self.clock.now();
                 self.step(Input::AddressRemoved);
             }
+            LeaseCommand::NamedSets(configs) => self.step(Input::NamedSets(configs)),
+            LeaseCommand::Revision(revision) => self.named_sets.pending_revision = Some(revision),
+            LeaseCommand::SetPostures(postures) => {
+                for (set, posture) in postures {
+                    self.step(Input::SetPosture(set, posture));
+                }
+            }
+            LeaseCommand::SetTableReady { set, epoch } => {
+                self.step(Input::SetTableReady { set, epoch });
+            }
+            LeaseCommand::MoveSet { set, to, reply } => self.begin_move(set, to, reply),
             LeaseCommand::Stop => {
                 if self.timers.stopping_since.is_none() {
                     self.timers.stopping_since = Some(self.clock.now());

@@ -16,7 +16,7 @@ use crate::transport::lease_hmac::DatagramError;
 
 /// Limit on datagrams read in one loop iteration, so that a flood cannot starve the timers.
 const MAX_DATAGRAMS_PER_ITERATION: usize = 64;
-/// Receive buffer size, larger than any lease message or fitness report.
+/// Receive buffer size, larger than any lease message, heartbeat or fitness report.
 const MAX_DATAGRAM_LEN: usize = 1500;
 
 /// Finds the groups that a packet concerns.
@@ -64,6 +64,12 @@ impl LeaseThread {
             };
             if let Some(report) = self.transport.authenticator.read_report(&buffer[..length]) {
                 self.outputs.counters.report_inbox.push(report);
+                continue;
+            }
+            if let Some(heartbeat) =
+                self.transport.authenticator.read_set_heartbeat(&buffer[..length])
+            {
+                self.step(Input::Heartbeat(heartbeat));
                 continue;
             }
             match self.transport.authenticator.read_lease_message(&buffer[..length]) {

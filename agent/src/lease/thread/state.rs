@@ -13,6 +13,7 @@ use lvsmesh_core::vip_engine::internal::{Engine, GroupId, LocalAddresses};
 use tokio::sync::watch;
 
 use super::interface_poller::InterfacePoller;
+use super::named_sets::NamedSets;
 use super::receive::Dispatch;
 use super::socket_opener::SocketOpener;
 use crate::crash_guard::{Credentials, Guard, SharedMemory};
@@ -55,6 +56,7 @@ pub(super) struct LeaseThread {
     pub(super) interface_poller: InterfacePoller,
     pub(super) kernel: KernelHandles,
     pub(super) fleet: FleetView,
+    pub(super) named_sets: NamedSets,
     /// Whether an earlier run may have left VIPs on their interfaces.
     pub(super) may_have_leftover_vips: bool,
     pub(super) outputs: Outputs,
@@ -179,6 +181,7 @@ impl LeaseThread {
                 director_addresses: vec![],
                 local_conflicts: LocalAddresses::new(),
             },
+            named_sets: NamedSets::default(),
             may_have_leftover_vips: previous_run.is_some_and(|state| state.may_hold_vips),
             outputs: Outputs {
                 directive_sink,

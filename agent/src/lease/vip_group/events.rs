@@ -11,7 +11,16 @@ impl VipGroup {
     pub(super) fn report(&mut self, event: Event, context: &GroupContext<'_>) {
         let (vip, counters) = (&self.vip.name, context.counters);
         let addresses = || format_addresses(&self.vip);
+        let set = &self.vip.failover_set;
         match event {
+            // A named set never has a lease, and the counters describe the default set.
+            Event::HeldWithoutLease { priority, is_takeover } if !set.is_default() => {
+                let action = if is_takeover { "claiming" } else { "keeping" };
+                tracing::info!(%set, %vip, priority, addresses = addresses(), "{action} the VIPs");
+            }
+            Event::ReleasedWithoutLease { reason } if !set.is_default() => {
+                tracing::info!(%set, %vip, addresses = addresses(), reason, "released the VIPs");
+            }
             Event::HeldWithoutLease { priority, is_takeover } => {
                 let reason = match is_takeover {
                     true => "no other director serves them",

@@ -40,6 +40,7 @@ impl VipGroup {
         status.unclaimable.extend(self.unclaimable_reason(group).map(|fault| (name(), fault)));
         status.unadvertised.extend(group.is_missing_adverts(now).then(name));
         status.awaiting_first_advert.extend(group.awaits_first_advert().then(name));
+        status.awaiting_previous_holder.extend(group.awaits_previous_holder(now).then(name));
         status.local_conflicts.extend(group.local_conflict().map(|_| name()));
         status.blocked.extend(blocked_reason(group, now).map(|reason| (name(), reason)));
         status.faults.extend(self.interface.as_ref().err().cloned());
@@ -63,11 +64,13 @@ impl VipGroup {
             (false, false) => Claim::Released,
         };
         status.claims.insert(self.vip.name.clone(), claim);
-        status.yielding |= group.coexist().state() == State::Yielding;
+        let is_default = group.is_in_default_set();
+        status.yielding |= is_default && group.coexist().state() == State::Yielding;
         if !group.is_claimed() {
             return;
         }
-        if group.is_held_without_lease() {
+        status.claims_default_group |= is_default;
+        if is_default && group.is_held_without_lease() {
             let has_taken_over =
                 group.fallback().state() == (no_quorum_fallback::State::Master { sticky: false });
             status.unleased = status.unleased.max(Some(if has_taken_over {
@@ -95,8 +98,10 @@ impl VipGroup {
     }
 
     fn add_routers_to_status(&self, group: &Group, now: Mono, status: &mut LeaseStatus) {
-        status.rival = status.rival.max(group.rival(now));
-        status.hears_member |= group.hears_member(now);
+        if group.is_in_default_set() {
+            status.rival = status.rival.max(group.rival(now));
+            status.hears_member |= group.hears_member(now);
+        }
         status.neighbours.extend(group.unrelated_router(now).map(|router| Foreign {
             vip: self.vip.name.clone(),
             source: router.source,
@@ -166,7 +171,7 @@ impl VipGroup {
             );
             lines.push(format!("{source} ignores our higher-priority adverts: {reason}"));
         }
-        if group.needs_arbiter_to_take_over(now) {
+        if group.is_in_default_set() && group.needs_arbiter_to_take_over(now) {
             let arbiters: Vec<String> =
                 interface.arbiters.iter().map(ToString::to_string).collect();
             lines.push(format!(
