@@ -210,6 +210,7 @@ pub async fn run<K: Kernel>(
         // The lease thread may not have the newest document yet.
         unclaimable.retain(|name, _| groups.contains(name));
         latest.add_unclaimable_groups(unclaimable, groups.len());
+        latest.update_unclaimable_sets(state.state.document());
         let answering = lease.outlook.borrow().answering.clone();
         let not_attached = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));
         let mut all_vips: Vec<_> =

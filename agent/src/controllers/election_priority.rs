@@ -1,20 +1,23 @@
-//! Publishes whether this node may hold the VIPs, and how soon it should campaign.
+//! Publishes which failover sets this node may hold, and how soon it should campaign.
 //!
 //! Reads the applied state, the reconciler's last report and the lease status. Sends commands to the lease thread, and
 //! sets the Raft election priority.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use lvsmesh_core::failover::internal::SetConfig;
 use lvsmesh_core::failover::{is_drained, policy};
 use lvsmesh_core::kernel_planner::{Interfaces, election_rank};
 use lvsmesh_core::lease::{Input, Standing};
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId, Vip};
 use lvsmesh_core::state::State;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::fleet::held_sets::groups_allowed_on;
 use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, LeaseStatus, WithoutQuorum};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
@@ -43,6 +46,9 @@ struct ElectionSettings {
     unclaimable_groups: BTreeSet<String>,
     other_director_addresses: Vec<BTreeSet<IpAddr>>,
     no_quorum_settings: WithoutQuorum,
+    named_sets: BTreeMap<SetName, SetConfig>,
+    /// The applied revision, which only named sets need.
+    revision: Option<u64>,
 }
 
 /// Keeps the lease thread's and Raft's settings for this node up to date until `shutdown` is cancelled.
@@ -109,6 +115,12 @@ async fn sync_election_settings(
         if previous.is_none_or(|previous| previous.no_quorum_settings != next.no_quorum_settings) {
             lease.send_command(LeaseCommand::WithoutQuorum(next.no_quorum_settings.clone()));
         }
+        // A set must be known before its groups, and its revision counts only after them.
+        if previous
+            .map_or(!next.named_sets.is_empty(), |previous| previous.named_sets != next.named_sets)
+        {
+            lease.send_command(LeaseCommand::NamedSets(next.named_sets.clone()));
+        }
         if previous.is_none_or(|previous| previous.vips != next.vips) {
             lease.send_command(LeaseCommand::Vips(next.vips.clone()));
         }
@@ -116,6 +128,11 @@ async fn sync_election_settings(
             previous.unclaimable_groups != next.unclaimable_groups
         }) {
             lease.send_command(LeaseCommand::Down(next.unclaimable_groups.clone()));
+        }
+        if let Some(revision) = next.revision
+            && previous.is_none_or(|previous| previous.revision != next.revision)
+        {
+            lease.send_command(LeaseCommand::Revision(revision));
         }
         if previous.is_none_or(|previous| previous.raft_priority != next.raft_priority) {
             set_priority(next.raft_priority);
@@ -159,7 +176,8 @@ fn election_settings(
     // Use the last report even if it covers an older revision. Otherwise each `apply` would briefly make every director
     // ineligible.
     let is_director = state.member(own_id).is_some_and(Member::is_director);
-    let eligible = is_director && report.ineligible.is_none();
+    let eligible =
+        is_director && report.obstacle_to_holding(state, own_id, &SetName::DEFAULT).is_none();
     let eligibility_and_rank = Standing {
         eligible,
         rank: rank.saturating_add(if is_drained(state, own_id) { DRAINED_RANK_PENALTY } else { 0 }),
@@ -172,11 +190,18 @@ fn election_settings(
         .collect();
     let policy = policy(state, voters);
     directors.remove(&own_id);
+    let named_sets = if is_director {
+        SetConfig::of_named_sets(state, own_id, |set| report.ineligible_for(set).is_none())
+    } else {
+        BTreeMap::new()
+    };
     ElectionSettings {
+        revision: (!named_sets.is_empty()).then(|| state.revision()),
+        named_sets,
         no_quorum_settings: WithoutQuorum { policy, rank, directors },
         eligibility_and_rank,
         raft_priority: priority(eligibility_and_rank),
-        vips: if is_director { state.document().held().cloned().collect() } else { vec![] },
+        vips: if is_director { groups_allowed_on(state, own_id) } else { vec![] },
         unclaimable_groups: report.unclaimable.keys().cloned().collect(),
         other_director_addresses: state
             .members()
@@ -205,7 +230,10 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, ip, reference_document, reference_vip};
+    use crate::fixtures::{
+        LVS_1, LVS_2, TestFleet, WEB_1, document_with_named_set, ip, reference_document,
+        reference_vip,
+    };
     use crate::lease::{Unleased, queue};
 
     fn all_voters() -> BTreeSet<NodeId> {
@@ -265,6 +293,28 @@ mod tests {
             election_settings(&fleet.state, WEB_1, &sample_report(None), &all_voters()).vips,
             []
         );
+    }
+
+    #[test]
+    fn director_gets_only_the_sets_and_groups_that_it_may_hold() {
+        let (db, mut document) = (SetName::new("db"), document_with_named_set());
+        for vip in &mut document.vips {
+            vip.directors = vec![if vip.failover_set == db { "lvs-2" } else { "lvs-1" }.into()];
+        }
+        let state = TestFleet::with_document(document).state;
+        let settings = |id| election_settings(&state, id, &sample_report(None), &all_voters());
+        for (id, group, expected) in [(LVS_1, "web", (true, false)), (LVS_2, "db", (false, true))] {
+            let ElectionSettings { eligibility_and_rank, named_sets, vips, revision, .. } =
+                settings(id);
+            assert_eq!(
+                (eligibility_and_rank.eligible, named_sets[&db].is_eligible),
+                expected,
+                "{id}"
+            );
+            assert_eq!(vips.iter().map(|vip| vip.name.as_str()).collect::<Vec<_>>(), [group]);
+            assert_eq!(revision, Some(state.revision()));
+        }
+        assert_eq!((settings(WEB_1).named_sets.len(), settings(WEB_1).revision), (0, None));
     }
 
     #[tokio::test]

@@ -17,6 +17,7 @@ use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use crate::fleet::held_sets::groups_allowed_on;
 use crate::fleet::local_service_health::{Observer, UplinkSenders};
 use crate::raft::RaftHandle;
 use probe::{Probe, Target};
@@ -51,9 +52,10 @@ pub(crate) async fn probe_uplinks(
             // A single director needs no probes, because there is no other director to rank it against.
             let has_other_directors =
                 state.members().filter(|member| member.is_director()).count() > 1;
-            groups = interfaces.vips(
-                &document.held().filter(|_| has_other_directors).cloned().collect::<Vec<_>>(),
-            );
+            let own_id = raft.status.borrow().id;
+            let probed =
+                if has_other_directors { groups_allowed_on(&state, own_id) } else { Vec::new() };
+            groups = interfaces.vips(&probed);
             uplinks.resolve_targets(&groups);
             let without_probe = groups.iter().filter(|vip| !uplinks.has_probe(&vip.name));
             senders
@@ -70,9 +72,9 @@ pub(crate) async fn probe_uplinks(
         let needed: &[Vip] =
             if document.fleet.no_quorum == NoQuorum::Strict { &[] } else { &groups };
         senders.receiving_groups.send_replace(reception.poll_counters(needed));
-        senders.receives_nothing.send_replace(
-            connected.iter().any(|(group, up)| !up && reception.has_no_recent_rx(group)),
-        );
+        let deaf =
+            connected.iter().filter(|(group, up)| !**up && reception.has_no_recent_rx(group));
+        senders.deaf_groups.send_replace(deaf.map(|(group, _)| group.clone()).collect());
         senders.uplink_reachability.send_if_modified(|current| {
             *current != connected && {
                 *current = connected;

@@ -1,12 +1,19 @@
-//! Converts between a [`NodeView`] and the datagram that carries it.
+//! Converts between a [`NodeView`] and the datagrams that carry it.
+
+mod named_sets;
+mod parts;
+#[cfg(test)]
+mod tests;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::{Hold, NodeView};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
-use lvsmesh_core::model::NodeId;
-use lvsmesh_proto::internal::v1::{FitnessReport, Links};
+use lvsmesh_core::model::{Document, NodeId};
+use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion};
 
+pub(crate) use self::named_sets::{set_reports, set_state};
+pub(crate) use self::parts::{Reassembler, split};
 use super::fleet_view::{hold_state, node_ids};
 
 /// Maximum number of VIP groups in a report. With [`MAX_REASON_LEN`], it keeps a report within the minimum IPv6 MTU.
@@ -27,13 +34,26 @@ fn truncate_reason(reason: &str) -> String {
         .collect()
 }
 
-/// Encodes a node's view as a report. `groups` lists the VIP group names in the document's order.
+fn without_reasons(view: &HealthView) -> Opinion {
+    let mut counts = view.clone();
+    counts.missed.first.clear();
+    counts.reached.first.clear();
+    (&counts).into()
+}
+
+/// Returns the names of the VIP groups that a report describes: those of all failover sets.
+fn group_names(document: &Document) -> Vec<String> {
+    document.held().map(|vip| vip.name.clone()).collect()
+}
+
+/// Encodes a node's view of all failover sets as a report, which must be [`split`] before it is sent.
 pub(crate) fn encode(
     id: NodeId,
     sequence: u64,
     node: &NodeView,
-    groups: &[String],
+    document: &Document,
 ) -> FitnessReport {
+    let groups = group_names(document);
     let Fitness { unclaimable, incomplete, connected, programs, score, real_servers, log, drained } =
         &node.fitness;
     let flags = |group: &String| {
@@ -52,9 +72,6 @@ pub(crate) fn encode(
     };
     compact_fitness.log = log.as_ref().map(|_| String::new());
     compact_fitness.score.lowered = score.lowered.as_deref().map(truncate_reason);
-    let mut counts = real_servers.clone();
-    counts.missed.first.clear();
-    counts.reached.first.clear();
     let [uncalled, unheard] =
         [&node.unreachable, &node.unheard].map(|ids| ids.iter().map(|id| id.0).collect());
     FitnessReport {
@@ -75,15 +92,24 @@ pub(crate) fn encode(
         } else {
             None
         },
-        opinion: Some((&counts).into()),
+        opinion: Some(without_reasons(real_servers)),
         groups_hash: fleet_hash(&groups.join(" ")),
         groups: groups.iter().take(MAX_GROUPS).map(flags).collect(),
+        revision: node.revision,
+        sets: node
+            .sets
+            .iter()
+            .map(|(set, report)| named_sets::encode(set, report, &node.fitness))
+            .collect(),
+        part: 0,
+        is_continued: false,
     }
 }
 
 /// Decodes a report. For a VIP group that the report does not cover, the sender is assigned this node's `own` faults,
 /// so that the group does not affect the ranking.
-pub(crate) fn decode(report: &FitnessReport, groups: &[String], own: &Fitness) -> NodeView {
+pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness) -> NodeView {
+    let groups = group_names(document);
     let links = report.links.clone().unwrap_or_default();
     let mut node = NodeView {
         ineligible: (!report.eligible).then(String::new),
@@ -92,6 +118,7 @@ pub(crate) fn decode(report: &FitnessReport, groups: &[String], own: &Fitness) -
         lowered: report.lowered,
         yielding: report.yielding,
         commit: report.commit,
+        revision: report.revision,
         unreachable: node_ids(&links.uncalled),
         unheard: node_ids(&links.unheard),
         ..NodeView::default()
@@ -120,60 +147,6 @@ pub(crate) fn decode(report: &FitnessReport, groups: &[String], own: &Fitness) -
         );
         node.unadvertised.extend(has_flag(FLAG_ADVERTS_MISSING, false).then(|| group.clone()));
     }
+    node.sets = named_sets::decode(&report.sets, document, &node.fitness);
     node
-}
-
-#[cfg(test)]
-mod tests {
-    use prost::Message as _;
-
-    use super::*;
-
-    fn node_with_faults(reason: &str) -> NodeView {
-        let mut node = NodeView {
-            hold: Hold::Unleased,
-            lowered: true,
-            commit: u64::MAX,
-            ..NodeView::default()
-        };
-        (node.unreachable, node.unheard, node.unadvertised) =
-            (node_ids(&[2, 3]), node_ids(&[4]), ["1".into()].into());
-        node.fitness.unclaimable.insert("0".into(), String::new());
-        node.fitness.incomplete.insert("2".into(), String::new());
-        node.fitness.connected = [("1".into(), false), ("2".into(), true)].into();
-        (node.fitness.programs, node.fitness.drained) = (Programs::Fail(reason.into()), true);
-        (node.fitness.score.lowered, node.fitness.score.adjustment) = (Some(reason.into()), -20);
-        node
-    }
-
-    fn group_names(count: usize) -> Vec<String> {
-        (0..count).map(|number| number.to_string()).collect()
-    }
-
-    #[test]
-    fn report_round_trips_unless_vip_groups_differ() {
-        let report = encode(NodeId(1), 1, &node_with_faults("proxy"), &group_names(4));
-        assert_eq!(
-            decode(&report, &group_names(4), &Fitness::default()),
-            node_with_faults("proxy")
-        );
-        let own =
-            Fitness { unclaimable: [("3".into(), String::new())].into(), ..Fitness::default() };
-        let other = decode(&report, &group_names(5), &own).fitness;
-        assert_eq!(
-            (other.unclaimable, other.connected.len(), other.drained),
-            (own.unclaimable, 0, true)
-        );
-    }
-
-    #[test]
-    fn largest_report_fits_minimum_ipv6_mtu() {
-        let report = encode(
-            NodeId(u64::MAX),
-            u64::MAX,
-            &node_with_faults(&"€".repeat(9000)),
-            &group_names(9000),
-        );
-        assert!(report.encoded_len() < 1150, "{}", report.encoded_len());
-    }
 }

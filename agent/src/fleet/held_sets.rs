@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_planner::service_keys;
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Vip};
+use lvsmesh_core::model::{Document, NodeId, Vip};
 use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::state::State;
 
 use super::handle::FleetHandle;
 use crate::lease::Tenure;
@@ -28,6 +29,14 @@ impl FleetHandle {
         }
         sets.into_iter().filter(|set| !held.contains(*set)).map(ToString::to_string).collect()
     }
+}
+
+/// Returns the VIP groups that need a holder, except those of sets whose `directors` leave out the director `id`.
+pub(crate) fn groups_allowed_on(state: &State, id: NodeId) -> Vec<Vip> {
+    let (document, director) = (state.document(), state.member(id).filter(|it| it.is_director()));
+    let mut sets = document.failover_sets();
+    sets.retain(|set| director.is_none_or(|director| document.may_hold(set, director)));
+    document.held().filter(|vip| sets.contains(&vip.failover_set)).cloned().collect()
 }
 
 /// Returns the VIP group of each IPVS service that a failover set's holder forwards. Empty without named sets.

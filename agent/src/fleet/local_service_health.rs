@@ -108,8 +108,8 @@ pub struct Observer {
     pub(crate) uplink_reachability: watch::Receiver<BTreeMap<String, bool>>,
     /// The VIP groups that are known to have no gateway or arbiter that can be probed.
     pub(crate) groups_without_probe: watch::Receiver<BTreeSet<String>>,
-    /// Whether an interface with an unresponsive gateway receives no frames at all.
-    pub(crate) receives_nothing: watch::Receiver<bool>,
+    /// The VIP groups with an unresponsive gateway whose interface receives no frames at all.
+    pub(crate) deaf_groups: watch::Receiver<BTreeSet<String>>,
     /// The VIP groups whose interfaces have received frames since the given time.
     pub(crate) receiving_groups: watch::Receiver<(BTreeSet<String>, Mono)>,
     pub(crate) failover_state: watch::Receiver<FailoverState>,
@@ -144,7 +144,7 @@ pub(crate) struct ObserverSenders {
 pub(crate) struct UplinkSenders {
     pub(crate) uplink_reachability: watch::Sender<BTreeMap<String, bool>>,
     pub(crate) groups_without_probe: watch::Sender<BTreeSet<String>>,
-    pub(crate) receives_nothing: watch::Sender<bool>,
+    pub(crate) deaf_groups: watch::Sender<BTreeSet<String>>,
     pub(crate) receiving_groups: watch::Sender<(BTreeSet<String>, Mono)>,
 }
 
@@ -161,7 +161,7 @@ impl Observer {
             report,
             uplink_reachability: senders.uplinks.uplink_reachability.subscribe(),
             groups_without_probe: senders.uplinks.groups_without_probe.subscribe(),
-            receives_nothing: senders.uplinks.receives_nothing.subscribe(),
+            deaf_groups: senders.uplinks.deaf_groups.subscribe(),
             receiving_groups: senders.uplinks.receiving_groups.subscribe(),
             failover_state: senders.failover_state.subscribe(),
             check_progress: senders.check_progress.subscribe(),
@@ -176,9 +176,10 @@ impl Observer {
 
     /// Whether another director reaches the gateway of `group`.
     pub(crate) fn other_director_reaches_gateway(&self, group: &str) -> bool {
-        let FailoverState { own_id, view, .. } = &*self.failover_state.borrow();
-        view.nodes
-            .iter()
+        let FailoverState { own_id, view, set_views, .. } = &*self.failover_state.borrow();
+        std::iter::once(view)
+            .chain(set_views.values())
+            .flat_map(|view| &view.nodes)
             .any(|(id, node)| id != own_id && node.fitness.connected.get(group) == Some(&true))
     }
 

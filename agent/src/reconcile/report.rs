@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_core::plan::hash_schedulers::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_fault};
 use lvsmesh_core::routed_vips::GroupTable;
@@ -46,6 +47,8 @@ pub struct NodeReport {
     /// The failover sets that mandatory tracking excludes this node from, each with the reason. Empty if `ineligible`
     /// applies to all sets. Read it through `ineligible_for`.
     pub(crate) excluded_sets: BTreeMap<SetName, String>,
+    /// The failover sets of which this node can claim no group, each with the reason. Empty without named sets.
+    pub(crate) unclaimable_sets: BTreeMap<SetName, String>,
     /// VIP groups that this node cannot claim, each with the reason. The node is ineligible only if it can claim no
     /// group.
     pub unclaimable: BTreeMap<String, String>,
@@ -89,6 +92,7 @@ impl Default for NodeReport {
             items: BTreeMap::new(),
             ineligible: Some(reason.to_owned()),
             excluded_sets: BTreeMap::new(),
+            unclaimable_sets: BTreeMap::new(),
             unclaimable: BTreeMap::new(),
             incomplete: BTreeMap::new(),
             refused: BTreeSet::new(),
@@ -120,10 +124,41 @@ impl NodeReport {
 
     /// Returns why this node cannot become the holder of `set`, or `None` if it can.
     pub(crate) fn ineligible_for(&self, set: &SetName) -> Option<&str> {
-        if self.excluded_sets.is_empty() {
-            self.ineligible.as_deref()
+        let reason = if self.excluded_sets.is_empty() {
+            self.ineligible.as_ref()
         } else {
-            self.excluded_sets.get(set).map(String::as_str)
+            self.excluded_sets.get(set)
+        };
+        reason.or(self.unclaimable_sets.get(set)).map(String::as_str)
+    }
+
+    /// Like [`Self::ineligible_for`], but also considers the `directors` of the set's groups in `state`.
+    pub(crate) fn obstacle_to_holding(
+        &self,
+        state: &State,
+        own_id: NodeId,
+        set: &SetName,
+    ) -> Option<String> {
+        let reason = self.ineligible_for(set).or_else(|| {
+            let own = state.member(own_id).filter(|own| own.is_director())?;
+            (!state.document().may_hold(set, own))
+                .then_some("it is not in the `directors` of the VIP groups")
+        });
+        reason.map(str::to_owned)
+    }
+
+    /// Records the failover sets whose groups are all unclaimable. `document` must be the one that the round applied.
+    pub(super) fn update_unclaimable_sets(&mut self, document: &Document) {
+        self.unclaimable_sets.clear();
+        if self.unclaimable.is_empty() || document.named_sets().next().is_none() {
+            return;
+        }
+        for set in document.failover_sets() {
+            let reasons: Option<Vec<&String>> =
+                document.groups_in(set).map(|vip| self.unclaimable.get(&vip.name)).collect();
+            if let Some(reasons) = reasons {
+                self.unclaimable_sets.insert(set.clone(), truncate_lines(reasons).join("; "));
+            }
         }
     }
 
@@ -199,4 +234,21 @@ pub(super) fn truncate_lines<T: ToString>(lines: impl IntoIterator<Item = T>) ->
         omitted => listed.push(format!("and {omitted} more")),
     }
     listed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::document_with_named_set;
+
+    #[test]
+    fn unclaimable_groups_make_a_node_ineligible_only_for_their_set() {
+        let sets = [SetName::DEFAULT, SetName::new("db")];
+        for (group, expected) in [("web", [Some("down"), None]), ("db", [None, Some("down")])] {
+            let mut report = NodeReport { ineligible: None, ..NodeReport::default() };
+            report.add_unclaimable_groups([(group.to_owned(), "down".to_owned())], 2);
+            report.update_unclaimable_sets(&document_with_named_set());
+            assert_eq!(sets.each_ref().map(|set| report.ineligible_for(set)), expected);
+        }
+    }
 }

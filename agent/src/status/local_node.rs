@@ -1,10 +1,14 @@
 //! Assembles this node's status from all subsystems.
 
+mod named_sets;
+
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::director_ranking::{Fitness, disconnected};
+use lvsmesh_core::failover::internal::SetReport;
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;
@@ -27,6 +31,7 @@ use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::fleet_view::LOG_LAG_WARNING;
 use crate::fleet::handle::LocalStatus;
+use crate::fleet::held_sets::groups_allowed_on;
 use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
@@ -120,7 +125,7 @@ impl LocalStatus for LocalNode {
         let missing_listeners: Vec<String> =
             missing_listeners.iter().map(format_listen_address).collect();
         let faults = [self.observer.faults.messages(), report.faults.clone()].concat();
-        let stopping = self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
+        let ineligible = self.ineligible_reason(&applied, &report, &SetName::DEFAULT);
         let lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
         let reporting =
             self.observer.failover_state.borrow().view.nodes.keys().map(|id| id.0).collect();
@@ -219,9 +224,9 @@ impl LocalStatus for LocalNode {
                 .collect(),
             raft_term: status.term,
             raft_leader: status.leader.map_or(0, |id| id.0),
-            eligible_without_log: report.ineligible.is_none() && stopping.is_none(),
-            eligible: report.ineligible.is_none() && log_fault.is_none() && stopping.is_none(),
-            ineligible_reason: log_fault.or(report.ineligible).or(stopping).unwrap_or_default(),
+            eligible_without_log: ineligible.is_none(),
+            eligible: ineligible.is_none() && log_fault.is_none(),
+            ineligible_reason: log_fault.or(ineligible).unwrap_or_default(),
             commit: status.commit,
             applied: status.applied,
             incarnation: self.incarnation,
@@ -238,6 +243,7 @@ impl LocalStatus for LocalNode {
                 .iter()
                 .map(|(set, view)| (set.as_str().to_owned(), view.into()))
                 .collect(),
+            sets: self.set_states().into_iter().collect(),
             unheard: missing_listeners,
             checks: checks.to_proto(),
             refused: report.refused.iter().map(ToString::to_string).collect(),
@@ -293,9 +299,24 @@ impl LocalStatus for LocalNode {
             log: self.raft.fault(),
         }
     }
+
+    fn set_reports(&self) -> BTreeMap<SetName, SetReport> {
+        self.named_set_reports()
+    }
 }
 
 impl LocalNode {
+    /// Returns why this node cannot hold `set`, apart from a fault of its Raft log.
+    fn ineligible_reason(
+        &self,
+        state: &State,
+        report: &NodeReport,
+        set: &SetName,
+    ) -> Option<String> {
+        let stopping = || self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
+        report.obstacle_to_holding(state, self.identity.id, set).or_else(stopping)
+    }
+
     /// Returns the VIP groups that the lease thread has not opened yet, or whose uplink probe has no result yet.
     fn groups_awaiting_probe(
         &self,
@@ -304,13 +325,13 @@ impl LocalNode {
         lease_status: &LeaseStatus,
     ) -> Vec<String> {
         let without_probe = self.observer.groups_without_probe.borrow().clone();
-        let is_waiting = |group: &&String| {
-            let is_open = lease_status.claims.contains_key(*group);
-            let is_decided =
-                fitness.connected.contains_key(*group) || without_probe.contains(*group);
+        let is_waiting = |group: &String| {
+            let is_open = lease_status.claims.contains_key(group);
+            let is_decided = fitness.connected.contains_key(group) || without_probe.contains(group);
             !is_open || !is_decided
         };
-        state.document().held().map(|vip| &vip.name).filter(is_waiting).cloned().collect()
+        let groups = groups_allowed_on(state, self.identity.id);
+        groups.into_iter().map(|vip| vip.name).filter(is_waiting).collect()
     }
 
     /// Returns how this node's health check results differ from the replicated ones. A leader's results can differ only

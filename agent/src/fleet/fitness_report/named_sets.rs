@@ -1,0 +1,156 @@
+//! Converts a director's state in named failover sets to and from fitness reports and status responses.
+
+use std::collections::BTreeMap;
+
+use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
+use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::lease::wire::fleet_hash;
+use lvsmesh_core::model::Document;
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_proto::internal::v1::{self as wire, SelfResponse, SetFitness, SetState};
+
+use super::{truncate_reason, without_reasons};
+
+const FLAG_INELIGIBLE: u32 = 1;
+const FLAG_HOLDING: u32 = 2;
+const FLAG_INTERIM: u32 = 4;
+const FLAG_PARTIAL: u32 = 8;
+const FLAG_LOWERED: u32 = 16;
+const FLAG_OUTDATED: u32 = 32;
+const FLAG_ITEM_FAILS: u32 = 64;
+const FLAG_ITEM_PENDING: u32 = 128;
+const FLAG_ADJUSTED: u32 = 256;
+
+/// Identifies a set independently of the other sets, so that nodes with different revisions agree on it.
+fn name_hash(set: &SetName) -> u32 {
+    let [.., a, b, c, d] = fleet_hash(set.as_str()).to_be_bytes();
+    u32::from_be_bytes([a, b, c, d])
+}
+
+fn failure_reason(programs: &Programs) -> Option<&str> {
+    if let Programs::Fail(reason) = programs { Some(reason.as_str()) } else { None }
+}
+
+/// Encodes a set's entry in a fitness report. It omits reasons that the sender's `default_set` has too, because most
+/// tracked items count for all sets.
+pub(super) fn encode(set: &SetName, report: &SetReport, default_set: &Fitness) -> SetFitness {
+    let (failure, score) = (failure_reason(&report.programs), &report.score);
+    let flags = [
+        (FLAG_INELIGIBLE, report.ineligible.is_some()),
+        (FLAG_HOLDING, report.is_holding),
+        (FLAG_INTERIM, report.is_interim),
+        (FLAG_PARTIAL, report.is_partial),
+        (FLAG_LOWERED, report.is_lowered),
+        (FLAG_OUTDATED, report.is_outdated),
+        (FLAG_ITEM_FAILS, failure.is_some()),
+        (FLAG_ITEM_PENDING, report.programs == Programs::Unknown),
+        (FLAG_ADJUSTED, score.lowered.is_some()),
+    ];
+    let unless_shared = |reason: Option<&str>, shared: Option<&str>| {
+        reason.filter(|reason| Some(*reason) != shared).map(truncate_reason).unwrap_or_default()
+    };
+    SetFitness {
+        name_hash: name_hash(set),
+        flags: flags.into_iter().map(|(flag, is_set)| flag * u32::from(is_set)).sum(),
+        failing: score.failing,
+        priority: score.priority.map_or(0, u32::from),
+        adjustment: score.adjustment,
+        failure: unless_shared(failure, failure_reason(&default_set.programs)),
+        adjustment_reason: unless_shared(
+            score.lowered.as_deref(),
+            default_set.score.lowered.as_deref(),
+        ),
+        opinion: Some(without_reasons(&report.real_servers)),
+    }
+}
+
+/// Decodes the entries of a fitness report, except those of sets that `document` lacks.
+pub(super) fn decode(
+    entries: &[SetFitness],
+    document: &Document,
+    default_set: &Fitness,
+) -> BTreeMap<SetName, SetReport> {
+    let decode_set = |set: &SetName| {
+        let hash = name_hash(set);
+        let entry = entries.iter().find(|entry| entry.name_hash == hash)?;
+        Some((set.clone(), decode_entry(entry, default_set)))
+    };
+    document.named_sets().filter_map(decode_set).collect()
+}
+
+fn decode_entry(entry: &SetFitness, default_set: &Fitness) -> SetReport {
+    let has_flag = |flag: u32| entry.flags & flag != 0;
+    let reason = |flag: u32, own: &str, shared: Option<&str>| {
+        let reason = if own.is_empty() { shared.unwrap_or_default() } else { own };
+        has_flag(flag).then(|| reason.to_owned())
+    };
+    let tracking = wire::Fitness {
+        starting: has_flag(FLAG_ITEM_PENDING),
+        failing: entry.failing,
+        priority: entry.priority,
+        adjustment: entry.adjustment,
+        lowered: reason(
+            FLAG_ADJUSTED,
+            &entry.adjustment_reason,
+            default_set.score.lowered.as_deref(),
+        ),
+        ..wire::Fitness::default()
+    };
+    let failure = reason(FLAG_ITEM_FAILS, &entry.failure, failure_reason(&default_set.programs));
+    let (programs, score) = decode_tracking(tracking, failure);
+    SetReport {
+        ineligible: has_flag(FLAG_INELIGIBLE).then(String::new),
+        is_holding: has_flag(FLAG_HOLDING),
+        is_interim: has_flag(FLAG_INTERIM),
+        is_partial: has_flag(FLAG_PARTIAL),
+        is_lowered: has_flag(FLAG_LOWERED),
+        is_outdated: has_flag(FLAG_OUTDATED),
+        programs,
+        score,
+        real_servers: entry.opinion.clone().map(HealthView::from).unwrap_or_default(),
+    }
+}
+
+fn decode_tracking(tracking: wire::Fitness, failure: Option<String>) -> (Programs, Score) {
+    let Fitness { programs, score, .. } = Fitness::from(tracking);
+    (failure.map_or(programs, Programs::Fail), score)
+}
+
+/// Encodes a set's entry in a status response, which carries the health check results separately.
+pub(crate) fn set_state(report: &SetReport) -> SetState {
+    let (programs, score) = (report.programs.clone(), report.score.clone());
+    SetState {
+        holding: report.is_holding,
+        ineligible_reason: report.ineligible.clone().unwrap_or_default(),
+        interim: report.is_interim,
+        partial: report.is_partial,
+        lowered: report.is_lowered,
+        outdated: report.is_outdated,
+        tracking: Some(Fitness { programs, score, ..Fitness::default() }.into()),
+        failure: failure_reason(&report.programs).map(str::to_owned),
+        ..SetState::default()
+    }
+}
+
+/// Returns a director's state in each named set that it may hold or still holds.
+pub(crate) fn set_reports(response: &SelfResponse) -> BTreeMap<SetName, SetReport> {
+    let decode_state = |(name, state): (&String, &SetState)| {
+        let (programs, score) =
+            decode_tracking(state.tracking.clone().unwrap_or_default(), state.failure.clone());
+        let opinion = response.set_opinions.get(name).cloned();
+        let report = SetReport {
+            ineligible: Some(state.ineligible_reason.clone()).filter(|reason| !reason.is_empty()),
+            is_holding: state.holding,
+            is_interim: state.interim,
+            is_partial: state.partial,
+            is_lowered: state.lowered,
+            is_outdated: state.outdated,
+            programs,
+            score,
+            real_servers: opinion.map(HealthView::from).unwrap_or_default(),
+        };
+        (SetName::new(name), report)
+    };
+    response.sets.iter().map(decode_state).collect()
+}

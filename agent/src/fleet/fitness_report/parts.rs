@@ -1,0 +1,62 @@
+//! Splits a fitness report with many failover sets into datagrams, and reassembles it.
+
+use std::collections::BTreeMap;
+
+use lvsmesh_proto::internal::v1::FitnessReport;
+use prost::Message as _;
+
+/// With the UDP header and the HMAC, a part of this size fits the minimum IPv6 MTU.
+pub(super) const MAX_PART_LEN: usize = 1200;
+/// Room for the tag and length of a set's entry, and for the part's `is_continued`.
+const FRAMING_LEN: usize = 8;
+
+/// Returns the parts of `report`, each for one datagram.
+pub(crate) fn split(mut report: FitnessReport) -> Vec<FitnessReport> {
+    let mut parts = Vec::new();
+    for set in std::mem::take(&mut report.sets) {
+        if report.encoded_len() + set.encoded_len() + FRAMING_LEN > MAX_PART_LEN {
+            let next = FitnessReport {
+                node: report.node,
+                sequence: report.sequence,
+                relayed: report.relayed,
+                part: report.part + 1,
+                ..FitnessReport::default()
+            };
+            report.is_continued = true;
+            parts.push(std::mem::replace(&mut report, next));
+        }
+        report.sets.push(set);
+    }
+    parts.push(report);
+    parts
+}
+
+/// Joins the parts of reports. A report whose parts do not all arrive in order is lost.
+#[derive(Debug, Default)]
+pub(crate) struct Reassembler {
+    /// At most one report for each node, and one relayed report. `part` is the last one that has arrived.
+    incomplete: BTreeMap<(u64, bool), FitnessReport>,
+}
+
+impl Reassembler {
+    /// Returns the report that `part` completes, if any.
+    pub(crate) fn push(&mut self, part: FitnessReport) -> Option<FitnessReport> {
+        let key = (part.node, part.relayed);
+        let report = if let Some(previous) = part.part.checked_sub(1) {
+            self.incomplete
+                .get(&key)
+                .filter(|it| it.sequence == part.sequence && it.part == previous)?;
+            let mut report = self.incomplete.remove(&key)?;
+            (report.part, report.is_continued) = (part.part, part.is_continued);
+            report.sets.extend(part.sets);
+            report
+        } else {
+            part
+        };
+        if report.is_continued {
+            self.incomplete.insert(key, report);
+            return None;
+        }
+        Some(FitnessReport { part: 0, ..report })
+    }
+}

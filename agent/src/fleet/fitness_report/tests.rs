@@ -1,0 +1,145 @@
+//! Tests the encodings of a node's view, and their size.
+
+use lvsmesh_core::director_ranking::Score;
+use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::model::Vip;
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_proto::internal::v1::SelfResponse;
+use prost::Message as _;
+
+use super::parts::MAX_PART_LEN;
+use super::*;
+
+fn node_with_faults(reason: &str) -> NodeView {
+    let mut node = NodeView {
+        hold: Hold::Unleased,
+        lowered: true,
+        commit: u64::MAX,
+        revision: u64::MAX,
+        ..NodeView::default()
+    };
+    (node.unreachable, node.unheard, node.unadvertised) =
+        (node_ids(&[2, 3]), node_ids(&[4]), ["1".into()].into());
+    node.fitness.unclaimable.insert("0".into(), String::new());
+    node.fitness.incomplete.insert("2".into(), String::new());
+    node.fitness.connected = [("1".into(), false), ("2".into(), true)].into();
+    (node.fitness.programs, node.fitness.drained) = (Programs::Fail(reason.into()), true);
+    (node.fitness.score.lowered, node.fitness.score.adjustment) = (Some(reason.into()), -20);
+    node
+}
+
+fn set_name(number: usize) -> SetName {
+    SetName::new(&format!("set-{number}"))
+}
+
+/// Returns a document whose first `set_count` groups each form a named set.
+fn document(group_count: usize, set_count: usize) -> Document {
+    let group = |number: usize| Vip {
+        failover_set: if number < set_count { set_name(number) } else { SetName::DEFAULT },
+        ..Vip::new(&number.to_string(), "eth0", 51, Vec::new())
+    };
+    Document { vips: (0..group_count).map(group).collect(), ..Document::default() }
+}
+
+fn failing_set(reason: &str) -> SetReport {
+    let mut real_servers = HealthView { probed: 9000, ..HealthView::default() };
+    (real_servers.missed.count, real_servers.reached.count) = (5000, 200);
+    SetReport {
+        programs: Programs::Fail(reason.into()),
+        score: Score {
+            failing: 2,
+            priority: Some(200),
+            adjustment: -70,
+            lowered: Some(reason.into()),
+        },
+        real_servers,
+        ..SetReport::default()
+    }
+}
+
+/// Returns reports that each differ from a healthy standby in another way.
+fn varied_sets(ineligible_reason: &str) -> impl Iterator<Item = (SetName, SetReport)> + use<> {
+    let reports = [
+        SetReport::default(),
+        SetReport { ineligible: Some(ineligible_reason.into()), ..SetReport::default() },
+        SetReport { is_holding: true, ..SetReport::default() },
+        SetReport { is_interim: true, ..SetReport::default() },
+        SetReport { is_partial: true, ..SetReport::default() },
+        SetReport { is_lowered: true, ..SetReport::default() },
+        SetReport { is_outdated: true, ..SetReport::default() },
+        SetReport { programs: Programs::Unknown, ..SetReport::default() },
+        failing_set("proxy"),
+        failing_set("mysqld"),
+    ];
+    (0..).map(set_name).zip(reports)
+}
+
+#[test]
+fn report_round_trips_unless_vip_groups_differ() {
+    let report = encode(NodeId(1), 1, &node_with_faults("proxy"), &document(4, 0));
+    assert_eq!(decode(&report, &document(4, 0), &Fitness::default()), node_with_faults("proxy"));
+    let own = Fitness { unclaimable: [("3".into(), String::new())].into(), ..Fitness::default() };
+    let other = decode(&report, &document(5, 0), &own).fitness;
+    assert_eq!(
+        (other.unclaimable, other.connected.len(), other.drained),
+        (own.unclaimable, 0, true)
+    );
+}
+
+#[test]
+fn named_sets_round_trip_even_if_the_revisions_differ() {
+    let node = NodeView { sets: varied_sets("").collect(), ..node_with_faults("proxy") };
+    let report = encode(NodeId(1), 1, &node, &document(12, 10));
+    let decode_with = |document: Document| decode(&report, &document, &Fitness::default());
+    assert_eq!(decode_with(document(12, 10)), node);
+    assert_eq!(decode_with(document(20, 15)).sets, node.sets);
+    assert!(decode_with(document(3, 3)).sets.into_iter().eq(varied_sets("").take(3)));
+    assert_eq!(split(report.clone()), [report]);
+}
+
+#[test]
+fn named_sets_round_trip_in_a_status_response() {
+    let mut response = SelfResponse::default();
+    for (set, report) in varied_sets("no carrier") {
+        response.sets.insert(set.to_string(), set_state(&report));
+        response.set_opinions.insert(set.to_string(), (&report.real_servers).into());
+    }
+    let reports: Vec<_> = set_reports(&response).into_iter().collect();
+    assert_eq!(reports, varied_sets("no carrier").collect::<Vec<_>>());
+}
+
+#[test]
+fn largest_report_fits_minimum_ipv6_mtu() {
+    let mut node = node_with_faults(&"€".repeat(9000));
+    let encode_largest = |node: &NodeView| FitnessReport {
+        relayed: true,
+        ..encode(NodeId(u64::MAX), u64::MAX, node, &document(9000, 64))
+    };
+    let length = encode_largest(&node).encoded_len();
+    assert!(length < MAX_PART_LEN - 20, "{length}");
+
+    node.sets = (0..64).map(|number| (set_name(number), failing_set(&"ü".repeat(900)))).collect();
+    let report = encode_largest(&node);
+    let mut reassembler = Reassembler::default();
+    let received = split(report.clone()).into_iter().filter_map(|part| {
+        assert!(part.encoded_len() <= MAX_PART_LEN, "{}", part.encoded_len());
+        reassembler.push(part)
+    });
+    assert_eq!(received.collect::<Vec<_>>(), [report]);
+}
+
+#[test]
+fn report_with_a_missing_part_is_dropped() {
+    let sets = (0..64).map(|number| (set_name(number), failing_set("mysqld is down"))).collect();
+    let node = NodeView { sets, ..NodeView::default() };
+    let [first, second] =
+        [1, 2].map(|sequence| split(encode(NodeId(1), sequence, &node, &document(250, 64))));
+    assert!(first.len() > 2, "{} parts", first.len());
+    let mut reassembler = Reassembler::default();
+    let mut count_reports = |parts: Vec<FitnessReport>| {
+        parts.into_iter().filter_map(|part| reassembler.push(part)).count()
+    };
+    assert_eq!(count_reports([&first[..1], &first[2..]].concat()), 0, "a gap");
+    assert_eq!(count_reports([&first[..1], &second[1..]].concat()), 0, "parts of two reports");
+    assert_eq!(count_reports(second), 1);
+}

@@ -1,0 +1,74 @@
+//! Assembles this director's state in the named failover sets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_proto::internal::v1::SetState;
+
+use super::LocalNode;
+use crate::fleet::fitness_report::set_state;
+
+impl LocalNode {
+    /// `is_lowered` and `is_outdated` are those of the ranking controller's last published view.
+    pub(super) fn named_set_reports(&self) -> BTreeMap<SetName, SetReport> {
+        let (own_id, state) = (self.identity.id, Arc::clone(&self.raft.state.borrow().state));
+        let document = state.document();
+        let mut reports = BTreeMap::new();
+        let Some(own) = state.member(own_id).filter(|_| document.named_sets().next().is_some())
+        else {
+            return reports;
+        };
+        let statuses = self.lease.outlook.borrow().sets.clone();
+        let tracked = self.tracked_results.borrow().clone();
+        let config = Arc::clone(&self.current_config.borrow());
+        let health = self.observer.probe_results.borrow().by_set.clone();
+        let ranked = self
+            .observer
+            .failover_state
+            .borrow()
+            .view
+            .nodes
+            .get(&own_id)
+            .map(|node| node.sets.clone());
+        for set in document.named_sets() {
+            let status = statuses.get(set).copied().unwrap_or_default();
+            if !status.is_holding && !document.may_hold(set, own) {
+                continue;
+            }
+            let (items, previous) =
+                (tracked.of_set(set), ranked.as_ref().and_then(|sets| sets.get(set)));
+            let report = SetReport {
+                ineligible: self.ineligible_reason(&state, &self.node_report.borrow(), set),
+                is_holding: status.is_holding,
+                is_interim: status.is_interim,
+                is_partial: status.is_partial,
+                is_lowered: previous.is_some_and(|it| it.is_lowered),
+                is_outdated: previous.is_some_and(|it| it.is_outdated),
+                programs: items.programs(),
+                score: items.score(config.track.priority_in(set)),
+                real_servers: health.get(set).cloned().unwrap_or_default(),
+            };
+            reports.insert(set.clone(), report);
+        }
+        reports
+    }
+
+    /// Returns the entries of `SelfResponse.sets`.
+    pub(super) fn set_states(&self) -> Vec<(String, SetState)> {
+        let state = Arc::clone(&self.raft.state.borrow().state);
+        let awaiting = self.lease.outlook.borrow().awaiting_previous_holder.clone();
+        let to_entry = |(set, report): (SetName, SetReport)| {
+            let groups = state.document().groups_in(&set).map(|vip| &vip.name);
+            let groups = groups.filter(|group| report.is_holding && awaiting.contains(*group));
+            let entry = SetState {
+                failback: self.failback.status_in(&set),
+                awaiting_groups: groups.cloned().collect(),
+                ..set_state(&report)
+            };
+            (set.to_string(), entry)
+        };
+        self.named_set_reports().into_iter().map(to_entry).collect()
+    }
+}
