@@ -294,6 +294,7 @@ impl Agent {
             admission: Arc::default(),
             local: local.clone(),
             reports: StatusReports::default(),
+            failback: local.failback.clone(),
         };
 
         let wiring = Wiring::new(fleet, local, senders, sessions, telemetry);

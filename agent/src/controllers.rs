@@ -3,7 +3,7 @@
 //! | runs on | tasks |
 //! |---|---|
 //! | the leader | [`membership`], [`cluster_event_recorder`], [`auto_rollback`], [`override_expiry`] |
-//! | the holder | [`failback`], [`director_ranking`], [`failover_trace`] |
+//! | the holder of each failover set | [`failback`], [`director_ranking`], [`failover_trace`] |
 //! | directors | [`uplinks`], [`hash_scheduler_sync`] |
 //! | every node | [`election_priority`], [`real_server_readiness`], [`failover_readiness`], [`local_journal_commit`] |
 //!

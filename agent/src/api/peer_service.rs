@@ -8,6 +8,7 @@ use futures_util::stream::BoxStream;
 use lvsmesh_core::command::{Candidate, Command, Readiness};
 use lvsmesh_core::failback::SAMPLE;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::peer_identity::{Claim, Identified};
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::peer_server::Peer;
@@ -367,9 +368,10 @@ impl Peer for PeerService {
 
     async fn announce(
         &self,
-        _: Request<wire::AnnounceRequest>,
+        request: Request<wire::AnnounceRequest>,
     ) -> Result<Response<wire::AnnounceResponse>, Status> {
-        self.handles.handover.failback.record_manual_failover();
+        let set = SetName::new(&request.get_ref().failover_set);
+        self.handles.fleet.failback.record_manual_move(&set);
         Ok(Response::new(wire::AnnounceResponse {}))
     }
 

@@ -1,15 +1,19 @@
-//! Drives the failover [`Controller`] on every director and voter.
+//! Drives the failover [`Controller`] of each failover set on every director and voter.
 //!
 //! Reads this node's fitness and the other voters' reports. Sends this node's reports, sets the lease thread's takeover
 //! policy, and starts planned handovers.
 
-use std::collections::BTreeMap;
+mod named_sets;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::failover::{
     Controller, FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK,
 };
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
@@ -19,8 +23,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
+use self::named_sets::SetControllers;
 use super::vip_handover::{self, Handover};
-use crate::fleet::fitness_report::{decode, encode};
+use crate::fleet::fitness_report::{Reassembler, decode, encode, split};
 use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
 use crate::fleet::local_service_health::FailoverState;
 use crate::lease::{LeaseCommand, Tenure};
@@ -40,7 +45,9 @@ pub(crate) async fn rank_directors(
         controller: Controller::new(handover.fleet.identity.id, track_interval, raw_now()),
         handover,
         failover_state,
+        set_controllers: SetControllers::default(),
         fitness_reports: Reports::default(),
+        reassembler: Reassembler::default(),
         takeover_posture: Posture::default(),
         handover_tasks: JoinSet::new(),
         poll_tasks: JoinSet::new(),
@@ -53,8 +60,11 @@ pub(crate) async fn rank_directors(
 struct RankingDriver {
     handover: Handover,
     failover_state: watch::Sender<FailoverState>,
+    /// The controller of the default set.
     controller: Controller,
+    set_controllers: SetControllers,
     fitness_reports: Reports<FitnessReport>,
+    reassembler: Reassembler,
     takeover_posture: Posture,
     handover_tasks: JoinSet<()>,
     poll_tasks: JoinSet<Option<FitnessReport>>,
@@ -66,12 +76,15 @@ struct RankingDriver {
 impl RankingDriver {
     async fn run(mut self) {
         let (mut ticks, mut tenure) = (interval(TICK), self.handover.fleet.lease.tenure.clone());
+        let mut set_tenures = self.handover.fleet.lease.set_tenures.clone();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
                 changed = tenure.changed() => if changed.is_err() { return },
                 Some(_) = self.handover_tasks.join_next() => self.controller.move_ended(),
+                changed = set_tenures.changed() => if changed.is_err() { return },
+                () = self.set_controllers.wait_for_move_end() => {}
             }
             self.evaluate_ranking(raw_now());
         }
@@ -79,17 +92,29 @@ impl RankingDriver {
 
     fn evaluate_ranking(&mut self, now: Mono) {
         self.receive_fitness_reports(now);
-        let (view, mut node) = self.build_views();
+        let state = self.handover.fleet.applied_state();
+        let voters = self.handover.fleet.raft.status.borrow().voters.clone();
+        let mut node = self.own_view(&state, &voters);
+        let nodes = self.node_views(&state, &node);
+        let set_views: BTreeMap<SetName, FleetView> = state
+            .document()
+            .named_sets()
+            .map(|set| (set.clone(), FleetView::of_set(&state, &voters, set, nodes.clone())))
+            .collect();
+        let view = FleetView::new(&state, &voters, nodes);
         self.detect_split_brain();
-        self.controller.set_track_interval(self.handover.config.borrow().track.interval);
+        let track_interval = self.handover.config.borrow().track.interval;
+        self.controller.set_track_interval(track_interval);
         let Handover { fleet, observer, tracked_results, .. } = &self.handover;
         let (own_id, leader) = (fleet.identity.id, fleet.raft.status.borrow().leader);
         let rival = fleet.lease.outlook.borrow().rival;
-        let decision = self.controller.step(
-            now,
-            &view,
-            Local { leader, rival, deaf: *observer.receives_nothing.borrow() },
-        );
+        let deaf_groups = observer.deaf_groups.borrow().clone();
+        let deaf = view.groups.iter().any(|group| deaf_groups.contains(group));
+        let decision = self.controller.step(now, &view, Local { leader, rival, deaf });
+        let steps =
+            self.set_controllers.step(now, own_id, track_interval, &set_views, &deaf_groups);
+        self.set_controllers.perform(fleet, steps);
+        self.set_controllers.update_reports(&mut node.sets);
         if decision.posture != self.takeover_posture {
             self.takeover_posture = decision.posture;
             fleet.lease.inputs.send_command(LeaseCommand::Posture(self.takeover_posture.clone()));
@@ -106,7 +131,7 @@ impl RankingDriver {
         if view.preemptive && view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
             self.send_fitness_reports(
-                &FitnessReport { takeovers, ..encode(own_id, now.0, &node, &view.groups) },
+                &FitnessReport { takeovers, ..encode(own_id, now.0, &node, state.document()) },
                 &view,
             );
         } else if node.hold == Hold::Leased
@@ -117,17 +142,16 @@ impl RankingDriver {
         self.failover_state.send_replace(FailoverState {
             own_id,
             view,
-            set_views: BTreeMap::new(),
+            set_views,
             is_raft_log_lagging: decision.lagging,
             tracked_item_failures,
         });
     }
 
-    /// Detects a split brain from the reported takeover counts, because the losing director may release the VIPs before
-    /// any of its adverts arrives here.
+    /// Detects a split brain in the default set from the reported takeover counts, because the losing director may
+    /// release the VIPs before any of its adverts arrives here.
     fn detect_split_brain(&mut self) {
-        let is_holder =
-            self.handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
+        let is_holder = self.handover.fleet.lease.outlook.borrow().claims_default_group;
         for (id, report) in self.fitness_reports.iter().filter(|(_, it)| !is_holder || !it.holding)
         {
             let previous_count = self.takeover_counts.insert(id, report.takeovers).unwrap_or(0);
@@ -143,26 +167,31 @@ impl RankingDriver {
         let datagrams = datagrams.filter_map(|bytes| FitnessReport::decode(bytes.as_slice()).ok());
         let polled = std::iter::from_fn(|| self.poll_tasks.try_join_next()).flatten().flatten();
         self.fitness_reports.expire(now);
-        for report in datagrams.chain(polled) {
-            let from = NodeId(report.node);
-            if from != fleet.identity.id && fleet.raft.status.borrow().voters.contains(&from) {
+        for part in datagrams.chain(polled) {
+            let from = NodeId(part.node);
+            let is_other_voter =
+                from != fleet.identity.id && fleet.raft.status.borrow().voters.contains(&from);
+            if is_other_voter && let Some(report) = self.reassembler.push(part) {
                 self.fitness_reports.insert(now, from, report.sequence, report.relayed, report);
             }
         }
     }
 
-    /// Returns the current views of the fleet and of this node.
-    fn build_views(&self) -> (FleetView, NodeView) {
+    /// Returns this node's state in all failover sets.
+    fn own_view(&self, state: &State, voters: &BTreeSet<NodeId>) -> NodeView {
         let Handover { fleet, node_report, readiness, .. } = &self.handover;
-        let (voters, commit) = {
-            let status = fleet.raft.status.borrow();
-            (status.voters.clone(), status.commit)
+        let commit = fleet.raft.status.borrow().commit;
+        let mut own = NodeView {
+            fitness: fleet.local.fitness(),
+            commit,
+            revision: state.revision(),
+            sets: fleet.local.set_reports(),
+            ..NodeView::default()
         };
-        let mut own = NodeView { fitness: fleet.local.fitness(), commit, ..NodeView::default() };
+        self.set_controllers.update_reports(&mut own.sets);
         own.ineligible = node_report
             .borrow()
-            .ineligible
-            .clone()
+            .obstacle_to_holding(state, fleet.identity.id, &SetName::DEFAULT)
             .or_else(|| fleet.raft.is_stopping().then(String::new));
         own.unreachable = readiness
             .borrow()
@@ -170,7 +199,7 @@ impl RankingDriver {
             .as_ref()
             .map(|links| node_ids(&links.uncalled))
             .unwrap_or_default();
-        own.unheard = self.fitness_reports.unheard(fleet.identity.id, &voters);
+        own.unheard = self.fitness_reports.unheard(fleet.identity.id, voters);
         let holding = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
         {
             let lease_status = fleet.lease.outlook.borrow();
@@ -178,19 +207,24 @@ impl RankingDriver {
                 (hold_state(holding, lease_status.unleased.is_none()), lease_status.yielding);
             own.unadvertised.clone_from(&lease_status.unadvertised);
         }
-        let mut view = FleetView::new(
-            &fleet.applied_state(),
-            &voters,
-            [(fleet.identity.id, own.clone())].into(),
-        );
+        own
+    }
+
+    /// Returns the views of this node and of each voter whose reports arrive.
+    fn node_views(&self, state: &State, own: &NodeView) -> BTreeMap<NodeId, NodeView> {
+        let fleet = &self.handover.fleet;
+        let mut nodes = BTreeMap::from([(fleet.identity.id, own.clone())]);
         let uncommitted = fleet.serving.net_changes();
         for (id, report) in self.fitness_reports.iter() {
-            let mut node = decode(report, &view.groups, &own.fitness);
+            let mut node = decode(report, state.document(), &own.fitness);
             // Standbys compare their health checks with the log, which may be behind this node.
             node.fitness.real_servers.subtract_uncommitted_changes(&uncommitted);
-            view.nodes.insert(id, node);
+            for set in node.sets.values_mut() {
+                set.real_servers.subtract_uncommitted_changes(&uncommitted);
+            }
+            nodes.insert(id, node);
         }
-        (view, own)
+        nodes
     }
 
     fn send_fitness_reports(&self, own_report: &FitnessReport, view: &FleetView) {
@@ -199,7 +233,7 @@ impl RankingDriver {
                 .fitness_reports
                 .missed_by(to, view)
                 .map(|it| FitnessReport { relayed: true, ..it.clone() });
-            for report in relayed.chain([own_report.clone()]) {
+            for report in relayed.chain([own_report.clone()]).flat_map(split) {
                 self.handover
                     .fleet
                     .lease
@@ -219,10 +253,11 @@ impl RankingDriver {
             .filter(|id| **id != fleet.identity.id)
             .filter_map(|id| state.member(*id))
         {
-            let (fleet, member, groups) = (fleet.clone(), member.clone(), view.groups.clone());
+            let (fleet, member, document) =
+                (fleet.clone(), member.clone(), state.document().clone());
             self.poll_tasks.spawn(async move {
                 let response = fleet.query_status(&member).await.ok()?;
-                Some(encode(member.id, now.0, &node_view(&response), &groups))
+                Some(encode(member.id, now.0, &node_view(&response), &document))
             });
         }
     }

@@ -1,28 +1,33 @@
-//! Moves the VIPs back to a preferred director according to `fleet.failback`. Runs on the holder.
+//! Moves the VIPs back to a preferred director according to `fleet.failback`. Runs on the holder of each failover set.
 //!
 //! [`lvsmesh_core::failback`] makes the decisions. This module queries the preferred directors, compares connection
 //! tables, starts the handover, and publishes what the next failback is waiting for.
 
-use std::collections::BTreeSet;
+mod candidates;
+mod named_sets;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use lvsmesh_core::failback::{
     self as core, Machine, Observation, POLL_INTERVAL, Sample, Until, Verdict, Waiting,
 };
-use lvsmesh_core::kernel_planner;
-use lvsmesh_core::model::{Failback, Member};
+use lvsmesh_core::model::Member;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::plan::SyncRole;
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::ipvs::{Connections, Ipvs};
 use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::internal::status::FailbackCondition;
-use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse, SelfResponse};
+use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse};
 use lvsmesh_proto::v1::FailbackStatus;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::candidates::Candidate;
 use super::vip_handover::Handover;
 use super::vip_handover::{self, Trigger};
 use crate::fleet::handle::FleetHandle;
@@ -37,91 +42,92 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(handover: Handover, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(run_controller(&handover)).await;
-    handover.failback.set_status(None);
+    let controllers =
+        async { tokio::join!(run_default_set(&handover), named_sets::run(&handover)) };
+    shutdown.run_until_cancelled(controllers).await;
+    handover.failback.clear_statuses();
 }
 
-async fn run_controller(handover: &Handover) {
-    let mut manual_failovers = handover.failback.subscribe_manual_failovers();
-    let mut tenure = handover.fleet.lease.tenure.clone();
+async fn run_default_set(handover: &Handover) {
+    let fleet = &handover.fleet;
+    let mut manual_moves = handover.failback.subscribe_manual_moves();
+    let mut tenures = fleet.lease.tenure.clone();
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut controller = FailbackController::default();
-    let mut handled_count = 0;
     loop {
         tokio::select! {
             biased;
-            changed = manual_failovers.changed() => if changed.is_err() { return },
-            changed = tenure.changed() => if changed.is_err() { return },
+            changed = manual_moves.changed() => if changed.is_err() { return },
+            changed = tenures.changed() => if changed.is_err() { return },
             _ = ticks.tick() => {}
         }
-        // Handle manual failovers first, because one may have started the tenure that the next step evaluates.
-        let count = *manual_failovers.borrow_and_update();
-        if count > handled_count {
-            handled_count = count;
-            controller.state_machine.announce_manual_move(raw_now());
-        }
-        controller.evaluate_failback(handover).await;
+        // Without a quorum the VIPs cannot be moved, and observations from that time must not count towards a failback.
+        let is_unleased = fleet.lease.outlook.borrow().unleased.is_some();
+        let tenure = Some(*tenures.borrow()).filter(|_| !is_unleased);
+        controller.handle_manual_move(&manual_moves.borrow_and_update());
+        let Some(Tenure::Holding { epoch }) = tenure else {
+            controller.released(handover);
+            continue;
+        };
+        let state = fleet.applied_state();
+        let candidates = candidates::of_default_set(fleet, &state).await;
+        controller.evaluate(handover, &state, epoch, candidates).await;
     }
 }
 
+/// The failback state of one failover set.
 #[derive(Debug, Default)]
 struct FailbackController {
+    set: SetName,
     state_machine: Machine,
+    /// The time of the last manual move that the state machine knows of.
+    manual_move_at: Option<Mono>,
     /// Time, peer and result of the last comparison of connections.
     last_comparison: Option<(Instant, Member, Result<(), String>)>,
 }
 
 impl FailbackController {
-    async fn evaluate_failback(&mut self, handover: &Handover) {
-        // Without a quorum the VIPs cannot be moved, and observations from that time must not count towards a failback.
-        let is_unleased = handover.fleet.lease.outlook.borrow().unleased.is_some();
-        let tenure = Some(*handover.fleet.lease.tenure.borrow()).filter(|_| !is_unleased);
-        let Some(Tenure::Holding { epoch }) = tenure else {
-            self.state_machine.released();
-            self.last_comparison = None;
-            handover.failback.set_status(None);
-            return;
-        };
-        let state = handover.fleet.raft.state.borrow().state.clone();
-        let policy = state.document().fleet.failback;
-        let preferred: Vec<Member> = match policy {
-            Failback::Never => vec![],
-            Failback::Delayed(_) | Failback::Immediate => {
-                kernel_planner::preferred_directors(&state, handover.fleet.identity.id)
-                    .into_iter()
-                    .cloned()
-                    .collect()
-            }
-        };
-        let commit = handover.fleet.raft.status.borrow().commit;
-        let responses = join_all(
-            preferred
-                .iter()
-                .map(|member| vip_handover::query_eligible_status(&handover.fleet, member)),
-        )
-        .await;
-        let queried: Vec<Candidate> = preferred
-            .into_iter()
-            .zip(responses)
-            .map(|(member, eligible_status)| Candidate { member, eligible_status })
-            .collect();
-        let observations: Vec<Observation> = queried
-            .iter()
-            .map(|queried| queried.to_failback_observation(&handover.fleet))
-            .collect();
-        let has_connection_sync = state.document().fleet.ipvs.sync.is_some();
-        let now = raw_now();
-        let verdict =
-            self.state_machine.decide(now, policy, epoch, &observations, has_connection_sync);
-        let find_candidate = |id| queried.iter().find(|queried| queried.member.id == id);
+    /// Call it between reading a tenure and evaluating it, because a manual move may have started that tenure.
+    fn handle_manual_move(&mut self, manual_moves: &BTreeMap<SetName, Mono>) {
+        if let Some(&at) = manual_moves.get(&self.set)
+            && self.manual_move_at.replace(at) != Some(at)
+        {
+            self.state_machine.announce_manual_move(at);
+        }
+    }
+
+    fn released(&mut self, handover: &Handover) {
+        self.state_machine.released();
+        self.last_comparison = None;
+        handover.failback.set_status(&self.set, None);
+    }
+
+    /// Processes one poll by the holder, and fails back if that is due.
+    async fn evaluate(
+        &mut self,
+        handover: &Handover,
+        state: &State,
+        epoch: u64,
+        candidates: Vec<Candidate>,
+    ) {
+        let observations: Vec<Observation> =
+            candidates.iter().map(|it| it.observation.clone()).collect();
+        let settings = &state.document().fleet;
+        let has_connection_sync = settings.ipvs.sync.is_some();
+        let verdict = self.state_machine.decide(
+            raw_now(),
+            settings.failback,
+            epoch,
+            &observations,
+            has_connection_sync,
+        );
+        let find_candidate = |id| candidates.iter().find(|it| it.member.id == id);
         let verdict = match verdict {
             Verdict::Move(to) | Verdict::Compare(to) => {
-                match find_candidate(to)
-                    .map(|queried| queried.lag_reason(&handover.fleet, &state, commit))
-                {
-                    Some(Some(reason)) => Verdict::Wait(Waiting { to, until: Until::Fit(reason) }),
-                    Some(None) | None => verdict,
+                match find_candidate(to).and_then(|it| it.lag_reason.clone()) {
+                    Some(reason) => Verdict::Wait(Waiting { to, until: Until::Fit(reason) }),
+                    None => verdict,
                 }
             }
             Verdict::Stay | Verdict::Wait(_) => verdict,
@@ -145,39 +151,31 @@ impl FailbackController {
             Verdict::Wait(waiting) => {
                 let status = find_candidate(waiting.to)
                     .map(|queried| waiting_status(&queried.member.name, &waiting.until));
-                handover.failback.set_status(status);
+                handover.failback.set_status(&self.set, status);
             }
-            Verdict::Stay | Verdict::Compare(_) => handover.failback.set_status(None),
+            Verdict::Stay | Verdict::Compare(_) => handover.failback.set_status(&self.set, None),
         }
     }
 
     async fn fail_back_to(&mut self, handover: &Handover, to: &Member) {
-        let name = &to.name;
-        tracing::info!(to = name, "starting failback to the preferred director");
         let moving = FailbackStatus {
-            to: name.clone(),
+            to: to.name.clone(),
             waits_for: FailbackCondition::MoveFinished.name().into(),
             ..Default::default()
         };
-        handover.failback.set_status(Some(moving));
-        match vip_handover::move_vips(
-            handover,
-            name,
-            Instant::now() + HANDOVER_TIMEOUT,
-            Trigger::Failback,
-        )
-        .await
-        {
-            Ok(moved) => {
-                tracing::info!(to = name, epoch = moved.epoch, "failback complete");
-                self.state_machine.record_move(to.id, raw_now());
-            }
-            Err(error) => {
-                tracing::warn!(to = name, error = chain(&error), "failback failed");
-                self.state_machine.record_failure(to.id, raw_now());
-            }
+        handover.failback.set_status(&self.set, Some(moving));
+        let has_moved = if self.set.is_default() {
+            fail_back_default_set(handover, &to.name).await
+        } else {
+            let reason = Trigger::Failback.reason(&to.name);
+            handover.fleet.move_set(&self.set, to.id, reason).await.is_ok()
+        };
+        if has_moved {
+            self.state_machine.record_move(to.id, raw_now());
+        } else {
+            self.state_machine.record_failure(to.id, raw_now());
         }
-        handover.failback.set_status(None);
+        handover.failback.set_status(&self.set, None);
     }
 
     /// Checks that `peer` has this node's connections. Reuses a result that is newer than [`COMPARE_INTERVAL`].
@@ -192,50 +190,34 @@ impl FailbackController {
         {
             return outcome.clone();
         }
-        let outcome = check_connections_synced(fleet, peer).await;
+        let outcome = check_connections_synced(fleet, &self.set, peer).await;
         self.last_comparison = Some((Instant::now(), peer.clone(), outcome.clone()));
         outcome
     }
 }
 
-/// A preferred director, and its status or the reason why it cannot hold.
-struct Candidate {
-    member: Member,
-    eligible_status: Result<SelfResponse, String>,
+/// Returns whether the VIPs have moved.
+async fn fail_back_default_set(handover: &Handover, name: &str) -> bool {
+    tracing::info!(to = name, "starting failback to the preferred director");
+    let deadline = Instant::now() + HANDOVER_TIMEOUT;
+    let result = vip_handover::move_vips(handover, name, deadline, Trigger::Failback).await;
+    match &result {
+        Ok(moved) => tracing::info!(to = name, epoch = moved.epoch, "failback complete"),
+        Err(error) => tracing::warn!(to = name, error = chain(error), "failback failed"),
+    }
+    result.is_ok()
 }
 
-impl Candidate {
-    fn to_failback_observation(&self, fleet: &FleetHandle) -> Observation {
-        Observation {
-            node: self.member.id,
-            run: self.eligible_status.as_ref().map_or(0, |response| response.incarnation),
-            fit: self
-                .eligible_status
-                .as_ref()
-                .map_err(Clone::clone)
-                .and_then(|response| vip_handover::check_failback_target(fleet, response)),
-        }
-    }
-
-    /// Returns why the director lags too much for a handover right now. Lag does not restart its failback delay,
-    /// because every change of the desired state causes a brief lag.
-    fn lag_reason(&self, fleet: &FleetHandle, state: &State, commit: u64) -> Option<String> {
-        let matched = fleet.raft.status.borrow().matched.get(&self.member.id).copied();
-        if matched.is_none_or(|matched| matched < commit) {
-            return Some(format!("its Raft log has not caught up to entry {commit}"));
-        }
-        let revision = state.revision();
-        let node_status =
-            self.eligible_status.as_ref().ok().and_then(|response| response.status.as_ref());
-        let converged = node_status
-            .is_some_and(|node_status| node_status.converged && node_status.revision >= revision);
-        (!converged).then(|| format!("it has not applied revision {revision} to its kernel"))
-    }
-}
-
-/// Checks that `director` has this node's IPVS connections, so that a handover breaks none.
-async fn check_connections_synced(fleet: &FleetHandle, director: &Member) -> Result<(), String> {
-    let digests = tokio::task::spawn_blocking(sample_established_connections)
+/// Checks that `director` has this node's IPVS connections in `set`, so that a handover breaks none.
+async fn check_connections_synced(
+    fleet: &FleetHandle,
+    set: &SetName,
+    director: &Member,
+) -> Result<(), String> {
+    let state = fleet.applied_state();
+    let other_groups = state.document().held().filter(|vip| vip.failover_set != *set);
+    let other_vips: BTreeSet<IpAddr> = other_groups.flat_map(|vip| vip.addresses.clone()).collect();
+    let digests = tokio::task::spawn_blocking(move || sample_established_connections(&other_vips))
         .await
         .map_err(|error| error.to_string())?
         .map_err(|error| format!("cannot read the holder's connections: {}", chain(&error)))?;
@@ -257,12 +239,15 @@ async fn check_connections_synced(fleet: &FleetHandle, director: &Member) -> Res
     core::check_sync_ratio(usize::try_from(response.known).unwrap_or(usize::MAX), sample_len)
 }
 
-/// Returns the digests of a sample of the established connections, which a failover would break. Blocking.
-fn sample_established_connections() -> Result<Vec<u64>, KernelError> {
+/// Returns the digests of a sample of the established connections that a failover would break, which excludes those to
+/// `other_vips`. Blocking.
+fn sample_established_connections(other_vips: &BTreeSet<IpAddr>) -> Result<Vec<u64>, KernelError> {
     let mut sample = Sample::default();
     for connection in Connections::open()? {
         let connection = connection?;
-        if connection.state == "ESTABLISHED" {
+        if connection.state == "ESTABLISHED"
+            && !other_vips.contains(&connection.virtual_address.ip())
+        {
             let (client, address) = (connection.client, connection.virtual_address);
             sample.insert(core::digest(&connection.protocol, client, address));
         }

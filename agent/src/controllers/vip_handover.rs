@@ -1,7 +1,9 @@
 //! Moves the VIPs to another director: for an operator, for a failback, or because the holder's agent stops.
 //!
 //! The caller names the target or lets this module choose one. Runs on the leader, which is also the holder if there is
-//! one.
+//! one. Only [`before_stop`] also moves named failover sets.
+
+mod named_sets;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,17 +12,18 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lvsmesh_core::command::Command;
-use lvsmesh_core::director_ranking::{Criterion, Fitness};
+use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
 use lvsmesh_core::lease::Input;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse, SyncLogRequest};
+use lvsmesh_proto::internal::v1::{SelfResponse, SyncLogRequest};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::Code;
 
 use crate::config::Config;
@@ -35,7 +38,6 @@ use crate::fleet::node_status::{NodeError, NodeResponses, successful_responses};
 use crate::health::track::results::Tracked;
 use crate::lease::{Tenure, format_vips};
 use crate::reconcile::NodeReport;
-use crate::transport::channels::one_line;
 
 /// Maximum time for which a repaired link between voters is still reported as broken.
 const LINK_RETEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -88,7 +90,7 @@ pub enum Trigger<'a> {
 
 impl Trigger<'_> {
     /// Returns the one-line reason for the handover event.
-    fn reason(self, target: &str) -> String {
+    pub(super) fn reason(self, target: &str) -> String {
         match self {
             Self::Operator(context) => format!("requested by {}", context.author),
             Self::Failback => format!("failback to {target}, as set by `fleet.failback`"),
@@ -226,9 +228,17 @@ async fn prepare_handover(
     }
 }
 
-/// Hands over leadership and the lease before this agent stops. Gives up at `deadline`, because the process exits in
-/// any case and the lease then expires.
+/// Hands over leadership, the lease and all named failover sets before this agent stops. Gives up at `deadline`,
+/// because the process exits in any case and the other directors then take over.
 pub async fn before_stop(handover: &Handover, deadline: Instant) {
+    let reason = format!("the agent of {} was stopped", handover.fleet.identity.name);
+    tokio::join!(
+        hand_over_leadership(handover, &reason, deadline),
+        named_sets::hand_over_all(&handover.fleet, &handover.observer, &reason, deadline),
+    );
+}
+
+async fn hand_over_leadership(handover: &Handover, reason: &str, deadline: Instant) {
     if !handover.fleet.raft.status.borrow().leading {
         return;
     }
@@ -239,12 +249,11 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over leadership before stopping");
-    let held_vips = handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
-    let reason = format!("the agent of {} was stopped", handover.fleet.identity.name);
+    let held_vips = handover.fleet.lease.outlook.borrow().claims_default_group;
     let machine = new_handover_state_machine(&handover.fleet, successor.id, Route::Direct)
         .without_disk_test();
     let handover = async {
-        if prepare_handover(&handover.fleet, machine, &successor, Trigger::Ranking(&reason))
+        if prepare_handover(&handover.fleet, machine, &successor, Trigger::Ranking(reason))
             .await
             .is_ok()
         {
@@ -286,7 +295,7 @@ async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
     let is_holder = *fleet.lease.tenure.borrow() != Tenure::None;
     let state = fleet.applied_state();
     if is_holder {
-        let vips = format_vips(state.document().held());
+        let vips = format_vips(state.document().groups_in(&SetName::DEFAULT));
         tracing::info!(vips, reason, "preparing to hand over the VIPs");
     }
     if is_holder && state.allows(Feature::Events) {
@@ -341,28 +350,11 @@ pub(crate) async fn step_down(fleet: &FleetHandle, successor: NodeId) {
     }
 }
 
-/// Notifies the target that it should keep the VIPs instead of failing back. A target that misses the notification
-/// still becomes the holder, but may fail back.
+/// Notifies the target that it should keep the VIPs instead of failing back, unless `trigger` allows a failback.
 async fn suppress_failback(handover: &Handover, target: &Member, trigger: Trigger<'_>) {
-    if matches!(trigger, Trigger::Failback | Trigger::Ranking(_)) {
-        return;
+    if !matches!(trigger, Trigger::Failback | Trigger::Ranking(_)) {
+        handover.fleet.announce_manual_set_move(&SetName::DEFAULT, target.id).await;
     }
-    if target.id == handover.fleet.identity.id {
-        handover.failback.record_manual_failover();
-        return;
-    }
-    let mut peer = handover.fleet.channels.peer_client(target);
-    let result = timeout(handover.fleet.timeouts.answer, peer.announce(AnnounceRequest {})).await;
-    let reason = match result {
-        Ok(Ok(_)) => return,
-        Ok(Err(status)) => one_line(&status),
-        Err(_) => "request timed out".to_owned(),
-    };
-    tracing::warn!(
-        to = target.name,
-        reason,
-        "cannot tell the target director that this failover is manual; it may hand the VIPs back automatically"
-    );
 }
 
 /// Builds a fleet view from some nodes' responses. Voters that were not queried count as healthy, because the handover
@@ -387,12 +379,12 @@ async fn validate_target(fleet: &FleetHandle, name: &str) -> Result<Member, Call
     let (own_id, started_at) = (fleet.identity.id, Instant::now());
     loop {
         let response = query_eligible_status(fleet, &member).await.map_err(ineligible_error)?;
-        let target = fleet_view::node_view(&response);
+        let target = [(member.id, fleet_view::node_view(&response))].into();
         let mut view = fleet_view_assuming_healthy(
             fleet,
             &[(member.id, Ok(response)), (own_id, Ok(fleet.local.status()))].into(),
         );
-        view.nodes.insert(member.id, target);
+        view.nodes.extend(FleetView::new(&fleet.applied_state(), &view.voters, target).nodes);
         if let Some(objection) = view.objection(own_id, member.id) {
             return Err(ineligible_error(objection));
         }
@@ -476,28 +468,6 @@ fn check_eligible(response: Result<SelfResponse, NodeError>) -> Result<SelfRespo
         SelfResponse { eligible: true, .. } => Ok(response),
         SelfResponse { ineligible_reason, .. } => Err(ineligible_reason),
     }
-}
-
-/// Checks that the VIPs may fail back to a director: it runs no other VRRP daemon, passes its tracked items, and ranks
-/// no lower than this node.
-///
-/// # Errors
-///
-/// The reason against a failback.
-pub(crate) fn check_failback_target(
-    fleet: &FleetHandle,
-    response: &SelfResponse,
-) -> Result<(), String> {
-    // The daemon cannot receive the adverts of an agent on its own machine, and would become master too.
-    if let Some(daemon) = &response.vrrp_daemon {
-        return Err(format!("{daemon} still runs on it"));
-    }
-    if !response.doubt.is_empty() {
-        return Err(response.doubt.clone());
-    }
-    Fitness::from(response)
-        .deficit(&fleet.local.fitness(), fleet.applied_state().document().held().count())
-        .map_or(Ok(()), |deficit| Err(deficit.reason))
 }
 
 /// Returns the time until which the target is polled, for a call that began at `started_at` and ends at `deadline`.

@@ -1,14 +1,18 @@
 //! The handle through which tasks and gRPC handlers read the replicated state and call other nodes.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::events::Event;
+use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;
 
+use super::failback_handle::FailbackHandle;
 use super::leader_forwarding::Leader;
 use super::removal_detection::MembershipState;
 use super::served_state::ServedState;
@@ -26,6 +30,10 @@ pub trait LocalStatus: Debug + Send + Sync {
     fn status(&self) -> SelfResponse;
     /// Returns this director's faults and score, by which it is ranked as a candidate to hold the VIPs.
     fn fitness(&self) -> Fitness;
+    /// Returns this director's state in each named failover set that it may hold or still holds.
+    fn set_reports(&self) -> BTreeMap<SetName, SetReport> {
+        BTreeMap::new()
+    }
 }
 
 /// Shared access to this node's Raft, lease and peer connections. Cheap to clone.
@@ -50,6 +58,7 @@ pub struct FleetHandle {
     pub local: Arc<dyn LocalStatus>,
     /// The statuses that real servers push to this node while it leads.
     pub reports: StatusReports,
+    pub(crate) failback: FailbackHandle,
 }
 
 impl FleetHandle {
