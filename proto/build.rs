@@ -22,13 +22,15 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         "\
         ApplyResponse.confirms FailoverResponse.only_leadership PlannedNode.routed_connections_cut RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
         ListIpvsConnectionsResponse.other_sets ListIpvsResponse.groups ListIpvsResponse.other_sets \
-        PlannedNode.held_connections_cut PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions",
+        PlannedNode.held_connections_cut PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions \
+        ServiceStatus.vip",
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,
         "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message \
         Event.target FailoverResponse.failover_set Revision.from NodeStatus.sign_of_life \
-        NodeStatus.unready VipStatus.verdict",
+        NodeStatus.unready VipStatus.verdict \
+        Event.failover_set VipStatus.failover_set",
     ),
     (
         r#"skip_serializing_if = "Option::is_none""#,
@@ -38,7 +40,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Vec::is_empty""#,
         "FailoverResponse.unmoved_vips GetUpgradeResponse.warnings RemoveNodeResponse.still_announced \
-        VipStatus.reasons",
+        VipStatus.reasons PlannedNode.held_sets",
     ),
     (
         r#"skip_serializing_if = "std::ops::Not::not""#,

@@ -13,6 +13,8 @@ pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 
+use crate::model::internal::SetName;
+
 /// An entry in the fleet's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
@@ -39,6 +41,9 @@ pub struct Event {
     pub message: String,
     /// The affected registry, notification target or routed VIP groups.
     pub target: String,
+    /// For [`Kind::VipsMoved`] and [`Kind::VipsLost`] in a fleet with named failover sets: the set, which may be
+    /// `default`.
+    pub failover_set: String,
 }
 
 /// The type of an [`Event`].
@@ -214,6 +219,12 @@ impl Event {
     pub fn new(kind: Kind) -> Self {
         Self { kind, ..Self::default() }
     }
+
+    /// Returns the failover set whose holder the event is about, if any.
+    pub(crate) fn holder_set(&self) -> Option<SetName> {
+        matches!(self.kind, Kind::VipsMoved | Kind::VipsLost)
+            .then(|| SetName::new(&self.failover_set))
+    }
 }
 
 impl fmt::Display for Event {
@@ -224,13 +235,21 @@ impl fmt::Display for Event {
         let reason_suffix = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let service_suffix =
             if service.is_empty() { String::new() } else { format!(" of service {service}") };
+        let vips = || match self.failover_set.as_str() {
+            "" => "the VIPs".to_owned(),
+            set => format!("failover set {set}"),
+        };
         let text = match kind {
-            Kind::VipsMoved if from.is_empty() => format!("{node} holds the VIPs{reason_suffix}"),
+            Kind::VipsMoved if from.is_empty() => format!("{node} holds {}{reason_suffix}", vips()),
             Kind::VipsMoved if from == node => {
-                format!("{node} holds the VIPs again{reason_suffix}")
+                format!("{node} holds {} again{reason_suffix}", vips())
             }
-            Kind::VipsMoved => format!("the VIPs moved from {from} to {node}{reason_suffix}"),
-            Kind::VipsLost => format!("no director holds the VIPs{reason_suffix}"),
+            Kind::VipsMoved => format!("{} moved from {from} to {node}{reason_suffix}", vips()),
+            // A director that is cut off from the leader can still hold a named set.
+            Kind::VipsLost if !SetName::new(&self.failover_set).is_default() => {
+                format!("no reachable director holds {}{reason_suffix}", vips())
+            }
+            Kind::VipsLost => format!("no director holds {}{reason_suffix}", vips()),
             Kind::RealServerDown if real_server.is_empty() => {
                 format!("{node} is not ready as a real server{reason_suffix}")
             }

@@ -8,13 +8,15 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use crate::command::{Announcement, Export, Route};
 use crate::data_path::Fault;
 use crate::director_ranking::{Fitness, Programs};
 use crate::failover::FleetView;
 use crate::kernel_planner::{RealServerView, ServiceView};
-use crate::model::{NodeId, Vip};
+use crate::model::internal::SetName;
+use crate::model::{Document, NodeId, Vip};
 use crate::plan::ServiceKey;
 use crate::routed_vips::directors;
 use crate::state::State;
@@ -108,6 +110,10 @@ pub enum Reason {
     Path(Fault),
     /// No director announces the addresses of this family: `IPv4` or `IPv6`.
     FamilyNotAnnounced(&'static str),
+    /// Several directors have claimed the VIP group, which is in a named failover set.
+    SeveralHolders,
+    /// No director holds the group's named failover set, because another VRRP router is master.
+    ForeignMaster,
 }
 
 impl Reason {
@@ -118,7 +124,7 @@ impl Reason {
             Self::NoHolder => "no-holder",
             Self::HolderUnknown => "holder-unknown",
             Self::Unclaimed(_) => "vip-unclaimed",
-            Self::Silent => "vip-silent",
+            Self::Silent | Self::ForeignMaster => "vip-silent",
             Self::Disconnected => "disconnected",
             Self::Unleased => "no-lease",
             Self::NotAnnounced => "not-announced",
@@ -137,6 +143,7 @@ impl Reason {
             Self::Path(Fault { clients_fail: true, .. }) => "clients-fail",
             Self::Path(_) => "path-suspect",
             Self::FamilyNotAnnounced(_) => "family-not-announced",
+            Self::SeveralHolders => "several-holders",
         }
     }
 
@@ -160,6 +167,8 @@ impl Reason {
             | Self::AdvertsMissed
             | Self::Path(Fault { clients_fail: true, .. })
             | Self::FamilyNotAnnounced(_)
+            | Self::SeveralHolders
+            | Self::ForeignMaster
             | Self::Unchecked { all: true, .. } => Level::Unknown,
             Self::Unleased
             | Self::DirectorsNotReady { .. }
@@ -184,6 +193,8 @@ impl Reason {
                 | Self::AddressUnserved(_)
                 | Self::AdvertsMissed
                 | Self::Unleased
+                | Self::SeveralHolders
+                | Self::ForeignMaster
                 | Self::FamilyNotAnnounced(_)
                 | Self::NotAnnounced
                 | Self::AnnouncementUnknown
@@ -213,6 +224,8 @@ impl fmt::Display for Reason {
         match self {
             Self::NoHolder => f.write_str("no director holds the VIP"),
             Self::HolderUnknown => f.write_str("no reachable director holds the VIP"),
+            Self::SeveralHolders => f.write_str("more than one director holds the VIP"),
+            Self::ForeignMaster => f.write_str("another VRRP router has the VIP"),
             Self::Unclaimed(cause) => write!(f, "the holder cannot claim the VIP: {cause}"),
             Self::Silent => f.write_str("the holder is not answering ARP or NDP for the VIP"),
             Self::Disconnected => {
@@ -284,7 +297,10 @@ impl Verdict {
 /// Runtime inputs to a verdict, which only running agents can provide.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
+    /// The holder of the VIP groups that neither `in_named_sets` nor `routed` lists.
     pub holding: Holding,
+    /// The holder of each VIP group in a named failover set. Groups with the same holder share a value.
+    pub in_named_sets: BTreeMap<String, Arc<Holding>>,
     /// By pool name: the number of real servers whose checks cannot run, and one of the reasons.
     pub unchecked: BTreeMap<String, (usize, String)>,
     /// The status of each routed VIP group. [`Self::holding`] does not apply to these groups.
@@ -360,6 +376,7 @@ impl Announced {
 
 /// Whether a director holds the VIPs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "boxing `Holder` would change a released variant")]
 pub enum Holding {
     /// No director holds the VIPs.
     #[default]
@@ -368,12 +385,14 @@ pub enum Holding {
     Unknown,
     /// A director holds the VIPs, with the given problems.
     By(Holder),
+    /// The directors leave a group of a named failover set to another VRRP router.
+    Foreign,
 }
 
 /// The problems on the holder. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
-    /// Whether the holder has no lease.
+    /// Whether the holder of the default failover set has no lease. A named set needs none.
     pub unleased: bool,
     /// VIP groups that the holder cannot claim, each with the reason.
     pub unclaimable: BTreeMap<String, String>,
@@ -391,6 +410,8 @@ pub struct Holder {
     pub unadvertised: BTreeSet<String>,
     /// Display names of the IPVS services that the holder's kernel rejects.
     pub refused: BTreeSet<String>,
+    /// VIP groups of a named failover set that another director has claimed too.
+    pub contested: BTreeSet<String>,
 }
 
 impl Holder {
@@ -436,6 +457,25 @@ impl Facts {
         Self { holding, ..Self::default() }
     }
 
+    /// Like [`Self::held`], for each failover set of `document`.
+    #[must_use]
+    pub fn with_held_sets(document: &Document, is_held: impl Fn(&SetName) -> bool) -> Self {
+        let [unheld, held] = [false, true].map(|held| Arc::new(Self::held(held).holding));
+        let in_named_sets =
+            document.held().filter(|vip| !vip.failover_set.is_default()).map(|vip| {
+                (
+                    vip.name.clone(),
+                    Arc::clone(if is_held(&vip.failover_set) { &held } else { &unheld }),
+                )
+            });
+        Self { in_named_sets: in_named_sets.collect(), ..Self::held(is_held(&SetName::DEFAULT)) }
+    }
+
+    /// Returns the holder of a VIP group that is not routed.
+    pub(crate) fn holding_of(&self, group: &str) -> &Holding {
+        self.in_named_sets.get(group).map_or(&self.holding, |holding| &**holding)
+    }
+
     /// Derives the facts from the events and routes recorded in `state`.
     #[must_use]
     pub fn recorded(state: &State) -> Self {
@@ -447,7 +487,10 @@ impl Facts {
             )
         };
         let routed = state.document().routed().map(announced).collect();
-        Self { routed, ..Self::held(!known.unheld && !known.holder.is_empty()) }
+        Self {
+            routed,
+            ..Self::with_held_sets(state.document(), |set| known.current_holder(set).is_some())
+        }
     }
 
     /// Returns the worst problem of a VIP group, if any.
@@ -456,13 +499,15 @@ impl Facts {
         if let Some(announced) = self.routed.get(group) {
             return announced.reason.clone();
         }
-        let holder = match &self.holding {
+        let holder = match self.holding_of(group) {
             Holding::Nobody => return Some(Reason::NoHolder),
             Holding::Unknown => return Some(Reason::HolderUnknown),
+            Holding::Foreign => return Some(Reason::ForeignMaster),
             Holding::By(holder) => holder,
         };
         let unclaimed = holder.unclaimable.get(group).cloned().map(Reason::Unclaimed);
         unclaimed
+            .or(holder.contested.contains(group).then_some(Reason::SeveralHolders))
             .or(holder.silent.contains(group).then_some(Reason::Silent))
             .or_else(|| holder.unconfirmed.get(group).cloned().map(Reason::Unclaimed))
             .or(holder.disconnected.contains(group).then_some(Reason::Disconnected))
@@ -479,11 +524,11 @@ impl Facts {
             Some(announced) => announced.reason_for_service(&view.listens),
             None => self.of_group(&view.vip),
         });
-        let refused = match (self.routed.get(&view.vip), &self.holding) {
+        let refused = match (self.routed.get(&view.vip), self.holding_of(&view.vip)) {
             (Some(Announced { refused, .. }), _) | (None, Holding::By(Holder { refused, .. })) => {
                 Some(refused)
             }
-            (None, Holding::Nobody | Holding::Unknown) => None,
+            (None, Holding::Nobody | Holding::Unknown | Holding::Foreign) => None,
         };
         if let Some(refused) = refused
             && !refused.is_empty()

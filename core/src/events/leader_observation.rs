@@ -2,13 +2,14 @@
 
 use super::{Event, Kind};
 use crate::model::NodeId;
+use crate::model::internal::SetName;
 use crate::version::Feature;
 
 /// A condition that the leader observes and the log does not otherwise record. Facts describe state, not changes, so
 /// they are idempotent: a known fact creates no event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// `node` holds the VIPs.
+    /// `node` holds the default failover set.
     Holds {
         node: NodeId,
         /// Why the VIPs moved, as far as the new holder can determine. May be empty.
@@ -19,7 +20,7 @@ pub enum Fact {
         /// The reason, in one line.
         why: String,
     },
-    /// No director holds the VIPs.
+    /// No director holds the default failover set.
     Unheld {
         /// Why no director can hold the VIPs, in one line.
         why: String,
@@ -79,11 +80,27 @@ pub enum Fact {
     },
     /// The notification announced by [`Self::Sending`] was delivered.
     Sent { target: String, upto: u64 },
+    /// `node` holds a named failover set.
+    HoldsSet {
+        set: SetName,
+        node: NodeId,
+        /// Why the set moved. May be empty.
+        why: String,
+    },
+    /// No reachable director holds a named failover set.
+    SetUnheld {
+        set: SetName,
+        /// Why no director holds it, in one line.
+        why: String,
+    },
 }
 
 impl Fact {
     /// Returns the feature level that a node needs to decode this fact.
     pub(crate) const fn required_feature_level(&self) -> u32 {
+        if matches!(self, Self::HoldsSet { .. } | Self::SetUnheld { .. }) {
+            return Feature::FailoverSets.level();
+        }
         let (Self::Fails { partner, .. } | Self::Works(partner)) = self else {
             return Feature::Events.level();
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::leader_observation::Fact;
 use crate::model::NodeId;
+use crate::model::internal::SetName;
 use crate::time::Mono;
 
 /// Time without a response after which the leader reports a node as unreachable.
@@ -55,6 +56,8 @@ pub struct NodeMonitor {
     /// Nodes that were members when this node became the leader, or have responded since.
     started_nodes: Option<BTreeSet<NodeId>>,
     no_holder_since: Option<Mono>,
+    /// The named failover sets without a holder, each with the time since when.
+    unheld_sets: BTreeMap<SetName, Mono>,
     /// Start of the time without a leader, on the monotonic clock and in Unix milliseconds.
     leaderless_since: Option<(Mono, u64)>,
 }
@@ -69,6 +72,7 @@ impl NodeMonitor {
             unresponsive_since: BTreeMap::new(),
             started_nodes: None,
             no_holder_since: None,
+            unheld_sets: BTreeMap::new(),
             leaderless_since: None,
         }
     }
@@ -83,6 +87,7 @@ impl NodeMonitor {
                 self.unresponsive_since.clear();
                 self.started_nodes = None;
                 self.no_holder_since = None;
+                self.unheld_sets.clear();
                 self.leaderless_since = match other {
                     Leadership::Nobody => {
                         self.leaderless_since.or(Some((sample.now, sample.unix_ms)))
@@ -125,6 +130,28 @@ impl NodeMonitor {
         }
         facts
     }
+
+    /// On the leader: returns the facts about the named failover sets, without reasons. `holders` has each set's
+    /// holder according to the directors' reports.
+    #[must_use]
+    pub fn derive_set_facts(
+        &mut self,
+        now: Mono,
+        holders: BTreeMap<SetName, Option<NodeId>>,
+    ) -> Vec<Fact> {
+        self.unheld_sets.retain(|set, _| holders.get(set) == Some(&None));
+        let mut facts = Vec::new();
+        for (set, holder) in holders {
+            if let Some(node) = holder {
+                facts.push(Fact::HoldsSet { set, node, why: String::new() });
+            } else if now.since(*self.unheld_sets.entry(set.clone()).or_insert(now))
+                >= NO_HOLDER_TIMEOUT
+            {
+                facts.push(Fact::SetUnheld { set, why: String::new() });
+            }
+        }
+        facts
+    }
 }
 
 #[cfg(test)]
@@ -133,6 +160,24 @@ mod tests {
 
     const THIS_NODE: NodeId = NodeId(1);
     const OTHER_NODE: NodeId = NodeId(2);
+
+    #[test]
+    fn named_set_is_reported_as_unheld_only_after_the_timeout() {
+        let mut monitor = NodeMonitor::new(THIS_NODE, Duration::from_secs(6));
+        let set = || SetName::new("db");
+        let holds = Fact::HoldsSet { set: set(), node: OTHER_NODE, why: String::new() };
+        let samples = [
+            (0, None, vec![]),
+            (4, Some(OTHER_NODE), vec![holds]),
+            (6, None, vec![]),
+            (11, None, vec![Fact::SetUnheld { set: set(), why: String::new() }]),
+        ];
+        for (second, holder, expected) in samples {
+            let facts =
+                monitor.derive_set_facts(Mono(second * 1_000_000_000), [(set(), holder)].into());
+            assert_eq!(facts, expected, "after {second} s");
+        }
+    }
 
     #[test]
     fn outages_are_reported_only_after_their_timeouts() {

@@ -55,6 +55,18 @@ impl Document {
         self.failover_sets().into_iter().filter(|set| !set.is_default())
     }
 
+    /// Whether a VIP group is in a named set.
+    #[must_use]
+    pub fn has_named_sets(&self) -> bool {
+        self.held().any(|vip| !vip.failover_set.is_default())
+    }
+
+    /// Whether there are named sets, and the default set has no group. The leader's lease then covers no VIP.
+    #[must_use]
+    pub fn has_only_named_sets(&self) -> bool {
+        self.has_named_sets() && self.held().all(|vip| !vip.failover_set.is_default())
+    }
+
     /// Returns the VIP groups of `set`. Routed groups belong to no set.
     pub fn groups_in<'a>(&'a self, set: &'a SetName) -> impl Iterator<Item = &'a Vip> {
         self.held().filter(move |vip| vip.failover_set == *set)

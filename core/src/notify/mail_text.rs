@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 use crate::events::{Event, Kind};
 use crate::kernel_planner::{ServiceView, explain};
+use crate::model::internal::SetName;
 use crate::model::text;
 use crate::service_health::{Facts, Holding, Level, Reason};
 use crate::state::State;
@@ -66,13 +67,12 @@ fn subject_items(
     let mut servers: BTreeMap<[&str; 3], bool> = BTreeMap::new();
     let mut nodes: BTreeMap<&str, bool> = BTreeMap::new();
     let (mut pools, mut other_headlines) = (BTreeSet::new(), BTreeSet::new());
-    let mut holder = None;
+    let mut holders = BTreeMap::new();
     let mut routes = BTreeMap::new();
     for event in events {
         let server = [event.pool.as_str(), &event.real_server, &event.node];
         match event.kind {
-            Kind::VipsMoved => holder = Some(format!("VIPs on {}", event.node)),
-            Kind::VipsLost => holder = Some("no director holds the VIPs".to_owned()),
+            Kind::VipsMoved | Kind::VipsLost => _ = holders.insert(event.holder_set(), *event),
             Kind::RealServerDown => _ = servers.insert(server, false),
             Kind::RealServerUp => _ = servers.insert(server, true),
             Kind::NodeLost => _ = nodes.insert(&event.node, false),
@@ -180,17 +180,53 @@ fn subject_items(
             (Some(_), more) => Some(format!("{} nodes {state_text}", more + 1)),
         }
     };
-    let parts = [
+    let outages = [
         service(down, "is DOWN", "are DOWN"),
         service(on_sorry_pool, "is on its sorry pool", "are on their sorry pools"),
-        holder,
+    ];
+    let mut holders: Vec<&Event> = holders.into_values().collect();
+    holders.sort_by_key(|event| event.kind != Kind::VipsLost);
+    let parts = [
         server(false, "down"),
         node(false, "lost"),
         service(up, "has recovered", "have recovered"),
         server(true, "up again"),
         node(true, "back"),
     ];
-    parts.into_iter().flatten().chain(other_headlines).take(MAX_HEADLINES).collect()
+    let items = outages.into_iter().flatten().chain(holders.into_iter().map(holder_headline));
+    items.chain(parts.into_iter().flatten()).chain(other_headlines).take(MAX_HEADLINES).collect()
+}
+
+fn holder_headline(event: &Event) -> String {
+    match (event.kind == Kind::VipsMoved, event.failover_set.as_str()) {
+        (true, "") => format!("VIPs on {}", event.node),
+        (true, set) => format!("set {set} on {}", event.node),
+        (false, _) => Event { reason: String::new(), ..event.clone() }.to_string(),
+    }
+}
+
+/// Returns one line about the holder of each failover set.
+fn holder_lines(state: &State, facts: &Facts) -> Vec<String> {
+    let (document, known) = (state.document(), state.events().reported_state());
+    let line = |set: &SetName| {
+        let (vips, services) = if document.has_named_sets() {
+            (format!("failover set {set}"), "its")
+        } else {
+            ("the VIPs".to_owned(), if facts.routed.is_empty() { "all" } else { "their" })
+        };
+        match facts.holding_of(&document.groups_in(set).next()?.name) {
+            Holding::Nobody => {
+                Some(format!("No director holds {vips}: {services} services are unreachable."))
+            }
+            Holding::Unknown => Some(format!("No reachable director holds {vips}.")),
+            Holding::Foreign => Some(format!("Another VRRP router has {vips}.")),
+            Holding::By(_) => {
+                let holder = known.last_holder(set);
+                (!holder.is_empty()).then(|| format!("{holder} holds {vips}."))
+            }
+        }
+    };
+    document.failover_sets().into_iter().filter_map(line).collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -204,17 +240,9 @@ enum ServiceRank {
 /// Formats the current status: the holder, each service, and unreachable nodes.
 fn format_status(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
     let known = state.events().reported_state();
-    let mut lines = Vec::new();
-    let has_held_groups = state.document().held().next().is_some();
-    let has_no_holder = facts.holding == Holding::Nobody;
-    if has_no_holder && has_held_groups {
-        let which = if facts.routed.is_empty() { "all" } else { "their" };
-        lines.push(format!("No director holds the VIPs: {which} services are unreachable."));
-    } else if !known.holder.is_empty() && has_held_groups {
-        lines.push(format!("{} holds the VIPs.", known.holder));
-    }
+    let mut lines = holder_lines(state, facts);
     let mut services: Vec<(ServiceRank, String)> = Vec::new();
-    for view in views.iter().filter(|view| !has_no_holder || facts.routed.contains_key(&view.vip)) {
+    for view in views.iter().filter(|view| facts.of_group(&view.vip) != Some(Reason::NoHolder)) {
         let (name, ready, total) = (&view.name, view.ready(), view.real_servers.len());
         services.push(match facts.verdict(view).0.first() {
             Some(Reason::Sorry { pool, .. }) => (
@@ -446,6 +474,27 @@ mod tests {
 
         Run `lvsctl status` for details.
         ");
+    }
+
+    #[test]
+    fn mail_names_the_holder_of_each_failover_set() {
+        let mut state = fleet_with_two_services(2);
+        let (set, mut document) = (SetName::new("api"), Document::clone(state.document()));
+        let vip = Vip::new("api", "eth0", 52, vec![IpAddr::from([192, 0, 2, 110])]);
+        document.vips.push(Vip { failover_set: set.clone(), ..vip });
+        document.services[1].vip = "api".into();
+        document.fleet.no_quorum = crate::model::NoQuorum::Auto;
+        let (author, message) = (String::new(), String::new());
+        let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+        let held = Fact::HoldsSet { set: set.clone(), node: NodeId(2), why: String::new() };
+        let mail =
+            mail_after_commands(&mut state, vec![Command::Apply(apply), Command::Seen(vec![held])]);
+        let start = "blue: set api on lvs-2\n\nlvs-1 holds failover set default.\nlvs-2 holds failover set api.\n";
+        assert!(mail.starts_with(start), "{mail}");
+        let lost = Command::Seen(vec![Fact::SetUnheld { set, why: "no carrier".into() }]);
+        let mail = mail_after_commands(&mut state, vec![lost]);
+        let status = "No director holds failover set api: its services are unreachable.\nService web is up.\n\n";
+        assert!(mail.contains(status), "{mail}");
     }
 
     #[test]

@@ -136,3 +136,18 @@ fn a_failed_ipv6_session_leaves_ipv4_services_serving() {
         );
     }
 }
+
+#[test]
+fn group_in_a_named_set_depends_only_on_its_own_holder() {
+    let verdict_of = |default: bool, named: Holding| {
+        let in_named_sets = [("www".to_owned(), Arc::new(named))].into();
+        verdict_summary(&Facts { in_named_sets, ..Facts::held(default) }, &service_view("u"))
+    };
+    let contested = Holder { contested: ["www".into()].into(), ..Holder::default() };
+    let refusing = Holder { refused: ["fwmark 1".into()].into(), ..Holder::default() };
+    assert_eq!(verdict_of(false, Holding::By(Holder::default())), "serving");
+    assert_eq!(verdict_of(true, Holding::Nobody), "down no-holder");
+    assert_eq!(verdict_of(true, Holding::Foreign), "unknown vip-silent");
+    assert_eq!(verdict_of(true, Holding::By(contested)), "unknown several-holders");
+    assert_eq!(verdict_of(true, Holding::By(refusing)), "down not-in-kernel");
+}

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::State;
+use super::derive_events::holder_event;
 use super::route_reports::route_event_kind;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
@@ -14,7 +15,9 @@ impl State {
     #[must_use]
     pub fn active_alerts(&self) -> Vec<Event> {
         let key = |it: &Event, target: &str| {
-            (it.kind, [&it.node, &it.pool, &it.real_server, &it.service, target].map(str::to_owned))
+            let subject: [&str; 6] =
+                [&it.node, &it.pool, &it.real_server, &it.service, &it.failover_set, target];
+            (it.kind, subject.map(str::to_owned))
         };
         let logged: BTreeMap<_, &Event> = self
             .events()
@@ -35,8 +38,10 @@ impl State {
         let node_event = |id: NodeId, kind: Kind| {
             Some(Event { node: self.member(id)?.name.clone(), ..Event::new(kind) })
         };
-        let unheld = reported.unheld && self.document().held().next().is_some();
-        let mut alerts = Vec::from_iter(unheld.then(|| Event::new(Kind::VipsLost)));
+        let unheld =
+            self.document().failover_sets().into_iter().filter(|set| reported.is_unheld(set));
+        let mut alerts: Vec<Event> =
+            unheld.map(|set| holder_event(Kind::VipsLost, set, self.document())).collect();
         alerts.extend(reported.silent.iter().filter_map(|id| node_event(*id, Kind::NodeLost)));
         alerts.extend(
             reported.differing.iter().filter_map(|id| node_event(*id, Kind::DirectorsDisagree)),

@@ -206,7 +206,7 @@ impl State {
             }
             Command::Seen(facts) => {
                 self.raise_cluster_version(Feature::Events.level());
-                self.events.record_facts(facts, &self.members, unix_ms);
+                self.events.record_facts(facts, &self.members, self.history.document(), unix_ms);
                 Outcome::Noted
             }
         }

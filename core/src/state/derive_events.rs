@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::event_log::{AffectedPools, Events, NotificationProgress};
 use crate::command::{Drain, Place};
 use crate::events::{Event, Fact, Kind};
+use crate::model::internal::SetName;
 use crate::model::{Document, Member, NodeId, Pool, text};
 
 type Members = BTreeMap<NodeId, Member>;
@@ -13,14 +14,30 @@ type Members = BTreeMap<NodeId, Member>;
 /// Maximum time between a holder's announced handover and a VIP move for the move's event to use that reason.
 const HANDOVER_REASON_TTL_MS: u64 = 30_000;
 
+/// Returns an event about the holder of `set`. It names the set only in a fleet with named sets.
+pub(super) fn holder_event(kind: Kind, set: &SetName, document: &Document) -> Event {
+    let failover_set = if document.has_named_sets() { set.to_string() } else { String::new() };
+    Event { failover_set, ..Event::new(kind) }
+}
+
 impl Events {
     /// Whether an observation by the leader would emit an event or change the reported state.
-    pub(super) fn is_new_fact(&self, fact: &Fact, members: &Members) -> bool {
+    pub(super) fn is_new_fact(&self, fact: &Fact, members: &Members, document: &Document) -> bool {
         let reported = &self.reported;
         match fact {
             Fact::Holds { node, .. } => {
                 let name = members.get(node).map(|member| &member.name);
                 name.is_some_and(|name| reported.unheld || reported.holder != *name)
+            }
+            Fact::HoldsSet { set, node, .. } => {
+                let name = members.get(node).map(|member| member.name.as_str());
+                !set.is_default()
+                    && name.is_some()
+                    && reported.current_holder(set) != name
+                    && document.groups_in(set).next().is_some()
+            }
+            Fact::SetUnheld { set, .. } => {
+                !set.is_default() && reported.current_holder(set).is_some()
             }
             Fact::Yields { .. } => true,
             Fact::Unheld { .. } => !reported.unheld && !reported.holder.is_empty(),
@@ -59,15 +76,21 @@ impl Events {
     }
 
     /// Records the leader's observations, made at `unix_ms` by its clock.
-    pub(super) fn record_facts(&mut self, facts: Vec<Fact>, members: &Members, unix_ms: u64) {
+    pub(super) fn record_facts(
+        &mut self,
+        facts: Vec<Fact>,
+        members: &Members,
+        document: &Document,
+        unix_ms: u64,
+    ) {
         for fact in facts {
-            if self.is_new_fact(&fact, members) {
-                self.record_fact(fact, members, unix_ms);
+            if self.is_new_fact(&fact, members, document) {
+                self.record_fact(fact, members, document, unix_ms);
             }
         }
     }
 
-    fn record_fact(&mut self, fact: Fact, members: &Members, unix_ms: u64) {
+    fn record_fact(&mut self, fact: Fact, members: &Members, document: &Document, unix_ms: u64) {
         let name = |id: NodeId| members.get(&id).map_or_else(String::new, |it| it.name.clone());
         let event = match fact {
             Fact::Holds { node, why } => {
@@ -81,7 +104,23 @@ impl Events {
                 let reason = yields.map_or(why, |(why, _)| why);
                 let from = std::mem::replace(&mut reported.holder, node.clone());
                 reported.unheld = false;
-                Event { node, from, reason, ..Event::new(Kind::VipsMoved) }
+                Event {
+                    node,
+                    from,
+                    reason,
+                    ..holder_event(Kind::VipsMoved, &SetName::DEFAULT, document)
+                }
+            }
+            Fact::HoldsSet { set, node, why } => {
+                let (node, event) = (name(node), holder_event(Kind::VipsMoved, &set, document));
+                self.reported.unheld_sets.remove(&set);
+                let from = self.reported.set_holders.insert(set, node.clone()).unwrap_or_default();
+                Event { node, from, reason: why, ..event }
+            }
+            Fact::SetUnheld { set, why } => {
+                let event = Event { reason: why, ..holder_event(Kind::VipsLost, &set, document) };
+                self.reported.unheld_sets.insert(set);
+                event
             }
             Fact::Yields { why } => {
                 self.reported.yields = Some((why, unix_ms));
@@ -89,7 +128,7 @@ impl Events {
             }
             Fact::Unheld { why } => {
                 self.reported.unheld = true;
-                Event { reason: why, ..Event::new(Kind::VipsLost) }
+                Event { reason: why, ..holder_event(Kind::VipsLost, &SetName::DEFAULT, document) }
             }
             Fact::Silent(node) => {
                 let event = Event { node: name(node), ..Event::new(Kind::NodeLost) };
@@ -210,6 +249,9 @@ impl Events {
                 (target.to_owned(), progress.get(target).copied().unwrap_or(initial_progress))
             });
             self.reported.told = targets.collect();
+            let sets = document.failover_sets();
+            self.reported.set_holders.retain(|set, _| sets.contains(set));
+            self.reported.unheld_sets.retain(|set| sets.contains(set));
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::command::{Command, ConfirmationUpdate};
 use crate::events::{Event, Kind, MonitoredComponent};
 use crate::model::NodeId;
+use crate::model::internal::SetName;
 use crate::version::Feature;
 
 /// Maximum number of events in the event log.
@@ -26,9 +27,9 @@ pub struct Events {
 pub struct ReportedState {
     /// Number of the last event; 0 before the first.
     pub last: u64,
-    /// Name of the node that holds the VIPs, or held them last; empty if none ever did.
+    /// Name of the node that holds the default failover set, or held it last; empty if none ever did.
     pub holder: String,
-    /// Whether the VIPs currently have no holder.
+    /// Whether the default failover set currently has no holder.
     pub unheld: bool,
     /// The holder's reason for an upcoming handover, and when it was reported, in Unix milliseconds.
     pub yields: Option<(String, u64)>,
@@ -48,6 +49,33 @@ pub struct ReportedState {
     pub told: BTreeMap<String, NotificationProgress>,
     /// Discovery sources, registries and notification targets that are failing.
     pub failing: BTreeSet<MonitoredComponent>,
+    /// For each named failover set that has had a holder: the name of its current or last one.
+    pub set_holders: BTreeMap<SetName, String>,
+    /// The sets in `set_holders` that currently have no holder.
+    pub unheld_sets: BTreeSet<SetName>,
+}
+
+impl ReportedState {
+    /// Returns the name of the node that holds `set` or held it last. Empty if none ever did.
+    #[must_use]
+    pub fn last_holder(&self, set: &SetName) -> &str {
+        if set.is_default() {
+            self.holder.as_str()
+        } else {
+            self.set_holders.get(set).map_or("", String::as_str)
+        }
+    }
+
+    /// Returns the name of the node that holds `set`.
+    #[must_use]
+    pub fn current_holder(&self, set: &SetName) -> Option<&str> {
+        Some(self.last_holder(set)).filter(|name| !name.is_empty() && !self.is_unheld(set))
+    }
+
+    /// Whether `set` has had a holder, and has lost it.
+    pub(crate) fn is_unheld(&self, set: &SetName) -> bool {
+        if set.is_default() { self.unheld } else { self.unheld_sets.contains(set) }
+    }
 }
 
 /// Delivery progress of a notification target, as event numbers.
@@ -70,6 +98,15 @@ impl Events {
     /// Removes everything that a release at feature level `level` cannot read.
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
+        if level < Feature::FailoverSets.level() {
+            let log = Arc::make_mut(&mut self.log);
+            log.retain(|event| event.holder_set().is_none_or(|set| set.is_default()));
+            for event in log.iter_mut().filter(|event| !event.failover_set.is_empty()) {
+                Arc::make_mut(event).failover_set.clear();
+            }
+            self.reported.set_holders.clear();
+            self.reported.unheld_sets.clear();
+        }
         if level < Feature::NodeReplacement.level() {
             Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_6.contains(&event.kind));
         }

@@ -10,19 +10,32 @@ use super::{History, State};
 use crate::command::{Drain, Place};
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
+use crate::model::internal::SetName;
 
 /// The fleet's state at a past time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoricalState {
     /// The document, drains and health at that time. Has no members, because their past readiness is not recorded.
     pub state: State,
-    /// Name of the node that held the VIPs, if any.
+    /// Name of the node that held the default failover set, if any.
     pub holder: Option<String>,
+    /// Name of the holder of each named failover set that had one.
+    pub set_holders: BTreeMap<SetName, String>,
     /// Names of the members that were unreachable.
     pub silent: BTreeSet<String>,
 }
 
 impl HistoricalState {
+    /// Returns the name of the node that held `set`, if any.
+    #[must_use]
+    pub fn holder_of(&self, set: &SetName) -> Option<&str> {
+        if set.is_default() {
+            self.holder.as_deref()
+        } else {
+            self.set_holders.get(set).map(String::as_str)
+        }
+    }
+
     /// Returns the past state with the members of `current`, to find which directors announced a routed VIP group.
     #[must_use]
     pub fn with_members(&self, current: &State) -> State {
@@ -90,8 +103,14 @@ impl State {
         }
         state.history = History::from_revisions(vec![revision]).ok()?;
         state.pools_below_quorum = state.evaluate_pool_quorums();
+        let set_holders = state
+            .document()
+            .named_sets()
+            .filter_map(|set| Some((set.clone(), self.reconstruct_holder(set, before, after)?)))
+            .collect();
         Some(HistoricalState {
-            holder: self.reconstruct_holder(before, after),
+            holder: self.reconstruct_holder(&SetName::DEFAULT, before, after),
+            set_holders,
             silent: self.reconstruct_unreachable_nodes(after),
             state,
         })
@@ -170,23 +189,27 @@ impl State {
         faults
     }
 
-    fn reconstruct_holder(&self, before: &[&Event], after: &[&Event]) -> Option<String> {
-        let is_holder_event =
-            |event: &&&Event| matches!(event.kind, Kind::VipsMoved | Kind::VipsLost);
+    fn reconstruct_holder(
+        &self,
+        set: &SetName,
+        before: &[&Event],
+        after: &[&Event],
+    ) -> Option<String> {
+        let is_holder_event = |event: &&&Event| event.holder_set().as_ref() == Some(set);
         let is_move = |event: &Event| event.kind == Kind::VipsMoved;
         let reported = self.events.reported_state();
-        let name =
-            match (before.iter().rev().find(is_holder_event), after.iter().find(is_holder_event)) {
-                (Some(last), _) => is_move(last).then(|| last.node.clone()),
-                (None, Some(first)) if is_move(first) => Some(first.from.clone()),
-                // The VIPs were lost later, so they had a holder at that time.
-                (None, Some(_)) => after
-                    .iter()
+        let mut later = after.iter().filter(is_holder_event).peekable();
+        let name = match before.iter().rev().find(is_holder_event) {
+            Some(last) => is_move(last).then_some(last.node.as_str()),
+            None if later.peek().is_none() => reported.current_holder(set),
+            // The next move names the previous holder, even if the VIPs were lost in between.
+            None => Some(
+                later
                     .find(|event| is_move(event))
-                    .map_or_else(|| Some(reported.holder.clone()), |next| Some(next.from.clone())),
-                (None, None) => (!reported.unheld).then(|| reported.holder.clone()),
-            };
-        name.filter(|name| !name.is_empty())
+                    .map_or(reported.last_holder(set), |next| next.from.as_str()),
+            ),
+        };
+        name.filter(|name| !name.is_empty()).map(str::to_owned)
     }
 
     fn reconstruct_unreachable_nodes(&self, after: &[&Event]) -> BTreeSet<String> {

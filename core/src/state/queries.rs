@@ -116,7 +116,7 @@ impl State {
     /// Whether an observation by the leader would emit an event or change the reported state.
     #[must_use]
     pub fn is_news(&self, fact: &Fact) -> bool {
-        self.events.is_new_fact(fact, &self.members)
+        self.events.is_new_fact(fact, &self.members, self.document())
     }
 
     /// Returns a node's latest readiness report, if any.

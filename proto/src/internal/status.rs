@@ -148,6 +148,12 @@ impl v1::VipStatus {
     pub fn has_lease(&self) -> bool {
         self.authority == LEASE_AUTHORITY
     }
+
+    /// Whether the group is in a named failover set, which is healthy without a lease.
+    #[must_use]
+    pub fn is_in_named_set(&self) -> bool {
+        !self.failover_set.is_empty()
+    }
 }
 
 impl v1::ServiceStatus {

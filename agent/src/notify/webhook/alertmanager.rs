@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::events::{Event, Kind};
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::text;
 use serde_json::{Value, json};
 
@@ -70,6 +71,10 @@ pub(super) fn events_to_alerts(fleet: &str, events: &[Event], now_ms: u64) -> Ve
                 ("fleet", fleet),
                 ("severity", severity(kind)),
             ]);
+            // The default set has no label, so that its alert resolves even if the fleet gains or loses named sets.
+            if !SetName::new(&event.failover_set).is_default() {
+                labels.insert("set", event.failover_set.as_str());
+            }
             if kind != Kind::VipsLost {
                 let Event { node, pool, real_server, service, .. } = event;
                 let subject_labels = [
@@ -163,5 +168,25 @@ fn severity(kind: Kind) -> &'static str {
         "info"
     } else {
         "warning"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_resolves_only_the_alert_of_its_own_failover_set() {
+        let event = |kind, set: &str| Event { failover_set: set.into(), ..Event::new(kind) };
+        let events = [
+            event(Kind::VipsLost, "db"),
+            event(Kind::VipsLost, "default"),
+            event(Kind::VipsMoved, "default"),
+        ];
+        let alerts = events_to_alerts("blue", &events, 1000);
+        let firing = alerts
+            .iter()
+            .filter(|it| it["labels"]["alertname"] == "vips-lost" && it.get("startsAt").is_some());
+        assert_eq!(firing.map(|it| it["labels"]["set"].as_str()).collect::<Vec<_>>(), [Some("db")]);
     }
 }

@@ -1,7 +1,8 @@
 use super::*;
 use crate::command::Drain;
-use crate::events::Fact;
+use crate::events::{Fact, Kind};
 use crate::model::Sorry;
+use crate::model::internal::SetName;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -154,4 +155,53 @@ fn event_log_keeps_last_1000_events() {
         [after(0), after(5), after(last - 1), after(last)],
         [Some(6), Some(6), Some(last), None]
     );
+}
+
+#[test]
+fn each_failover_set_has_its_own_holder_events_alert_and_history() {
+    let db = || SetName::new("db");
+    let holds = |node, why: &str| Fact::HoldsSet { set: db(), node, why: why.into() };
+    let unheld = || Fact::SetUnheld { set: db(), why: "no carrier".into() };
+    let mut fleet = Fixture::new();
+    assert_eq!(fleet.apply_and_collect_events(1, Command::Seen(vec![holds(A, "")])), [""; 0]);
+    let mut with_set = document(&[3]);
+    let vip = Vip::new("db", "eth0", 52, vec![IpAddr::from([192, 0, 2, 110])]);
+    with_set.vips.push(Vip { failover_set: db(), ..vip });
+    with_set.fleet.no_quorum = crate::model::NoQuorum::Auto;
+    let (author, message) = (String::new(), String::new());
+    let apply = Apply { document: with_set, expected_revision: None, author, message, unix_ms: 0 };
+    fleet.apply_command(Command::Apply(apply));
+    #[rustfmt::skip]
+    let steps: [(u64, Vec<Fact>, &[&str]); 5] = [
+        (1000, vec![unheld()],                      &[]),
+        (2000, vec![holder_fact(A, "")],            &["a holds failover set default"]),
+        (3000, vec![holds(B, ""), holds(B, "")],    &["b holds failover set db"]),
+        (4000, vec![holds(A, "b is drained")],      &["failover set db moved from b to a: b is drained"]),
+        (5000, vec![unheld(), unheld()],            &["no reachable director holds failover set db: no carrier"]),
+    ];
+    for (unix_ms, facts, expected) in steps {
+        assert_eq!(fleet.apply_and_collect_events(unix_ms, Command::Seen(facts)), expected);
+    }
+    assert_eq!(Command::Seen(vec![unheld()]).level(), 6);
+    let lost = fleet.state.active_alerts().into_iter().filter(|it| it.kind == Kind::VipsLost);
+    assert_eq!(
+        lost.map(|it| (it.failover_set, it.unix_ms)).collect::<Vec<_>>(),
+        [("db".to_owned(), 5000)]
+    );
+    for (unix_ms, expected) in [(2500, None), (3500, Some("b")), (4500, Some("a")), (5500, None)] {
+        let past = fleet.state.as_of(unix_ms).unwrap();
+        assert_eq!(
+            (past.holder.as_deref(), past.holder_of(&db())),
+            (Some("a"), expected),
+            "{unix_ms}"
+        );
+    }
+    let older = fleet.state.events().clone().readable_at(5);
+    let moves = older.all().filter(|it| it.holder_set().is_some()).map(ToString::to_string);
+    assert_eq!(moves.collect::<Vec<_>>(), ["a holds the VIPs"]);
+    assert!(older.reported_state().set_holders.is_empty());
+
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    let reported = fleet.state.events().reported_state();
+    assert!(reported.set_holders.is_empty() && reported.unheld_sets.is_empty());
 }

@@ -2,6 +2,7 @@
 
 use lvsmesh_core::events::{Event, Fact, Kind, MonitoredComponent};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::{Events, NotificationProgress, ReportedState};
 
 use super::error::DecodeError;
@@ -38,6 +39,7 @@ fn encode_without_text(event: &Event) -> v1::Event {
         message: event.message,
         target: event.target,
         uncommitted: false,
+        failover_set: event.failover_set,
     }
 }
 
@@ -70,6 +72,7 @@ fn decode_event(wire: v1::Event) -> Result<Event, DecodeError> {
         author,
         message,
         target: wire.target,
+        failover_set: wire.failover_set,
     })
 }
 
@@ -79,6 +82,14 @@ impl From<&Fact> for internal::Fact {
             Fact::Holds { node, why } => Wire::Holds(internal::Holds { node: node.0, why }),
             Fact::Yields { why } => Wire::Yields(why),
             Fact::Unheld { why } => Wire::Unheld(why),
+            Fact::HoldsSet { set, node, why } => Wire::HoldsSet(internal::SetFact {
+                set: set.as_str().to_owned(),
+                node: node.0,
+                why,
+            }),
+            Fact::SetUnheld { set, why } => {
+                Wire::SetUnheld(internal::SetFact { set: set.as_str().to_owned(), node: 0, why })
+            }
             Fact::Silent(node) => Wire::Silent(node.0),
             Fact::Answers(node) => Wire::Answers(node.0),
             Fact::Differs { node, what } => Wire::Differs(internal::Differs { node: node.0, what }),
@@ -113,6 +124,12 @@ impl TryFrom<internal::Fact> for Fact {
             Wire::Holds(internal::Holds { node, why }) => Self::Holds { node: NodeId(node), why },
             Wire::Yields(why) => Self::Yields { why },
             Wire::Unheld(why) => Self::Unheld { why },
+            Wire::HoldsSet(internal::SetFact { set, node, why }) => {
+                Self::HoldsSet { set: SetName::new(&set), node: NodeId(node), why }
+            }
+            Wire::SetUnheld(internal::SetFact { set, why, .. }) => {
+                Self::SetUnheld { set: SetName::new(&set), why }
+            }
             Wire::Silent(node) => Self::Silent(NodeId(node)),
             Wire::Answers(node) => Self::Answers(NodeId(node)),
             Wire::Differs(internal::Differs { node, what }) => {
@@ -204,6 +221,15 @@ pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::
             .collect(),
         without_quorum_unix_ms: known.without_quorum,
         failing: known.failing.iter().map(Into::into).collect(),
+        sets: known
+            .set_holders
+            .iter()
+            .map(|(set, holder)| internal::KnownSet {
+                set: set.as_str().to_owned(),
+                holder: holder.clone(),
+                unheld: known.unheld_sets.contains(set),
+            })
+            .collect(),
         well: pool_names(true),
         short: pool_names(false),
         told: known
@@ -252,7 +278,40 @@ pub(super) fn from_snapshot(
             })
             .collect(),
         failing: known.failing.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        unheld_sets: known
+            .sets
+            .iter()
+            .filter(|it| it.unheld)
+            .map(|it| SetName::new(&it.set))
+            .collect(),
+        set_holders: known.sets.into_iter().map(|it| (SetName::new(&it.set), it.holder)).collect(),
         pools: healthy_pools.chain(known.short.into_iter().map(|name| (name, false))).collect(),
     };
     Ok(Events::restored(events, known))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_events_and_holders_of_named_sets_round_trip() {
+        let (db, dns) = (SetName::new("db"), SetName::new("dns"));
+        for fact in [
+            Fact::HoldsSet { set: db.clone(), node: NodeId(2), why: "drained".into() },
+            Fact::SetUnheld { set: db.clone(), why: "no carrier".into() },
+        ] {
+            assert_eq!(Fact::try_from(internal::Fact::from(&fact)).unwrap(), fact);
+        }
+        let reported = ReportedState {
+            last: 1,
+            set_holders: [(db.clone(), "lvs-1".to_owned()), (dns, "lvs-2".to_owned())].into(),
+            unheld_sets: [db].into(),
+            ..ReportedState::default()
+        };
+        let lost = Event { number: 1, failover_set: "db".into(), ..Event::new(Kind::VipsLost) };
+        let events = Events::restored([lost], reported);
+        let (log, known) = to_snapshot(&events);
+        assert_eq!(from_snapshot(log, known).unwrap(), events);
+    }
 }
