@@ -56,6 +56,7 @@ use crate::fleet::leader_forwarding::Leader;
 use crate::fleet::local_service_health::{Observer, ObserverSenders};
 use crate::fleet::removal_detection::{self, MembershipState};
 use crate::fleet::served_state::ServedState;
+use crate::fleet::set_handovers::SetHandovers;
 use crate::fleet::status_report_store::StatusReports;
 use crate::fleet::timeouts::Timeouts;
 use crate::health::AllowedPrograms;
@@ -295,6 +296,7 @@ impl Agent {
             local: local.clone(),
             reports: StatusReports::default(),
             failback: local.failback.clone(),
+            set_handovers: SetHandovers::default(),
         };
 
         let wiring = Wiring::new(fleet, local, senders, sessions, telemetry);

@@ -27,6 +27,8 @@ pub mod removal_detection;
 pub(crate) mod route_announcement_status;
 pub mod served_state;
 pub(crate) mod set_authority;
+pub(crate) mod set_handovers;
+pub(crate) mod set_holders;
 mod set_moves;
 pub mod status_report_store;
 pub mod status_reports;

@@ -10,10 +10,12 @@ mod sample;
 pub mod scrape_targets;
 mod traffic;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 use std::time::SystemTime;
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
 use opentelemetry::KeyValue;
@@ -134,15 +136,17 @@ const METRICS: &[Measure] = &[
     gauge("raft.applied", "Index of the last applied log entry", |s| value_sample(raft_status(s).applied)),
     gauge("raft.voters", "Number of voters in the applied Raft configuration", |s| count_sample(raft_status(s).voters.len())),
     gauge("raft.learners", "Number of learners in the applied Raft configuration", |s| count_sample(raft_status(s).learners.len())),
-    gauge("holding", "1 if this node holds the VIPs", |s| {
+    gauge("holding", "1 if this node holds the VIPs of the default failover set", |s| {
         bool_sample(matches!(*s.lease.tenure.borrow(), Tenure::Holding { .. }))
     }),
+    gauge("set.holding", "1 if this node holds the failover set; only in a fleet with named sets",
+        |s| fleet_state::set_holding_samples(&served_state(s), &held_sets(s))),
     gauge("vip.groups", "VIP groups in the document, by `attach`", |s| routed_vips::vip_group_count_samples(&s.served.borrow().state)),
     gauge("route.state", "How this director announces a routed VIP group (ready, spare or withdrawn); the current state has the value 1", |s| routed_vips::route_state_samples(&s.observer.routes.borrow())),
     gauge("route.wanted", "1 if this director should announce the routed VIP group: it is one of its directors and is not drained", |s| routed_vips::should_announce_samples(&s.served.borrow().state, &s.node)),
     gauge("route.exported", "1 if a BGP session exports this director's announcement, 0 if none does or the routing daemon cannot be queried; absent without `[routing]`", |s| routed_vips::route_exported_samples(&s.observer.routes.borrow())),
     gauge("bgp.session_up", "1 if the routing daemon's BGP session is established", |s| routed_vips::bgp_session_samples(&s.observer.routes.borrow())),
-    gauge("vip.authority", "1 for the mode in which this node holds the VIPs: `lease`, or, without a quorum, `sticky` or `vrrp-fallback`", holding_mode_samples),
+    gauge("vip.authority", "1 for the mode in which this node holds the default set: `lease`, or, without a quorum, `sticky` or `vrrp-fallback`", holding_mode_samples),
     Measure {
         name: "lease.remaining",
         unit: "s",
@@ -205,7 +209,7 @@ const METRICS: &[Measure] = &[
     gauge("real_server.up", "0 if health checks report the real server as down, else 1", |s| real_server_up_samples(&s.served.borrow().state)),
     gauge("service.sorry", "1 while a sorry pool serves instead of the service's own pool", |s| sorry_pool_samples(&s.served.borrow().state)),
     gauge("service.verdict",
-        "1 for the service's current health: serving, degraded, down or unknown; exported only by the holder and the \
+        "1 for the service's current health: serving, degraded, down or unknown; exported only by holders and the \
          leader",
         |s| samples_if_holder_or_leader(s, service_verdict_samples)),
     gauge("service.path_failing",
@@ -314,16 +318,32 @@ fn tracked_item_samples(sources: &Sources) -> Vec<Sample> {
         .collect()
 }
 
+fn served_state(sources: &Sources) -> Arc<State> {
+    Arc::clone(&sources.served.borrow().state)
+}
+
+fn held_sets(sources: &Sources) -> BTreeSet<SetName> {
+    let mut tenures = sources.lease.set_tenures.borrow().clone();
+    tenures.insert(SetName::DEFAULT, *sources.lease.tenure.borrow());
+    tenures.retain(|_, tenure| matches!(tenure, Tenure::Holding { .. }));
+    tenures.into_keys().collect()
+}
+
+/// Returns the `samples` of all VIP groups on the leader and the default set's holder, and of its own groups on the
+/// holder of a named set.
 fn samples_if_holder_or_leader(
     sources: &Sources,
-    samples: fn(&State, &Facts) -> Vec<Sample>,
+    samples: fn(&State, &Facts, &BTreeSet<&str>) -> Vec<Sample>,
 ) -> Vec<Sample> {
-    let is_holder = matches!(*sources.lease.tenure.borrow(), Tenure::Holding { .. });
-    if !is_holder && !raft_status(sources).leading {
+    let (state, held) = (served_state(sources), held_sets(sources));
+    let has_all = held.contains(&SetName::DEFAULT) || raft_status(sources).leading;
+    let groups =
+        state.document().vips.iter().filter(|vip| has_all || held.contains(&vip.failover_set));
+    let groups: BTreeSet<&str> = groups.map(|vip| vip.name.as_str()).collect();
+    if groups.is_empty() {
         return Vec::new();
     }
-    let state = Arc::clone(&sources.served.borrow().state);
-    samples(&state, &sources.observer.verdict_facts(&state))
+    samples(&state, &sources.observer.verdict_facts(&state), &groups)
 }
 
 fn duration_sample(duration: Duration) -> Vec<Sample> {

@@ -16,21 +16,21 @@ mod sole_voter;
 mod summary;
 pub(crate) mod traffic;
 mod unreachable_advice;
+mod vip_groups;
 mod warnings;
 pub(crate) mod watch;
 
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
-use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::kernel_planner::{self, ServiceView};
 use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
-use lvsmesh_core::service_health::{Facts, Level, Reason};
+use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
-use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity, SyncState};
+use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
@@ -38,9 +38,7 @@ use crate::fleet::failure_impact::{FailureImpact, critical_real_server_nodes};
 use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::fleet_view::liveness_evidence;
 use crate::fleet::node_status::NodeError;
-use crate::fleet::node_status::{
-    NodeResponses, base_node_status, reported_holder, successful_responses,
-};
+use crate::fleet::node_status::{NodeResponses, base_node_status, successful_responses};
 use crate::fleet::removal_detection::NonMember;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
@@ -91,10 +89,7 @@ pub fn fleet_status(
         leader: leader.map_or(String::new(), node_name),
         quorum: leader_with_quorum.is_some(),
         revision: state.revision(),
-        vips: vip_statuses(state, responses)
-            .into_iter()
-            .map(|vip| with_health_verdict(vip, &facts))
-            .collect(),
+        vips: vip_groups::statuses(state, responses, &facts),
         services: services.iter().map(to_service_status).collect(),
         nodes: state.members().map(to_node_status).collect(),
         warnings: Vec::new(),
@@ -199,77 +194,6 @@ fn last_known_leader(responses: &NodeResponses) -> Option<NodeId> {
         .map(|(_, response)| NodeId(response.raft_leader))
 }
 
-fn vip_statuses(state: &State, responses: &NodeResponses) -> Vec<v1::VipStatus> {
-    let holder = reported_holder(responses);
-    let node_name = |id: NodeId| state.member(id).map(|member| member.name.clone());
-    let status = |vip: &lvsmesh_core::model::Vip| {
-        if vip.is_routed() {
-            return routed_vips::group_status(state, vip, responses);
-        }
-        let addresses = vip.addresses.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let has_group = |response: &SelfResponse| {
-            response.vips_attached.iter().any(|address| addresses.contains(address))
-                || (addresses.is_empty() && response.claimed_groups.contains(&vip.name))
-        };
-        // keepalived may advertise on another interface than that of its VIP.
-        let has_external_daemon = successful_responses(responses)
-            .any(|(_, it)| it.vrrp_daemon.is_some() && it.local_conflicts.contains(&vip.name));
-        let blocked = holder
-            .filter(|_| !has_external_daemon)
-            .and_then(|(_, it)| it.blocked_groups.get(&vip.name));
-        let priorities = successful_responses(responses)
-            .filter_map(|(_, it)| it.external_priorities.get(&vip.name).copied());
-        let is_unclaimable = |response| Fitness::from(response).unclaimable.contains_key(&vip.name);
-        let silent =
-            holder.is_some_and(|(_, response)| !has_group(response) || is_unclaimable(response));
-        let is_disconnected =
-            |response| Fitness::from(response).connected.get(&vip.name) == Some(&false);
-        let also_on = successful_responses(responses)
-            .filter(|(id, _)| holder.is_none_or(|(holder, _)| holder != *id))
-            .filter(|(_, response)| has_group(response))
-            .filter_map(|(id, _)| node_name(id))
-            .collect();
-        v1::VipStatus {
-            name: vip.name.clone(),
-            addresses,
-            holder: holder.and_then(|(id, _)| node_name(id)).unwrap_or_default(),
-            epoch: holder.map_or(0, |(_, response)| response.epoch),
-            lease_remaining_ms: holder.map_or(0, |(_, response)| response.lease_remaining_ms),
-            promise_ms: holder
-                .filter(|(_, response)| response.unleased.is_empty())
-                .map_or(0, |(_, response)| response.promise_ms),
-            also_on,
-            unclaimed_reason: blocked.cloned().unwrap_or_default(),
-            external_priority: priorities.max().unwrap_or(0),
-            silent,
-            disconnected: holder.is_some_and(|(_, response)| is_disconnected(response)),
-            routed: None,
-            verdict: String::new(),
-            reasons: Vec::new(),
-            authority: holder.map(|(_, response)| holding_mode_name(response)).unwrap_or_default(),
-            failback: holder.and_then(|(_, response)| response.failback.clone()),
-            gated: holder.is_some_and(|(_, response)| response.gated.contains(&vip.name)),
-            ungated_reason: holder
-                .filter(|(_, response)| !response.gated.contains(&vip.name))
-                .map(|(_, response)| response.ungated_reason.clone())
-                .unwrap_or_default(),
-        }
-    };
-    state.document().vips.iter().map(status).collect()
-}
-
-fn with_health_verdict(vip: v1::VipStatus, facts: &Facts) -> v1::VipStatus {
-    let reason = facts.of_group(&vip.name);
-    let verdict = reason.as_ref().map_or(Level::Serving, Reason::level).name().to_owned();
-    v1::VipStatus { verdict, reasons: reason.iter().map(Into::into).collect(), ..vip }
-}
-
-/// Returns `lease`, or the name of the `no_quorum` policy under which the holder serves without a lease.
-fn holding_mode_name(holder: &SelfResponse) -> String {
-    let name = if holder.unleased.is_empty() { LEASE_AUTHORITY } else { &holder.unleased };
-    name.to_owned()
-}
-
 fn drain_status((place, drain): (&Place, &Drain)) -> v1::DrainStatus {
     let Drain { author, unix_ms, message, for_reboot } = drain.clone();
     let service = place.service.clone().unwrap_or_default();
@@ -363,38 +287,7 @@ fn collect_warnings(
             "{description}: {reachable_voters} of {voters} voters are reachable; the document cannot be changed until a leader is elected"
         ));
     }
-    for vip in status.vips.iter().filter(|vip| vip.routed.is_none()) {
-        let has_no_holder = vip.holder.is_empty();
-        let weight = if has_no_holder { Severity::Outage } else { Severity::Trouble };
-        warnings.set_context(weight, "lvsctl vip status");
-        if has_no_holder
-            && successful_responses(responses).any(|(_, response)| response.hears_member)
-            && facts.of_group(&vip.name) == Some(Reason::HolderUnknown)
-        {
-            warnings.push_about(Topic::NoHolder { is_advertised: true }, format!(
-                "VIP group {} has no holder among the reachable nodes, but another one advertises",
-                vip.name
-            ));
-        } else if has_no_holder {
-            let line = format!("VIP group {} has no holder", vip.name);
-            warnings.push_about(Topic::NoHolder { is_advertised: false }, line);
-        } else if !vip.has_lease() {
-            let line = format!(
-                "DEGRADED: {} holds VIP group {} without a lease, as allowed by `no_quorum: {}`",
-                vip.holder,
-                vip.name,
-                state.document().fleet.no_quorum.name()
-            );
-            warnings.push_about(Topic::NoLease { holder: vip.holder.clone() }, line);
-        }
-        for node in &vip.also_on {
-            let topic = Topic::AlsoOn { group: vip.name.clone(), node: node.clone() };
-            warnings.push_about(topic, format!(
-                "VIP group {}: one of its addresses is also configured on {node}, which is not the holder",
-                vip.name
-            ));
-        }
-    }
+    vip_groups::add_holder_warnings(&mut warnings, state, responses, facts, &status.vips);
     directors::add_vip_group_warnings(&mut warnings, state, responses, facts, &status.vips);
     routed_vips::add_warnings(&mut warnings, state, facts, &status.vips);
     for member in state.members() {
@@ -443,7 +336,7 @@ fn collect_warnings(
                 )
             }),
     );
-    directors::add_director_warnings(&mut warnings, state, responses, &impact.fleet_view);
+    directors::add_director_warnings(&mut warnings, state, responses, impact);
     warnings.set_context(Severity::Trouble, "lvsctl ipvs list --all");
     warnings.extend(hash_table_warnings(state, responses));
     warnings.set_context(Severity::Note, "lvsctl ca status");

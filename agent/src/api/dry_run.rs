@@ -119,10 +119,15 @@ pub(super) async fn preview_command(
     let first = preview.first.ops.iter().map(operation);
     let later = preview.then.iter().map(|op| v1::PlannedOperation { later: true, ..operation(op) });
     let operations: Vec<_> = first.chain(later).collect();
+    let named_holdings = holdings
+        .sets
+        .iter()
+        .filter(|set| document.has_named_sets() && document.groups_in(set).next().is_some());
     Ok(v1::PlannedNode {
         node: kernel.fleet.identity.name.clone(),
         fault: String::new(),
-        holding: holdings.sets.contains(&SetName::DEFAULT),
+        holding: holdings.sets.contains(&SetName::DEFAULT) && !document.has_only_named_sets(),
+        held_sets: named_holdings.map(ToString::to_string).collect(),
         held_connections_cut: Some(held_connections_cut),
         routed_connections_cut,
         count: operations.len() as u64,

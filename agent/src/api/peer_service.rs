@@ -150,7 +150,7 @@ impl PeerService {
         let _version_lock = fleet.check_joiner_feature_level(name, message.level).await?;
         enrolment::ensure_document_allows(
             self.handles.fleet.applied_state().document(),
-            &candidate,
+            candidate,
         )?;
         let mode = join_mode(message.automatic, message.replace);
         let admission = Admission { candidate, mode, token: None, from };
@@ -370,8 +370,13 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::AnnounceRequest>,
     ) -> Result<Response<wire::AnnounceResponse>, Status> {
-        let set = SetName::new(&request.get_ref().failover_set);
-        self.handles.fleet.failback.record_manual_move(&set);
+        let (fleet, message) = (&self.handles.fleet, request.get_ref());
+        if let Some(notice) = &message.notice {
+            check_sender(&request, notice.from)?;
+            fleet.handle_handover_notice(notice.clone());
+        } else {
+            fleet.failback.record_manual_move(&SetName::new(&message.failover_set));
+        }
         Ok(Response::new(wire::AnnounceResponse {}))
     }
 

@@ -495,7 +495,7 @@ impl<'a> Wiring<'a> {
         };
         spawn.spawn_task("status reports", status_reports::run_collector(self.fleet(), stop()));
         let hold_changes =
-            record_hold_changes(lease.tenure.clone(), self.local_node.hold_changed_unix_ms.clone());
+            record_hold_changes(self.fleet(), self.local_node.hold_changed_unix_ms.clone());
         spawn.spawn_task("hold changes", self.until_shutdown(hold_changes));
         let consent = sole_voter_consent::run(
             self.fleet(),

@@ -1,19 +1,24 @@
-//! Records the leader's observations as events in the Raft log: which node holds the VIPs, which nodes are unreachable,
-//! and where kernel state has drifted.
+//! Records the leader's observations as events in the Raft log: which node holds each failover set, which nodes are
+//! unreachable, and where kernel state has drifted.
 //!
 //! Reads the Raft status, the tenure and each node's status, and proposes [`Command::Seen`] with the facts that the
 //! replicated state lacks. [`lvsmesh_core::events::NodeMonitor`] decides when a node counts as unreachable.
 
+mod named_sets;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::{
     ClusterSample, Fact, FailureTracker, Kind, Leadership, MonitoredComponent, NodeMonitor,
 };
+use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId, redacted};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -47,7 +52,12 @@ pub struct EventMonitor {
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(run_event_recorder(&monitor)).await;
+    tokio::select! {
+        biased;
+        () = shutdown.cancelled() => {}
+        () = monitor.fleet.send_handover_notices() => {}
+        () = run_event_recorder(&monitor) => {}
+    }
 }
 
 async fn run_event_recorder(monitor: &EventMonitor) {
@@ -82,6 +92,9 @@ async fn run_event_recorder(monitor: &EventMonitor) {
             heard: &status.heard,
         });
         record_facts(&monitor.fleet, facts).await;
+        let set_facts = named_sets::holder_facts(monitor, &mut node_monitor, leads);
+        let holds_named_set = !set_facts.is_empty() && leads != Leadership::Own;
+        record_facts(&monitor.fleet, set_facts).await;
         let state = monitor.fleet.serving.state();
         if monitor.fleet.serving.is_leader_or_holder() && state.allows(Feature::FailureEvents) {
             let recorded = &state.events().reported_state().failing;
@@ -108,11 +121,15 @@ async fn run_event_recorder(monitor: &EventMonitor) {
             monitor.other_path_faults.send_modify(BTreeMap::clear);
         }
         if is_holder && leads != Leadership::Own {
-            let is_query_due = queried_at.elapsed() >= QUERY_INTERVAL;
-            if is_query_due {
-                queried_at = Instant::now();
-            }
-            record_events_without_quorum(&monitor.fleet, is_query_due).await;
+            let holds = Fact::Holds { node: monitor.fleet.identity.id, why: String::new() };
+            record_facts(&monitor.fleet, vec![holds]).await;
+        }
+        // Without a quorum, the default set's holder reports lost nodes, or else the holders of the named sets.
+        let reports_nodes =
+            is_holder || (holds_named_set && !is_default_set_held(&monitor.observer));
+        if reports_nodes && leads != Leadership::Own && queried_at.elapsed() >= QUERY_INTERVAL {
+            queried_at = Instant::now();
+            record_reachability(&monitor.fleet).await;
         }
         if leads == Leadership::Own && queried_at.elapsed() >= QUERY_INTERVAL {
             queried_at = Instant::now();
@@ -135,66 +152,72 @@ async fn run_event_recorder(monitor: &EventMonitor) {
     }
 }
 
-/// Records the events of a VIP holder that has no quorum: that it holds the VIPs and, if `query_members` is set, which
-/// nodes are reachable.
-async fn record_events_without_quorum(fleet: &FleetHandle, query_members: bool) {
-    record_facts(fleet, vec![Fact::Holds { node: fleet.identity.id, why: String::new() }]).await;
-    if query_members {
-        let responses = fleet.query_members().await.into_iter();
-        let facts =
-            responses.map(
-                |(id, response)| {
-                    if response.is_ok() { Fact::Answers(id) } else { Fact::Silent(id) }
-                },
-            );
-        record_facts(fleet, facts.collect()).await;
-    }
+fn is_default_set_held(observer: &Observer) -> bool {
+    observer.failover_state.borrow().view.nodes.values().any(|node| node.hold != Hold::No)
+}
+
+/// Records which nodes respond, on a holder that has no quorum.
+async fn record_reachability(fleet: &FleetHandle) {
+    let responses = fleet.query_members().await.into_iter();
+    let facts = responses
+        .map(|(id, response)| if response.is_ok() { Fact::Answers(id) } else { Fact::Silent(id) });
+    record_facts(fleet, facts.collect()).await;
 }
 
 /// Submits the observed facts that are not yet recorded as events. Those that fail to commit are retried next time.
 async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     let state = fleet.serving.state();
     // The leader has the lease even if no VIP needs it.
-    let is_about_holder = |fact: &Fact| matches!(fact, Fact::Holds { .. } | Fact::Unheld { .. });
-    facts.retain(|fact| {
-        state.is_news(fact) && !(is_about_holder(fact) && state.document().is_all_routed())
-    });
+    let is_lease_unused =
+        state.document().is_all_routed() || state.document().has_only_named_sets();
+    let is_about_lease = |fact: &Fact| matches!(fact, Fact::Holds { .. } | Fact::Unheld { .. });
+    facts.retain(|fact| state.is_news(fact) && !(is_lease_unused && is_about_lease(fact)));
     if facts.is_empty() || !state.allows(Feature::Events) {
         return;
     }
-    for fact in &mut facts {
-        match fact {
-            Fact::Holds { why: reason, .. } => *reason = failover_reason(fleet, &state).await,
-            Fact::Unheld { why: reason } => *reason = no_holder_reason(fleet, &state).await,
-            Fact::Yields { .. }
-            | Fact::Silent(_)
-            | Fact::Answers(_)
-            | Fact::Differs { .. }
-            | Fact::Agrees(_)
-            | Fact::Repaired { .. }
-            | Fact::Ends { .. }
-            | Fact::Regained { .. }
-            | Fact::Fails { .. }
-            | Fact::Works(_)
-            | Fact::Sending { .. }
-            | Fact::Sent { .. } => {}
-        }
-    }
-    let is_takeover = facts.iter().any(|fact| matches!(fact, Fact::Holds { .. }));
+    let facts = join_all(facts.into_iter().map(|fact| with_reason(fleet, &state, fact))).await;
     match fleet.serving.submit(Command::Seen(facts)).await {
-        Ok(()) if is_takeover => log_takeover(&fleet.serving.state()),
-        Ok(()) => {}
+        Ok(()) => log_takeovers(&fleet.serving.state(), state.events().reported_state().last),
         Err(error) => tracing::debug!(%error, "cannot commit events, retrying"),
     }
 }
 
-/// Logs the latest move of the VIPs. Unlike the lease thread, its event knows why the previous holder lost them.
-fn log_takeover(state: &State) {
-    let vips = format_vips(state.document().held());
-    if let Some(event) = state.events().all().rfind(|event| event.kind == Kind::VipsMoved)
-        && !vips.is_empty()
-    {
-        tracing::info!(vips, "{event}");
+/// Adds the reason to a fact about a holder.
+async fn with_reason(fleet: &FleetHandle, state: &State, mut fact: Fact) -> Fact {
+    match &mut fact {
+        Fact::Holds { why, .. } => *why = failover_reason(fleet, state).await,
+        Fact::Unheld { why } => *why = no_holder_reason(fleet, state).await,
+        Fact::HoldsSet { set, node, why } => {
+            *why = named_sets::move_reason(fleet, state, set, *node).await;
+        }
+        Fact::SetUnheld { set, why } => {
+            *why = named_sets::no_holder_reason(fleet, state, set).await;
+        }
+        Fact::Yields { .. }
+        | Fact::Silent(_)
+        | Fact::Answers(_)
+        | Fact::Differs { .. }
+        | Fact::Agrees(_)
+        | Fact::Repaired { .. }
+        | Fact::Ends { .. }
+        | Fact::Regained { .. }
+        | Fact::Fails { .. }
+        | Fact::Works(_)
+        | Fact::Sending { .. }
+        | Fact::Sent { .. } => {}
+    }
+    fact
+}
+
+/// Logs the moves after event number `last`. Unlike the lease thread, an event knows why the previous holder lost its
+/// VIPs.
+fn log_takeovers(state: &State, last: u64) {
+    for event in state.events().after(last).filter(|event| event.kind == Kind::VipsMoved) {
+        let set = SetName::new(&event.failover_set);
+        let vips = format_vips(state.document().groups_in(&set));
+        if !vips.is_empty() {
+            tracing::info!(vips, "{event}");
+        }
     }
 }
 
@@ -239,10 +262,13 @@ fn failing_components(
         .collect()
 }
 
-/// Returns the directors on which a tracked item fails. A director that sends no reports keeps its recorded state.
-fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(MonitoredComponent, String)> {
-    let view = &monitor.observer.failover_state.borrow().view;
-    let failure = |id: &NodeId| {
+/// Returns the directors on which a tracked item of any failover set fails. A director that sends no reports keeps its
+/// recorded state.
+fn failing_directors(
+    monitor: &EventMonitor,
+    state: &State,
+) -> BTreeMap<MonitoredComponent, String> {
+    let failure = |view: &FleetView, id: &NodeId| {
         let partner = MonitoredComponent::Tracked(state.member(*id)?.name.clone());
         let reason = match view.nodes.get(id).map(|node| &node.fitness) {
             Some(Fitness { programs: Programs::Fail(reason), .. }) => reason.clone(),
@@ -251,11 +277,14 @@ fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(MonitoredCom
         };
         Some((partner, reason))
     };
-    view.directors
-        .iter()
-        .filter(|_| state.allows(Feature::FitnessReports))
-        .filter_map(failure)
-        .collect()
+    let failover = monitor.observer.failover_state.borrow();
+    let mut failing = BTreeMap::new();
+    if state.allows(Feature::FitnessReports) {
+        for view in failover.set_views.values().chain([&failover.view]) {
+            failing.extend(view.directors.iter().filter_map(|id| failure(view, id)));
+        }
+    }
+    failing
 }
 
 fn health_view(response: &SelfResponse) -> HealthView {
@@ -303,7 +332,7 @@ async fn failover_reason(fleet: &FleetHandle, state: &State) -> String {
 /// Returns why each director cannot hold the VIPs.
 async fn no_holder_reason(fleet: &FleetHandle, state: &State) -> String {
     let mut reasons = Vec::new();
-    for director in state.members().filter(|member| member.is_director()) {
+    for director in state.members().filter(|it| state.document().may_hold(&SetName::DEFAULT, it)) {
         reasons.extend(query_ineligibility(fleet, director).await);
     }
     reasons.join("; ")

@@ -31,6 +31,7 @@ use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::FailureImpact;
 use crate::fleet::fleet_view::{LOG_LAG_WARNING, node_ids};
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::held_sets::own_sets;
 use crate::fleet::local_service_health::Observer;
 use crate::lease::{FilterFault, LeaseStatus};
 use crate::reconcile::NodeReport;
@@ -72,8 +73,23 @@ impl Doctor {
         let report = self.report.borrow().clone();
         machine.drift = report.drifted.map(|drifted_at| Drift {
             count: report.drift_repaired,
-            last: report.last_drift,
+            last: report.last_drift.clone(),
             ago: drifted_at.elapsed(),
+        });
+
+        let tracked = self.observer.failover_state.borrow().tracked_item_failures.clone();
+        let ineligibility = own_sets(state.document(), member).into_iter().find_map(|set| {
+            let is_tracked =
+                |cause: &&str| tracked.values().flatten().any(|it| it.as_str() == *cause);
+            let cause = report.ineligible_for(&set).filter(|cause| !is_tracked(cause))?;
+            let is_about_one_set =
+                state.document().has_named_sets() && !report.has_node_wide_fault();
+            let action = if is_about_one_set {
+                format!("hold failover set {set}")
+            } else {
+                "hold the VIPs".to_owned()
+            };
+            Some((action, cause.to_owned()))
         });
 
         let mut findings = doctor::examine(&machine, &purpose);
@@ -98,19 +114,17 @@ impl Doctor {
             let problem = format!("the Raft log cannot be written, so this node does not take part in the fleet: {fault}");
             Finding::fault(Check::Log, problem, "check the disk; the agent recovers automatically")
         }));
-        let tracked = self.observer.failover_state.borrow().tracked_item_failures.clone();
         // Any fault that the status reports must also produce a finding, whatever its cause.
         let role_faults = [
+            (purpose.is_director(), ineligibility),
             (
-                purpose.is_director(),
-                "hold the VIPs",
-                report.ineligible.filter(|cause| !tracked.values().flatten().any(|it| it == cause)),
+                member.is_some_and(Member::is_real_server),
+                report.real_server_fault.map(|it| ("serve".to_owned(), it)),
             ),
-            (member.is_some_and(Member::is_real_server), "serve", report.real_server_fault),
         ];
         let has_fault = findings.iter().any(|finding| finding.severity == Severity::Fault);
-        for (has_role, action, reason) in role_faults {
-            if let Some(reason) = reason.filter(|_| has_role && !has_fault) {
+        for (has_role, fault) in role_faults {
+            if let Some((action, reason)) = fault.filter(|_| has_role && !has_fault) {
                 let remedy = "the agent retries every second; see `journalctl -u lvs-agent`";
                 let problem = format!("this node cannot {action}: {reason}");
                 findings.push(Finding::fault(Check::Kernel, problem, remedy));
@@ -235,7 +249,7 @@ impl Doctor {
 
     /// On the holder, reports broken links between voters, and nodes whose failure would take the VIPs down.
     async fn redundancy_findings(&self, state: &State) -> Vec<Finding> {
-        if !self.fleet.serving.is_leader_or_holder() {
+        if !self.fleet.serving.is_leader_or_any_holder() {
             return Vec::new();
         }
         let (voters, statuses) = self.fleet.query_voters().await;
@@ -268,8 +282,9 @@ impl Doctor {
             state.member(self.fleet.identity.id),
             &lease_status,
         ));
-        modules
-            .retain(|name| name.starts_with("ip_vs_") && self.report.borrow().ineligible.is_none());
+        modules.retain(|name| {
+            name.starts_with("ip_vs_") && !self.report.borrow().has_node_wide_fault()
+        });
         modules
     }
 
@@ -291,7 +306,7 @@ impl Doctor {
     /// cannot be claimed, because the other fault may be the cause.
     fn interface_findings(&self, has_other_fault: bool) -> Vec<Finding> {
         let fitness = self.fleet.local.fitness();
-        let eligible = self.report.borrow().ineligible.is_none();
+        let eligible = !self.report.borrow().has_node_wide_fault();
         let unclaimable =
             fitness.unclaimable.values().filter(|_| eligible && !has_other_fault).map(|reason| {
                 Finding::fault(

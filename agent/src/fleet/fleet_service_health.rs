@@ -1,43 +1,40 @@
 //! Derives the inputs of service verdicts that are not in the replicated state from the nodes' status responses.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::membership;
-use lvsmesh_core::model::Vip;
+use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::service_health::{Announced, Facts, Holder, Holding};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{PathFault, SelfResponse};
 
 use super::fleet_view;
 use super::local_service_health::unattached_groups;
-use super::node_status::{NodeResponses, holds_any_set, reported_holder, successful_responses};
+use super::node_status::{
+    NodeResponses, holds_any_set, reported_holder, set_tracking_failure, successful_responses,
+};
 use super::route_announcement_status::{director_routes, forwarding_directors};
+use super::set_holders::{external_priority, group_holder, is_contested, lagging_holder};
 
 /// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
 pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum: bool) -> Facts {
     let has_unreachable_director = || {
         state.members().any(|it| it.is_director() && !matches!(responses.get(&it.id), Some(Ok(_))))
     };
-    let holding = match reported_holder(responses) {
-        Some((id, response)) => {
-            let view =
-                fleet_view::from_responses(state, &membership::voters(state.members()), responses);
-            let mut holder = Holder::of(&view, id, Fitness::from(response));
-            (holder.unleased, holder.silent) = (
-                !response.unleased.is_empty(),
-                unattached_groups(state, &response.vips_attached, &response.claimed_groups),
-            );
-            holder.unconfirmed.extend(response.unconfirmed_groups.clone());
-            holder.failing = holder.failing.or_else(|| response.failed_repeat.clone());
-            holder.incomplete.extend(response.unserved_addresses.clone());
-            holder.refused = response.refused.iter().cloned().collect();
-            Holding::By(holder)
+    let (mut holding, mut in_named_sets) = (Holding::Nobody, BTreeMap::new());
+    for view in fleet_view::all_set_views(state, &membership::voters(state.members()), responses) {
+        if !view.set.is_default() {
+            in_named_sets.extend(named_set_holdings(state, &view, responses));
+        } else if let Some((id, response)) = reported_holder(responses) {
+            holding = Holding::By(holder_problems(state, &view, id, response));
+        } else if !has_quorum && has_unreachable_director() {
+            holding = Holding::Unknown;
         }
-        None if !has_quorum && has_unreachable_director() => Holding::Unknown,
-        None => Holding::Nobody,
-    };
+    }
     let unchecked = health_checker_status(responses)
         .into_iter()
         .flat_map(|response| &response.checks)
@@ -64,12 +61,63 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
     };
     Facts {
         holding,
+        in_named_sets,
         unchecked: unchecked.collect(),
         paths: path_faults_by_service(
             successful_responses(responses).map(|(_, response)| response),
         ),
         routed: state.document().routed().map(group_announcement).collect(),
     }
+}
+
+/// Collects the problems of node `id` as the holder of the set that `view` describes.
+fn holder_problems(state: &State, view: &FleetView, id: NodeId, response: &SelfResponse) -> Holder {
+    let mut holder = Holder::of(view, id, Fitness::from(response));
+    if view.set.is_default() {
+        holder.unleased = !response.unleased.is_empty();
+        holder.failing = holder.failing.or_else(|| response.failed_repeat.clone());
+    } else {
+        let failed_repeat = response.failed_set_repeats.get(view.set.as_str());
+        holder.failing = set_tracking_failure(response, &view.set).or(failed_repeat).cloned();
+    }
+    holder.silent =
+        unattached_groups(state, &view.set, &response.vips_attached, &response.claimed_groups);
+    holder.unconfirmed.extend(response.unconfirmed_groups.clone());
+    holder.incomplete.extend(response.unserved_addresses.clone());
+    holder.refused = response.refused.iter().cloned().collect();
+    holder
+}
+
+/// Returns the holder of each group in a named set. The quorum is irrelevant: any unreachable director may hold it.
+fn named_set_holdings(
+    state: &State,
+    view: &FleetView,
+    responses: &NodeResponses,
+) -> Vec<(String, Arc<Holding>)> {
+    let groups = || state.document().groups_in(&view.set);
+    let has_unreachable_director = view.directors.iter().any(|id| !view.nodes.contains_key(id));
+    let mut by_holder = BTreeMap::<NodeId, Arc<Holding>>::new();
+    let holding_of = |vip: &Vip| {
+        let holding = match group_holder(vip, responses) {
+            Some((id, response)) => Arc::clone(by_holder.entry(id).or_insert_with(|| {
+                let contested = groups()
+                    .filter(|it| is_contested(it, responses))
+                    .map(|it| it.name.clone())
+                    .collect();
+                Arc::new(Holding::By(Holder {
+                    contested,
+                    ..holder_problems(state, view, id, response)
+                }))
+            })),
+            None if external_priority(vip, responses).is_some() => Arc::new(Holding::Foreign),
+            None if has_unreachable_director || lagging_holder(state, vip, responses).is_some() => {
+                Arc::new(Holding::Unknown)
+            }
+            None => Arc::new(Holding::Nobody),
+        };
+        (vip.name.clone(), holding)
+    };
+    groups().map(holding_of).collect()
 }
 
 pub(crate) fn path_faults_by_service<'a>(

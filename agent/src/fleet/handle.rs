@@ -16,6 +16,7 @@ use super::failback_handle::FailbackHandle;
 use super::leader_forwarding::Leader;
 use super::removal_detection::MembershipState;
 use super::served_state::ServedState;
+use super::set_handovers::SetHandovers;
 use super::status_report_store::StatusReports;
 use super::timeouts::Timeouts;
 use crate::lease::LeaseHandle;
@@ -59,6 +60,7 @@ pub struct FleetHandle {
     /// The statuses that real servers push to this node while it leads.
     pub reports: StatusReports,
     pub(crate) failback: FailbackHandle,
+    pub(crate) set_handovers: SetHandovers,
 }
 
 impl FleetHandle {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_planner::service_keys;
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, NodeId, Vip};
+use lvsmesh_core::model::{Document, Member, NodeId, Vip};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
 
@@ -37,6 +37,16 @@ pub(crate) fn groups_allowed_on(state: &State, id: NodeId) -> Vec<Vip> {
     let mut sets = document.failover_sets();
     sets.retain(|set| director.is_none_or(|director| document.may_hold(set, director)));
     document.held().filter(|vip| sets.contains(&vip.failover_set)).cloned().collect()
+}
+
+/// Returns the failover sets whose faults concern `member`: those that it may hold, or the default set in a fleet
+/// without named sets.
+pub(crate) fn own_sets(document: &Document, member: Option<&Member>) -> Vec<SetName> {
+    if !document.has_named_sets() {
+        return vec![SetName::DEFAULT];
+    }
+    let may_hold = |set: &&SetName| member.is_some_and(|member| document.may_hold(set, member));
+    document.failover_sets().into_iter().filter(may_hold).cloned().collect()
 }
 
 /// Returns the VIP group of each IPVS service that a failover set's holder forwards. Empty without named sets.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use lvsmesh_core::data_path::Fault;
@@ -203,8 +204,8 @@ impl Observer {
         faults
     }
 
-    /// Collects the inputs for rating each service's health. They are complete on the holder and the leader; other
-    /// nodes have only the recorded events.
+    /// Collects the inputs for rating each service's health. They are complete for the sets that this node holds. For
+    /// another named set it has the fitness reports, and for the default set only the recorded events.
     pub(crate) fn verdict_facts(&self, state: &State) -> Facts {
         let mut facts = Facts {
             unchecked: self.check_progress.borrow().unchecked.clone(),
@@ -219,36 +220,103 @@ impl Observer {
         {
             group.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
         }
-        if !matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
-            return facts;
+        let failover = self.failover_state.borrow().clone();
+        for view in failover.set_views.values() {
+            facts.in_named_sets.extend(self.named_set_holdings(state, view, failover.own_id));
         }
-        let mut holder = {
-            let FailoverState { own_id, view, .. } = &*self.failover_state.borrow();
-            Holder::of(
-                view,
-                *own_id,
-                view.nodes.get(own_id).map(|node| node.fitness.clone()).unwrap_or_default(),
-            )
-        };
+        if matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
+            let unleased = self.lease_status.borrow().unleased.is_some();
+            facts.holding = Holding::By(Holder {
+                unleased,
+                ..self.own_problems(state, &failover.view, failover.own_id)
+            });
+        }
+        facts
+    }
+
+    /// Collects this node's problems as the holder of the set that `view` describes.
+    fn own_problems(&self, state: &State, view: &FleetView, own_id: NodeId) -> Holder {
+        let mut holder = reported_problems(view, own_id);
         let lease_status = self.lease_status.borrow().clone();
-        let claimed: Vec<String> =
+        let attached: Vec<String> =
             lease_status.attached.union(&lease_status.answering).map(ToString::to_string).collect();
-        (holder.unleased, holder.silent) = (
-            lease_status.unleased.is_some(),
-            unattached_groups(
-                state,
-                &claimed,
-                &Vec::from_iter(lease_status.claimed_groups().cloned()),
-            ),
-        );
+        let claimed = Vec::from_iter(lease_status.claimed_groups().cloned());
+        holder.silent = unattached_groups(state, &view.set, &attached, &claimed);
         let notify = self.notify_results.borrow().clone();
-        (holder.unconfirmed, holder.failing) =
-            (notify.awaiting_first_success, holder.failing.or(notify.rerun_error));
+        holder.failing = holder.failing.or_else(|| notify.rerun_error(state.document(), &view.set));
+        holder.unconfirmed = notify.awaiting_first_success;
         holder.incomplete.extend(lease_status.unserved_addresses);
         holder.unclaimable.clone_from(&self.report.borrow().unclaimable);
         holder.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
-        Facts { holding: Holding::By(holder), ..facts }
+        holder
     }
+
+    /// Returns the holder of each group in a named set, according to the directors' fitness reports.
+    fn named_set_holdings(
+        &self,
+        state: &State,
+        view: &FleetView,
+        own_id: NodeId,
+    ) -> Vec<(String, Arc<Holding>)> {
+        let (claimed, mut foreign): (BTreeSet<String>, BTreeSet<String>) = {
+            let status = self.lease_status.borrow();
+            (
+                status.claimed_groups().cloned().collect(),
+                status.foreign.iter().map(|it| it.vip.clone()).collect(),
+            )
+        };
+        foreign.retain(|group| !claimed.contains(group));
+        // Reports do not list claims, but a holder that is not partial has every group that it can claim.
+        let has_group = |id: NodeId, group: &String| match view.nodes.get(&id) {
+            _ if id == own_id => claimed.contains(group),
+            Some(node) => !node.yielding && !node.fitness.unclaimable.contains_key(group),
+            None => false,
+        };
+        let holders: Vec<NodeId> = view
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.hold != Hold::No)
+            .map(|(id, _)| *id)
+            .collect();
+        let is_contested =
+            |group: &&String| holders.iter().filter(|id| has_group(**id, group)).count() > 1;
+        let holding_of = |id: NodeId| {
+            let holder = if id == own_id {
+                self.own_problems(state, view, id)
+            } else {
+                Holder { silent: foreign.clone(), ..reported_problems(view, id) }
+            };
+            let contested = view.groups.iter().filter(is_contested).cloned().collect();
+            Arc::new(Holding::By(Holder { contested, ..holder }))
+        };
+        let holdings: Vec<(NodeId, Arc<Holding>)> =
+            holders.iter().map(|id| (*id, holding_of(*id))).collect();
+        // Until the loss is recorded, the reports may only show the gap of a takeover.
+        let is_uncertain = view.directors.iter().any(|id| !view.nodes.contains_key(id))
+            || state.events().reported_state().current_holder(&view.set).is_some();
+        let group_holding = |group: &String| {
+            let best = holdings.iter().max_by_key(|(id, _)| {
+                let can_claim = view
+                    .nodes
+                    .get(id)
+                    .is_some_and(|it| !it.fitness.unclaimable.contains_key(group));
+                (has_group(*id, group), *id != own_id && can_claim)
+            });
+            let holding = match best {
+                Some((_, holding)) => Arc::clone(holding),
+                None if foreign.contains(group) => Arc::new(Holding::Foreign),
+                None if is_uncertain => Arc::new(Holding::Unknown),
+                None => Arc::new(Holding::Nobody),
+            };
+            (group.clone(), holding)
+        };
+        view.groups.iter().map(group_holding).collect()
+    }
+}
+
+/// Collects the problems of the holder `id` that its fitness report shows.
+fn reported_problems(view: &FleetView, id: NodeId) -> Holder {
+    Holder::of(view, id, view.nodes.get(&id).map(|node| node.fitness.clone()).unwrap_or_default())
 }
 
 /// An observer for a node that never holds the VIPs.
@@ -263,17 +331,59 @@ impl Default for Observer {
     }
 }
 
-/// Returns the VIP groups that a node does not serve: none of the group's addresses is attached, or the group has no
-/// addresses and is not claimed.
+/// Returns the VIP groups of `set` that a node does not serve: none of the group's addresses is attached, or the group
+/// has no addresses and is not claimed.
 pub(super) fn unattached_groups(
     state: &State,
+    set: &SetName,
     attached: &[String],
     claimed: &[String],
 ) -> BTreeSet<String> {
     let attached: BTreeSet<&String> = attached.iter().collect();
-    let unattached = state.document().held().filter(|vip| match vip.addresses.as_slice() {
+    let unattached = state.document().groups_in(set).filter(|vip| match vip.addresses.as_slice() {
         [] => !claimed.contains(&vip.name),
         addresses => !addresses.iter().any(|it| attached.contains(&it.to_string())),
     });
     unattached.map(|vip| vip.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::failover::NodeView;
+    use lvsmesh_core::failover::internal::SetReport;
+
+    use super::*;
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document_with_named_set};
+
+    #[test]
+    fn verdict_of_a_named_set_follows_the_fitness_reports() {
+        let (fleet, set) =
+            (TestFleet::with_document(document_with_named_set()), SetName::new("db"));
+        let senders = ObserverSenders::default();
+        let observer =
+            Observer { failover_state: senders.failover_state.subscribe(), ..Observer::default() };
+        let reason_with = |reports: &[(NodeId, bool)]| {
+            let nodes = reports.iter().map(|&(id, is_holding)| {
+                let sets = [(set.clone(), SetReport { is_holding, ..SetReport::default() })].into();
+                (id, NodeView { sets, ..NodeView::default() })
+            });
+            let view = FleetView::of_set(
+                &fleet.state,
+                &[LVS_1, LVS_2, WEB_1].into(),
+                &set,
+                nodes.collect(),
+            );
+            let set_views = [(set.clone(), view)].into();
+            senders.failover_state.send_replace(FailoverState {
+                own_id: WEB_1,
+                set_views,
+                ..FailoverState::default()
+            });
+            observer.verdict_facts(&fleet.state).of_group("db")
+        };
+        assert_eq!(reason_with(&[(LVS_1, false), (LVS_2, true)]), None);
+        assert_eq!(reason_with(&[(LVS_1, true), (LVS_2, true)]), Some(Reason::SeveralHolders));
+        assert_eq!(reason_with(&[(LVS_1, false), (LVS_2, false)]), Some(Reason::NoHolder));
+        assert_eq!(reason_with(&[(LVS_1, false)]), Some(Reason::HolderUnknown));
+    }
 }

@@ -72,6 +72,23 @@ pub(crate) fn reported_set_holder<'a>(
     successful_responses(responses).find(|(_, response)| holds_set(response, set))
 }
 
+/// Returns why the node that sent `response` cannot hold `set`, if it reports that.
+pub(crate) fn set_ineligibility<'a>(response: &'a SelfResponse, set: &SetName) -> Option<&'a str> {
+    if set.is_default() {
+        return (!response.eligible).then_some(response.ineligible_reason.as_str());
+    }
+    let state = response.sets.get(set.as_str())?;
+    Some(state.ineligible_reason.as_str()).filter(|reason| !reason.is_empty())
+}
+
+/// Returns why an unweighted tracked item of the named `set` fails on the node that sent `response`, if one does.
+pub(crate) fn set_tracking_failure<'a>(
+    response: &'a SelfResponse,
+    set: &SetName,
+) -> Option<&'a String> {
+    response.sets.get(set.as_str())?.failure.as_ref()
+}
+
 /// Returns the changes that the holders have applied locally but not yet committed to the Raft log.
 pub(crate) fn uncommitted_entries(responses: &NodeResponses) -> impl Iterator<Item = Entry> {
     let holders = successful_responses(responses).filter(|(_, response)| holds_any_set(response));

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::model::Document;
+use lvsmesh_core::model::internal::SetName;
+
 /// Minimum time for which a failure is reported to the leader, so that each failure produces an event.
 const MIN_REPORT_DURATION: Duration = Duration::from_secs(20);
 
@@ -12,8 +15,8 @@ pub(crate) struct NotifyResults {
     pub(crate) current_failures: BTreeMap<(String, String), String>,
     /// By VIP group: why its periodic (`ensure`) notify script has not succeeded since the group was claimed.
     pub(crate) awaiting_first_success: BTreeMap<String, String>,
-    /// The error of a periodic (`ensure`) notify script that succeeded earlier and now fails.
-    pub(crate) rerun_error: Option<String>,
+    /// By VIP group: the error of a periodic (`ensure`) notify script that succeeded earlier and now fails.
+    pub(crate) rerun_errors: BTreeMap<String, String>,
     /// Number of failed runs since the agent started.
     pub(crate) failure_count: usize,
     last_failure: Option<(Instant, String)>,
@@ -23,6 +26,13 @@ impl NotifyResults {
     pub(crate) fn count_failure(&mut self, reason: &str) {
         self.failure_count += 1;
         self.last_failure = Some((Instant::now(), reason.to_owned()));
+    }
+
+    /// Returns one of the `rerun_errors` of the groups in `set`.
+    pub(crate) fn rerun_error(&self, document: &Document, set: &SetName) -> Option<String> {
+        let is_in_set =
+            |group: &str| document.vip(group).is_some_and(|vip| vip.failover_set == *set);
+        self.rerun_errors.iter().find(|(group, _)| is_in_set(group)).map(|(_, error)| error.clone())
     }
 
     /// Returns one failure for each script key in `agent.toml`.

@@ -1,10 +1,12 @@
 //! Metrics about real servers, services and nodes, derived from the replicated state.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::kernel_planner::{explain, sorry_pool_activity};
 use lvsmesh_core::model::PoolSource;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 
@@ -39,23 +41,45 @@ pub(super) fn sorry_pool_samples(state: &State) -> Vec<Sample> {
     sorry_pool_activity(state).into_iter().flat_map(sample).collect()
 }
 
-/// Returns one sample for each service and health verdict, with the value 1 for the current verdict.
-pub(super) fn service_verdict_samples(state: &State, facts: &Facts) -> Vec<Sample> {
+/// Returns whether this node holds each failover set that has a VIP group, if the fleet has named sets. Every node has
+/// these samples, so that an alert can fire even if all of a set's directors are down.
+pub(super) fn set_holding_samples(state: &State, held: &BTreeSet<SetName>) -> Vec<Sample> {
+    if !state.document().has_named_sets() {
+        return Vec::new();
+    }
+    let sample = |set: &SetName| {
+        labelled_sample(&[("set", &set.to_string())], f64::from(held.contains(set)))
+    };
+    state.document().failover_sets().into_iter().flat_map(sample).collect()
+}
+
+/// Returns one sample for each service of `groups` and health verdict, with the value 1 for the current verdict.
+pub(super) fn service_verdict_samples(
+    state: &State,
+    facts: &Facts,
+    groups: &BTreeSet<&str>,
+) -> Vec<Sample> {
     explain(state)
         .iter()
+        .filter(|view| groups.contains(view.vip.as_str()))
         .flat_map(|view| {
             verdict_level_samples(("service", &view.name), facts.verdict(view).level())
         })
         .collect()
 }
 
-/// Returns one sample for each VIP group and health verdict, with the value 1 for the current verdict.
-pub(super) fn vip_verdict_samples(state: &State, facts: &Facts) -> Vec<Sample> {
+/// Returns one sample for each of `groups` and health verdict, with the value 1 for the current verdict.
+pub(super) fn vip_verdict_samples(
+    state: &State,
+    facts: &Facts,
+    groups: &BTreeSet<&str>,
+) -> Vec<Sample> {
     let level = |group: &str| facts.of_group(group).map_or(Level::Serving, |reason| reason.level());
     state
         .document()
         .vips
         .iter()
+        .filter(|vip| groups.contains(vip.name.as_str()))
         .flat_map(|vip| verdict_level_samples(("vip", &vip.name), level(&vip.name)))
         .collect()
 }
@@ -92,4 +116,21 @@ pub(super) fn node_ready_samples(state: &State) -> Vec<Sample> {
             labelled_sample(&[("node_name", &member.name)], f64::from(u8::from(ready)))
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{TestFleet, document_with_named_set};
+
+    #[test]
+    fn set_holding_exists_only_with_named_sets() {
+        let held = BTreeSet::from([SetName::new("db")]);
+        assert!(set_holding_samples(&TestFleet::new().state, &held).is_empty());
+        let samples =
+            set_holding_samples(&TestFleet::with_document(document_with_named_set()).state, &held);
+        let expected =
+            [labelled_sample(&[("set", "default")], 0.0), labelled_sample(&[("set", "db")], 1.0)];
+        assert_eq!(samples, expected.concat());
+    }
 }

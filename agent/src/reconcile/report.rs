@@ -162,6 +162,11 @@ impl NodeReport {
         }
     }
 
+    /// Whether one fault makes this node ineligible for all failover sets.
+    pub(crate) fn has_node_wide_fault(&self) -> bool {
+        self.ineligible.is_some() && self.excluded_sets.is_empty()
+    }
+
     /// Records the VIPs that are missing from `lo`. A group is unclaimable only if all its addresses are missing.
     pub(super) fn update_address_faults(&mut self, observed: &Observed, plan: &NodePlan) {
         self.unclaimable.clear();

@@ -8,16 +8,17 @@ use std::collections::BTreeMap;
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{Severity, TrackResult};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use super::summary::join_names;
+use super::summary::{join_names, vips_of};
 use super::unreachable_advice;
 use super::warnings::{Topic, Warning};
-use crate::fleet::node_status::NodeResponses;
+use crate::fleet::node_status::{NodeResponses, holds_set, set_ineligibility};
 use crate::raft::RaftStatus;
 
 /// The facts from which causes are derived.
@@ -81,7 +82,7 @@ impl Evidence<'_> {
     /// Whether `warning` is about a group that a running but unreachable director advertises. Adverts alone are no
     /// evidence, because those of a crashed director count for some seconds.
     fn is_held_across_split(&self, warning: &Warning) -> bool {
-        matches!(warning.topic, Topic::NoHolder { is_advertised: true })
+        matches!(warning.topic, Topic::NoHolder { is_advertised: true, .. })
             && self.status.nodes.iter().any(|node| !node.sign_of_life.is_empty())
     }
 
@@ -103,20 +104,24 @@ impl Evidence<'_> {
                 );
                 Some((self.lost_peers()?, Some(effect)))
             }
-            Topic::NoHolder { .. } => self.attribute_missing_holder(warning),
+            Topic::NoHolder { set, .. } => self.attribute_missing_holder(warning, set),
             Topic::NoLease { holder } => {
                 let effect = format!(
-                    "{holder} holds the VIPs without a majority, as no_quorum: {} allows",
+                    "{holder} holds {} without a majority, as no_quorum: {} allows",
+                    vips_of(self.state.document(), &SetName::DEFAULT),
                     self.state.document().fleet.no_quorum.name()
                 );
                 Some((self.lost_majority()?, Some(effect)))
             }
             Topic::AlsoOn { group, node } => {
-                self.response(node).filter(|response| response.holding)?;
+                let set = &self.state.document().vip(group)?.failover_set;
+                self.response(node).filter(|response| holds_set(response, set))?;
                 let effect = format!("two machines may answer for VIP group {group}");
                 Some((self.several_holders()?, Some(effect)))
             }
-            Topic::SinglePoint { nodes, outage } => self.attribute_single_point(nodes, outage),
+            Topic::SinglePoint { set, nodes, outage } => {
+                self.attribute_single_point(set, nodes, outage)
+            }
             Topic::Reported { node, reason } => {
                 let is_uncommitted =
                     self.response(node).is_some_and(|it| it.uncommitted_warning == *reason);
@@ -132,31 +137,41 @@ impl Evidence<'_> {
         }
     }
 
-    fn attribute_missing_holder(&self, warning: &Warning) -> Option<Attribution> {
-        let has_quorum = self.status.quorum;
-        let lost = if has_quorum { self.lost_directors() } else { self.lost_peers() };
+    fn attribute_missing_holder(&self, warning: &Warning, set: &SetName) -> Option<Attribution> {
+        let lacks_quorum = !self.status.quorum && set.is_default();
+        let vips = vips_of(self.state.document(), set);
+        let lost = if lacks_quorum { self.lost_peers() } else { self.lost_directors(set) };
         let Some(root) = lost else {
-            return Some((self.ineligible_director()?, Some("the VIPs have no holder".to_owned())));
+            return Some((self.ineligible_director(set)?, Some(format!("{vips} have no holder"))));
         };
         let effect = if self.is_held_across_split(warning) {
-            "a director on the other side advertises the VIPs, and probably serves them".to_owned()
-        } else if !has_quorum && policy(self.state, &self.raft.voters) == Policy::Strict {
+            format!("a director on the other side advertises {vips}, and probably serves them")
+        } else if lacks_quorum && policy(self.state, &self.raft.voters) == Policy::Strict {
             format!(
-                "the VIPs have no reachable holder, because no_quorum: {} requires a majority",
+                "{vips} have no reachable holder, because no_quorum: {} requires a majority",
                 self.state.document().fleet.no_quorum.name()
             )
         } else {
-            "the VIPs have no reachable holder".to_owned()
+            format!("{vips} have no reachable holder")
         };
         Some((root, Some(effect)))
     }
 
-    fn attribute_single_point(&self, nodes: &str, outage: &Outage) -> Option<Attribution> {
-        let effect = format!("a failure of {nodes} would cause an outage");
-        let mut standbys = self.directors().filter(|(_, response)| !response.holding);
+    fn attribute_single_point(
+        &self,
+        set: &SetName,
+        nodes: &str,
+        outage: &Outage,
+    ) -> Option<Attribution> {
+        let mut effect = format!("a failure of {nodes} would cause an outage");
+        if self.state.document().has_named_sets() {
+            effect += &format!(" of failover set {set}");
+        }
+        let mut standbys =
+            self.directors(set).into_iter().filter(|(_, response)| !holds_set(response, set));
         let root = match outage {
             Outage::NoSuccessor => {
-                let root = self.lost_directors().or_else(|| self.ineligible_director())?;
+                let root = self.lost_directors(set).or_else(|| self.ineligible_director(set))?;
                 return Some((root, Some(format!("there is no standby: {effect}"))));
             }
             Outage::NoMajority => self.lost_peers(),
@@ -181,10 +196,14 @@ impl Evidence<'_> {
         self.responses.get(&NodeId(self.node(name)?.id))?.as_ref().ok()
     }
 
-    /// Iterates over the reachable directors.
-    fn directors(&self) -> impl Iterator<Item = (&v1::NodeStatus, &SelfResponse)> {
-        let directors = self.status.nodes.iter().filter(|node| node.is_director());
-        directors.filter_map(move |node| Some((node, self.response(&node.name)?)))
+    fn may_hold(&self, node: &v1::NodeStatus, set: &SetName) -> bool {
+        self.state.member(NodeId(node.id)).is_some_and(|it| self.state.document().may_hold(set, it))
+    }
+
+    /// Returns the reachable directors that may hold `set`.
+    fn directors(&self, set: &SetName) -> Vec<(&v1::NodeStatus, &SelfResponse)> {
+        let directors = self.status.nodes.iter().filter(|node| self.may_hold(node, set));
+        directors.filter_map(|node| Some((node, self.response(&node.name)?))).collect()
     }
 
     /// Whether a failover depends on `node`.
@@ -207,9 +226,9 @@ impl Evidence<'_> {
         (!names.is_empty()).then_some(Root::Unreachable(names))
     }
 
-    /// Like [`Self::lost_peers`], but only if one of them is a director.
-    fn lost_directors(&self) -> Option<Root> {
-        let is_lost_director = |node: &v1::NodeStatus| !node.reachable && node.is_director();
+    /// Like [`Self::lost_peers`], but only if one of them may hold `set`.
+    fn lost_directors(&self, set: &SetName) -> Option<Root> {
+        let is_lost_director = |node: &v1::NodeStatus| !node.reachable && self.may_hold(node, set);
         self.lost_peers().filter(|_| self.status.nodes.iter().any(is_lost_director))
     }
 
@@ -220,10 +239,14 @@ impl Evidence<'_> {
 
     /// Returns the directors that hold a VIP group together with another director.
     fn competing_holders(&self) -> Vec<String> {
-        let holds = |name: &String| self.response(name).is_some_and(|response| response.holding);
-        let contested = self.status.vips.iter().filter(|vip| vip.also_on.iter().any(holds));
-        let names = contested.flat_map(|vip| vip.also_on.iter().chain([&vip.holder]));
-        let mut names: Vec<String> = names.filter(|name| holds(name)).cloned().collect();
+        let mut names = Vec::new();
+        for vip in &self.status.vips {
+            let set = SetName::new(&vip.failover_set);
+            let holds = |name: &&String| self.response(name).is_some_and(|it| holds_set(it, &set));
+            if vip.also_on.iter().any(|name| holds(&name)) {
+                names.extend(vip.also_on.iter().chain([&vip.holder]).filter(holds).cloned());
+            }
+        }
         names.sort();
         names.dedup();
         names
@@ -233,9 +256,11 @@ impl Evidence<'_> {
         (!self.competing_holders().is_empty()).then_some(Root::SeveralHolders)
     }
 
-    fn ineligible_director(&self) -> Option<Root> {
-        let (node, response) = self.directors().find(|(_, response)| !response.eligible)?;
-        Some(self.fault(&node.name, &response.ineligible_reason))
+    fn ineligible_director(&self, set: &SetName) -> Option<Root> {
+        let mut directors = self.directors(set).into_iter();
+        directors.find_map(|(node, response)| {
+            Some(self.fault(&node.name, set_ineligibility(response, set)?))
+        })
     }
 
     /// Returns the root of the fault that node `name` reports as `reason`.

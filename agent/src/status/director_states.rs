@@ -3,6 +3,7 @@
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::events::Kind;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::status::{DirectorState, RaftRole, TrackResult};
@@ -10,42 +11,63 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
 
-use crate::fleet::node_status::NodeResponses;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::node_status::{
+    NodeResponses, holds_set, set_ineligibility, set_tracking_failure,
+};
 use crate::lease::Tenure;
 
-/// Sets the state of each director, if a VIP group needs a holder. The time of an unreachable one is left at 0.
+/// Sets the state of each director that may hold a failover set. The time of an unreachable one is left at 0.
 pub(super) fn set_states(
     status: &mut v1::StatusResponse,
     state: &State,
     responses: &NodeResponses,
 ) {
-    let held: Vec<&v1::VipStatus> = status.vips.iter().filter(|vip| vip.routed.is_none()).collect();
-    for node in status.nodes.iter_mut().filter(|node| node.is_director() && !held.is_empty()) {
-        let (director_state, since) = match responses.get(&NodeId(node.id)) {
-            Some(Ok(response)) => reachable_state(node, response, &held, state),
+    let (document, all_sets) = (state.document(), state.document().failover_sets());
+    for node in &mut status.nodes {
+        let Some(member) = state.member(NodeId(node.id)) else { continue };
+        let sets: Vec<&SetName> =
+            all_sets.iter().copied().filter(|set| document.may_hold(set, member)).collect();
+        let is_holder = |response: &SelfResponse| {
+            status.vips.iter().filter(|vip| vip.routed.is_none()).any(|vip| {
+                vip.holder == member.name
+                    || (vip.also_on.contains(&member.name)
+                        && holds_set(response, &SetName::new(&vip.failover_set)))
+            })
+        };
+        let (director_state, since) = match responses.get(&member.id) {
+            Some(Ok(response)) if is_holder(response) => {
+                (DirectorState::Holder, response.hold_changed_unix_ms)
+            }
+            _ if sets.is_empty() => continue,
+            Some(Ok(response)) => standby_state(node, response, &sets, state),
             Some(Err(_)) | None => (DirectorState::Unreachable, 0),
         };
         (node.state, node.state_since_unix_ms) = (director_state.name().to_owned(), since);
     }
 }
 
-fn reachable_state(
+/// Returns the state of a director that holds none of its `sets`. It is ready only if it could take over each.
+fn standby_state(
     node: &v1::NodeStatus,
     response: &SelfResponse,
-    groups: &[&v1::VipStatus],
+    sets: &[&SetName],
     state: &State,
 ) -> (DirectorState, u64) {
-    let holds = |vip: &&v1::VipStatus| {
-        vip.holder == node.name || (response.holding && vip.also_on.contains(&node.name))
+    let is_unready = |set: &&SetName| {
+        let fails_tracking = if set.is_default() {
+            !response.doubt.is_empty()
+        } else {
+            set_tracking_failure(response, set).is_some()
+        };
+        fails_tracking || set_ineligibility(response, set).is_some()
     };
     let fitness = Fitness::from(response);
-    if groups.iter().any(holds) {
-        (DirectorState::Holder, response.hold_changed_unix_ms)
-    } else if fitness.drained {
+    if fitness.drained {
         (DirectorState::Drained, state.routes().drains.get(&node.name).map_or(0, |it| it.unix_ms))
     } else if node.raft_role() == Some(RaftRole::Learner) {
         (DirectorState::NotReady, 0)
-    } else if !response.eligible || !response.doubt.is_empty() || !fitness.unclaimable.is_empty() {
+    } else if sets.iter().any(is_unready) || !fitness.unclaimable.is_empty() {
         let failures = node
             .tracked
             .iter()
@@ -69,19 +91,24 @@ pub(super) fn set_unreachable_times(nodes: &mut [v1::NodeStatus], state: &State)
     }
 }
 
-/// Publishes the time whenever this node becomes the holder or stops being it. Never returns.
-pub(crate) async fn record_hold_changes(
-    mut tenure: watch::Receiver<Tenure>,
-    changed_unix_ms: watch::Sender<u64>,
-) {
+/// Publishes the time whenever this node gets its first failover set or loses its last. Never returns.
+pub(crate) async fn record_hold_changes(fleet: FleetHandle, changed_unix_ms: watch::Sender<u64>) {
+    let (mut tenure, mut set_tenures) =
+        (fleet.lease.tenure.clone(), fleet.lease.set_tenures.clone());
+    let is_held = |tenure: &Tenure| matches!(tenure, Tenure::Holding { .. });
     let mut was_holding = false;
     loop {
-        let is_changed = move |it: &Tenure| matches!(it, Tenure::Holding { .. }) != was_holding;
-        if tenure.wait_for(is_changed).await.is_err() {
-            break;
+        let has_lease = is_held(&tenure.borrow_and_update());
+        let holds_named_set = set_tenures.borrow_and_update().values().any(is_held);
+        let is_holding = holds_named_set
+            || (has_lease && !fleet.applied_state().document().has_only_named_sets());
+        if std::mem::replace(&mut was_holding, is_holding) != is_holding {
+            changed_unix_ms.send_replace(unix_ms());
         }
-        was_holding = !was_holding;
-        changed_unix_ms.send_replace(unix_ms());
+        tokio::select! {
+            Ok(()) = tenure.changed() => {}
+            Ok(()) = set_tenures.changed() => {}
+            else => std::future::pending::<()>().await,
+        }
     }
-    std::future::pending::<()>().await;
 }

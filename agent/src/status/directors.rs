@@ -1,16 +1,24 @@
 //! Status warnings about the directors' ability to serve.
 
-use lvsmesh_core::director_ranking::{Criterion, Fitness};
+use std::collections::BTreeMap;
+
+use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::kernel_planner::internal::set_directors;
+use lvsmesh_core::model::Member;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::{Facts, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
+use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
+use super::summary::{join_names, vips_of};
 use super::warnings::{Topic, Warnings};
 use crate::fleet::failure_impact::{FailureImpact, single_point_warning};
-use crate::fleet::node_status::{NodeResponses, reported_holder, successful_responses};
+use crate::fleet::node_status::{NodeResponses, set_ineligibility, successful_responses};
+use crate::fleet::set_holders::group_holder;
 
 /// Adds warnings about VIP groups that the holder cannot serve, or whose adverts do not reach a standby.
 pub(super) fn add_vip_group_warnings(
@@ -20,10 +28,10 @@ pub(super) fn add_vip_group_warnings(
     facts: &Facts,
     vips: &[v1::VipStatus],
 ) {
-    let Some((id, response)) = reported_holder(responses) else { return };
-    let unclaimable = Fitness::from(response).unclaimable;
-    for v1::VipStatus { name, holder, silent, .. } in vips {
-        if let Some(reason) = unclaimable.get(name) {
+    let groups = state.document().vips.iter().zip(vips).filter(|(vip, _)| !vip.is_routed());
+    for (vip, v1::VipStatus { name, holder, silent, .. }) in groups {
+        let Some((id, response)) = group_holder(vip, responses) else { continue };
+        if let Some(reason) = response.fitness.as_ref().and_then(|it| it.unclaimable.get(name)) {
             warnings.set_context(Severity::Outage, format!("lvsctl doctor {holder}"));
             let effect = format!("VIP group {name} is not served by its holder {holder}");
             let line = format!("{effect}: {reason}");
@@ -39,7 +47,14 @@ pub(super) fn add_vip_group_warnings(
         if let Some(reason) = facts.of_group(name).filter(has_no_other_warning) {
             warnings.set_context(Severity::Outage, format!("lvsctl doctor {holder}"));
             let topic = if let Reason::TrackedItemFails(fault) = &reason {
-                Topic::fault(holder, fault, format!("the VIPs on {holder} may be down"))
+                Topic::fault(
+                    holder,
+                    fault,
+                    format!(
+                        "{} on {holder} may be down",
+                        vips_of(state.document(), &vip.failover_set)
+                    ),
+                )
             } else if let Reason::AddressUnserved(fault) = &reason {
                 Topic::fault(holder, fault, format!("VIP group {name} may be down"))
             } else {
@@ -70,8 +85,11 @@ pub(super) fn add_single_point_warnings(
 ) {
     for (reason, nodes) in impact.single_points_of_failure() {
         let member = nodes.first().and_then(|name| state.member_by_name(name));
-        let outage = member.and_then(|member| impact.fleet_view.outage(member.id, Loss::Crash));
-        let topic = outage.map_or(Topic::Other, |outage| Topic::SinglePoint {
+        let redundant = impact.views().filter(|view| set_directors(state, &view.set).len() > 1);
+        let outages =
+            redundant.filter_map(|view| Some((view.outage(member?.id, Loss::Crash)?, &view.set)));
+        let topic = outages.min().map_or(Topic::Other, |(outage, set)| Topic::SinglePoint {
+            set: set.clone(),
             nodes: nodes.join(" or "),
             outage,
         });
@@ -85,19 +103,13 @@ pub(super) fn add_director_warnings(
     warnings: &mut Warnings,
     state: &State,
     responses: &NodeResponses,
-    view: &FleetView,
+    impact: &FailureImpact<'_>,
 ) {
     let directors = successful_responses(responses)
         .filter_map(|(id, response)| Some((state.member(id)?, response)));
     let directors: Vec<_> = directors.filter(|(member, _)| member.is_director()).collect();
-    for (member, response) in directors
-        .iter()
-        .filter(|(_, response)| !response.eligible && !state.document().is_all_routed())
-    {
-        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));
-        let effect = format!("director {} cannot hold VIPs", member.name);
-        let line = format!("{effect}: {}", response.ineligible_reason);
-        warnings.push_about(Topic::fault(&member.name, &response.ineligible_reason, effect), line);
+    for (member, response) in &directors {
+        add_ineligibility_warnings(warnings, state, member, response);
     }
     for (member, response) in &directors {
         if let Some(difference) = response
@@ -110,6 +122,47 @@ pub(super) fn add_director_warnings(
             warnings.push_about(Topic::Node(member.name.clone()), line);
         }
     }
+    for view in
+        impact.views().filter(|it| !it.groups.is_empty() || !state.document().has_named_sets())
+    {
+        add_ranking_notes(warnings, state, view);
+    }
+}
+
+/// Adds one warning for each reason why a director cannot hold failover sets that the document allows it.
+fn add_ineligibility_warnings(
+    warnings: &mut Warnings,
+    state: &State,
+    member: &Member,
+    response: &SelfResponse,
+) {
+    let (document, default) = (state.document(), SetName::DEFAULT);
+    let sets = if document.vips.is_empty() { [&default].into() } else { document.failover_sets() };
+    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    for set in sets.into_iter().filter(|set| document.may_hold(set, member)) {
+        if let Some(reason) = set_ineligibility(response, set) {
+            by_reason.entry(reason).or_default().push(set.to_string());
+        }
+    }
+    for (reason, sets) in by_reason {
+        let object = match sets.len() {
+            _ if !document.has_named_sets() => "VIPs".to_owned(),
+            1 => format!("failover set {}", sets[0]),
+            _ => format!("failover sets {}", join_names(&sets)),
+        };
+        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));
+        let effect = format!("director {} cannot hold {object}", member.name);
+        let line = format!("{effect}: {reason}");
+        warnings.push_about(Topic::fault(&member.name, reason, effect), line);
+    }
+}
+
+fn add_ranking_notes(warnings: &mut Warnings, state: &State, view: &FleetView) {
+    let in_set = if state.document().has_named_sets() {
+        format!(" in failover set {}", view.set)
+    } else {
+        String::new()
+    };
     let ranked = view
         .ranked()
         .into_iter()
@@ -117,11 +170,11 @@ pub(super) fn add_director_warnings(
         .collect::<Vec<_>>();
     let Some(((best, best_view), others)) = ranked.split_first() else { return };
     for (member, node) in others {
-        // Real server and log faults have their own warnings above.
+        // Real server and log faults have their own warnings.
         let deficit = view.deficit(node, best_view);
         if let Some(deficit) = deficit.filter(|it| it.criterion < Criterion::RealServers) {
             warnings.set_context(Severity::Note, "lvsctl vip status");
-            let effect = format!("director {} ranks below {}", member.name, best.name);
+            let effect = format!("director {} ranks below {}{in_set}", member.name, best.name);
             let line = format!("{effect}: {}", deficit.reason);
             warnings.push_about(Topic::fault(&member.name, &deficit.reason, effect), line);
         }

@@ -9,7 +9,7 @@ use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
-use super::summary::summarize;
+use super::summary::{summarize, vips_of};
 use super::warnings::Warnings;
 use super::{add_service_warnings, routed_vips, service_status};
 use crate::fleet::node_status::{NodeResponses, base_node_status};
@@ -22,11 +22,12 @@ pub(crate) fn past_status(
     answered_by: &str,
 ) -> v1::StatusResponse {
     let views = kernel_planner::explain(&past.state);
-    let holder = past.holder.clone().unwrap_or_default();
     let members = past.with_members(state);
-    let facts =
-        Facts { routed: Facts::recorded(&members).routed, ..Facts::held(!holder.is_empty()) };
     let document = past.state.document();
+    let facts = Facts {
+        routed: Facts::recorded(&members).routed,
+        ..Facts::with_held_sets(document, |set| past.holder_of(set).is_some())
+    };
     let vips = document.vips.iter().map(|vip| {
         if vip.is_routed() {
             routed_vips::recorded_group_status(&members, vip)
@@ -34,19 +35,22 @@ pub(crate) fn past_status(
             v1::VipStatus {
                 name: vip.name.clone(),
                 addresses: vip.addresses.iter().map(ToString::to_string).collect(),
-                holder: holder.clone(),
+                holder: past.holder_of(&vip.failover_set).unwrap_or_default().to_owned(),
+                failover_set: vip.failover_set.as_str().to_owned(),
                 ..v1::VipStatus::default()
             }
         }
     });
-    let needs_holder = document.held().next().is_some();
+    let sets = document.failover_sets();
     let nodes = state.members().map(|member| {
         let reachable = !past.silent.contains(&member.name);
         // The history does not record whether a standby was ready.
-        let known_state = (member.name == holder)
+        let known_state = sets
+            .iter()
+            .any(|set| past.holder_of(set) == Some(member.name.as_str()))
             .then_some(DirectorState::Holder)
             .or((!reachable).then_some(DirectorState::Unreachable))
-            .filter(|_| needs_holder && member.is_director());
+            .filter(|_| !sets.is_empty() && member.is_director());
         v1::NodeStatus {
             reachable,
             state: known_state.map_or("", DirectorState::name).to_owned(),
@@ -73,9 +77,8 @@ pub(crate) fn past_status(
 
     let mut warnings = Warnings::default();
     warnings.set_context(Severity::Outage, "");
-    if holder.is_empty() && needs_holder {
-        warnings.push("no node held the VIPs".to_owned());
-    }
+    let unheld = sets.iter().filter(|set| past.holder_of(set).is_none());
+    warnings.extend(unheld.map(|set| format!("no node held {}", vips_of(document, set))));
     warnings.set_context(Severity::Trouble, "");
     warnings.extend(past.silent.iter().map(|name| format!("node {name} was unreachable")));
     add_service_warnings(&mut warnings, &views, &facts);

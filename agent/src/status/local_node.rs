@@ -32,6 +32,7 @@ use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::fleet_view::LOG_LAG_WARNING;
 use crate::fleet::handle::LocalStatus;
 use crate::fleet::held_sets::groups_allowed_on;
+use crate::fleet::held_sets::own_sets;
 use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
@@ -57,7 +58,7 @@ pub(crate) struct LocalNode {
     pub(crate) identity: Arc<Identity>,
     pub(crate) incarnation: u64,
     pub(crate) started_unix_ms: u64,
-    /// When this node last became the holder or stopped being it, or else when the agent started.
+    /// When this node last became a holder or stopped being one, or else when the agent started.
     pub(crate) hold_changed_unix_ms: watch::Sender<u64>,
     pub(crate) startup_config: Arc<Config>,
     /// The configuration after the last reload.
@@ -133,10 +134,20 @@ impl LocalStatus for LocalNode {
             self.observer.faults.listener_errors.borrow().values().cloned().collect();
         let config_warning = Vec::from_iter(self.observer.faults.config_warning.borrow().clone());
         let notify = self.observer.notify_results.borrow().clone();
-        let unready_reason = report
-            .ineligible
-            .clone()
-            .or(tracked.fault())
+        let document = applied.document();
+        let failed_repeat = notify.rerun_error(document, &SetName::DEFAULT);
+        let failed_set_repeats = document
+            .named_sets()
+            .filter_map(|set| Some((set.to_string(), notify.rerun_error(document, set)?)))
+            .collect();
+        let unready_reason = own_sets(document, member)
+            .iter()
+            .find_map(|set| {
+                report
+                    .ineligible_for(set)
+                    .map(str::to_owned)
+                    .or_else(|| tracked.of_set(set).fault())
+            })
             .or_else(|| fitness.drained.then(|| "it is drained".to_owned()));
         let may_hold = member.is_some_and(|own| own.is_director())
             && applied.document().held().next().is_some();
@@ -203,7 +214,8 @@ impl LocalStatus for LocalNode {
             notify_failure: notify.current_or_recent_failure(),
             path_faults: self.observer.path_faults(),
             unconfirmed_groups: notify.awaiting_first_success.into_iter().collect(),
-            failed_repeat: notify.rerun_error,
+            failed_repeat,
+            failed_set_repeats,
             holding,
             epoch,
             unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
@@ -402,7 +414,7 @@ impl LocalNode {
 fn unserved_group_warnings(fitness: &Fitness, report: &NodeReport) -> Vec<String> {
     let unclaimable = fitness.unclaimable.values();
     let unclaimable = unclaimable
-        .filter(|reason| report.ineligible.is_none() && !report.warnings.contains(reason));
+        .filter(|reason| !report.has_node_wide_fault() && !report.warnings.contains(reason));
     let disconnected_groups = fitness
         .connected
         .iter()

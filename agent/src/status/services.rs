@@ -16,6 +16,7 @@ pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceSt
     let verdict = facts.verdict(view);
     v1::ServiceStatus {
         name: view.name.clone(),
+        vip: view.vip.clone(),
         listens: view.listens.iter().map(format_service_key).collect(),
         scheduler: view.scheduler.to_owned(),
         ready: count(view.ready()),

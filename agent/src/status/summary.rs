@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use lvsmesh_core::model::Document;
+use lvsmesh_core::model::Document;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_proto::internal::status::{DirectorState, EMPTY_FLEET_STATE, Severity};
 use lvsmesh_proto::v1;
@@ -80,6 +82,15 @@ fn service_clause(services: &[&v1::ServiceStatus], level: Level) -> Option<Strin
     Some(format!("{subject} {verb} down"))
 }
 
+/// Returns the subject of a sentence about the VIPs of `set`, which is named only if there are several sets.
+pub(super) fn vips_of(document: &Document, set: &SetName) -> String {
+    if document.has_named_sets() {
+        format!("the VIPs of failover set {set}")
+    } else {
+        "the VIPs".to_owned()
+    }
+}
+
 /// Returns one clause for each set of groups in the same situation, worst first. `verb` is what a working holder does.
 fn group_clauses(
     nodes: &[v1::NodeStatus],
@@ -95,11 +106,11 @@ fn group_clauses(
                 let quantifier = if names.len() == 2 { "both" } else { "all" };
                 format!("{} {quantifier} hold", join_names(&names))
             }
-            Level::Unknown if vip.routed.is_none() && vip.holder.is_empty() => {
-                "no reachable director holds".to_owned()
-            }
             Level::Unknown if vip.silent && vip.external_priority > 0 => {
                 "another VRRP router has".to_owned()
+            }
+            Level::Unknown if vip.routed.is_none() && vip.holder.is_empty() => {
+                "no reachable director holds".to_owned()
             }
             Level::Unknown => "clients may not reach".to_owned(),
             Level::Serving | Level::Degraded if vip.routed.is_some() => {

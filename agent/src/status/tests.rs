@@ -1,5 +1,6 @@
 //! Tests of the fleet status that is built from the members' responses.
 
+mod failover_sets;
 mod summaries;
 
 use std::collections::BTreeSet;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::failover::Outage;
 use lvsmesh_core::kernel_planner::RealServerView;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
@@ -34,6 +35,7 @@ pub(super) enum Topic {
     Election,
     /// No reachable director holds a VIP group.
     NoHolder {
+        set: SetName,
         is_advertised: bool,
     },
     /// A VIP group is held without a lease.
@@ -45,8 +47,9 @@ pub(super) enum Topic {
         group: String,
         node: String,
     },
-    /// A failure of one of `nodes` would take held VIPs down.
+    /// A failure of one of `nodes` would take VIPs of `set` down.
     SinglePoint {
+        set: SetName,
         nodes: String,
         outage: Outage,
     },

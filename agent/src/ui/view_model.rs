@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1::{
     Cause, DirectorRoute, NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, Summary,
-    TrackedItem, Traffic, WatchTrafficResponse,
+    TrackedItem, Traffic, VipStatus, WatchTrafficResponse,
 };
 use serde_json::{Value, json};
 
@@ -26,10 +27,14 @@ pub(super) fn fleet_json(
         .concerns
         .iter()
         .map(|it| json!({ "weight": it.weight, "what": it.what, "command": it.command }));
+    let has_named_sets = status.vips.iter().any(VipStatus::is_in_named_set);
     let vips = status.vips.iter().map(|it| {
         let mut vip = json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder });
         if matches!(it.level(), Some(Level::Down | Level::Unknown)) {
             vip["failing"] = true.into();
+        }
+        if has_named_sets && it.routed.is_none() {
+            vip["set"] = SetName::new(&it.failover_set).to_string().into();
         }
         if let Some(routed) = &it.routed {
             let state =
@@ -125,6 +130,7 @@ fn service_json(it: &ServiceStatus) -> Value {
         .map(|it| server_json(it, if it.reason.is_empty() { "sorry server" } else { &it.reason }));
     let mut service = json!({
         "name": it.name,
+        "vip": it.vip,
         "listens": it.listens,
         "scheduler": it.scheduler,
         "verdict": it.verdict,
@@ -295,6 +301,20 @@ mod tests {
         assert_eq!(fleet.get("summary"), Some(&Value::Null));
         assert_eq!(fleet["nodes"][0].get("stop_outage"), Some(&Value::Null));
         assert_eq!(fleet["nodes"][1]["stop_outage"], "");
+    }
+
+    #[test]
+    fn groups_name_their_failover_set_only_in_a_fleet_with_named_sets() {
+        let first_set = |sets: &[&str]| {
+            let vips = sets
+                .iter()
+                .map(|set| VipStatus { failover_set: (*set).to_owned(), ..VipStatus::default() });
+            let status = StatusResponse { vips: vips.collect(), ..StatusResponse::default() };
+            fleet_json(&status, None, 0)["vips"][0]["set"].clone()
+        };
+        assert_eq!(first_set(&[""]), Value::Null);
+        assert_eq!(first_set(&["", "db"]), "default");
+        assert_eq!(first_set(&["db", ""]), "db");
     }
 
     #[test]

@@ -154,7 +154,8 @@ impl GroupScriptDriver {
         let has_named_sets = self.groups.values().any(|group| !group.set.is_default());
         self.hooks.script_results.send_modify(|results| {
             results.current_failures.retain(|(_, subject), _| subject != GROUP_SCRIPT_SUBJECT);
-            (results.awaiting_first_success, results.rerun_error) = (BTreeMap::new(), None);
+            results.awaiting_first_success.clear();
+            results.rerun_errors.clear();
             for (name, script) in &config.notify_scripts {
                 let Some(group) = script.vip() else { continue };
                 let state =
@@ -173,7 +174,9 @@ impl GroupScriptDriver {
                 match (script.ensure, state.succeeded) {
                     (None, _) => {}
                     (Some(_), true) => {
-                        results.rerun_error = state.failure.or(results.rerun_error.take());
+                        results
+                            .rerun_errors
+                            .extend(state.failure.map(|error| (group.to_owned(), error)));
                     }
                     (Some(_), false) => {
                         let reason =

@@ -10,7 +10,7 @@ fn summary(status: &StatusResponse) -> &v1::Summary {
 }
 
 /// Returns the state and the headline, and then each cause with its consequences.
-fn outline(status: &StatusResponse) -> String {
+pub(super) fn outline(status: &StatusResponse) -> String {
     let v1::Summary { state, headline, causes } = summary(status);
     let mut lines = vec![format!("{state}: {headline}")];
     for cause in causes {
@@ -20,11 +20,11 @@ fn outline(status: &StatusResponse) -> String {
     lines.join("\n")
 }
 
-fn states(status: &StatusResponse) -> Vec<&str> {
+pub(super) fn states(status: &StatusResponse) -> Vec<&str> {
     status.nodes.iter().map(|node| node.state.as_str()).collect()
 }
 
-fn refused() -> Result<SelfResponse, NodeError> {
+pub(super) fn refused() -> Result<SelfResponse, NodeError> {
     Err(NodeError::Failed("connection refused".into()))
 }
 

@@ -61,11 +61,12 @@ function truncated(rows, limit) {
 }
 
 export function addressList(groups, limit = Infinity) {
-  const rows = groups.flatMap(({ name, addresses }) =>
-    addresses.length
-      ? addresses.map((address) => element("li", { class: "number" }, address, " ", mutedText(name)))
-      : [element("li", {}, name)],
-  );
+  const rows = groups.flatMap(({ name, addresses, set }) => {
+    const label = set ? `${name} · set ${set}` : name;
+    return addresses.length
+      ? addresses.map((address) => element("li", { class: "number" }, address, " ", mutedText(label)))
+      : [element("li", {}, label)];
+  });
   return rows.length ? element("ul", { class: "addresses" }, ...truncated(rows, limit)) : "";
 }
 

@@ -1,5 +1,5 @@
 // The topology view: directors, services, real servers, and the traffic between them.
-import { directorCard, directorTable, otherNodes } from "./directors.js";
+import { directorCard, directorTable, groupsOf, otherNodes } from "./directors.js";
 import {
   STATE_STYLES,
   formatNumber,
@@ -56,7 +56,7 @@ export function setTraffic(traffic) {
 const verdictRank = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1;
 
 function serviceRow(service) {
-  const head = element("div", { class: "card", data: { service: service.name } });
+  const head = element("div", { class: "card", data: { service: service.name, vip: service.vip } });
   const [symbol, color] = [
     ["✕", "bad"],
     ["◐", "odd"],
@@ -260,11 +260,14 @@ function drawLinks() {
   };
   const articles = [...services.querySelectorAll(".service")],
     byteRate = (name) => currentTraffic?.services[name]?.[2] ?? 0;
-  for (const holder of directors.querySelectorAll(".holds"))
+  for (const holder of directors.querySelectorAll(".holds")) {
+    const groups = new Set(groupsOf(currentFleet, { name: holder.dataset.director }).map(({ name }) => name));
+    const heads = articles.map(({ firstChild }) => firstChild).filter(({ dataset }) => groups.has(dataset.vip));
     drawFanOut(
       holder,
-      articles.map(({ firstChild }) => [firstChild, byteRate(firstChild.dataset.service)]),
+      heads.map((head) => [head, byteRate(head.dataset.service)]),
     );
+  }
   for (const { firstChild: head, lastChild: pool } of articles) {
     const name = head.dataset.service,
       rows = [...pool.querySelectorAll("[data-way][data-state=serves]")];

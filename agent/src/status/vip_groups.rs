@@ -1,0 +1,199 @@
+//! The status of each VIP group, and warnings about missing or surplus holders.
+
+use std::collections::BTreeSet;
+
+use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::model::{NodeId, Vip};
+use lvsmesh_core::service_health::{Facts, Level, Reason};
+use lvsmesh_core::state::State;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity};
+use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::v1;
+
+use super::routed_vips;
+use super::summary::join_names;
+use super::warnings::{Topic, Warnings};
+use crate::fleet::node_status::{NodeResponses, successful_responses};
+use crate::fleet::set_holders::{external_priority, group_holder, has_group, lagging_holder};
+
+/// Returns the status of each VIP group, in the document's order.
+pub(super) fn statuses(
+    state: &State,
+    responses: &NodeResponses,
+    facts: &Facts,
+) -> Vec<v1::VipStatus> {
+    let status = |vip: &Vip| {
+        let status = if vip.is_routed() {
+            routed_vips::group_status(state, vip, responses)
+        } else {
+            held_group_status(state, vip, responses)
+        };
+        let reason = facts.of_group(&vip.name);
+        let verdict = reason.as_ref().map_or(Level::Serving, Reason::level).name().to_owned();
+        v1::VipStatus { verdict, reasons: reason.iter().map(Into::into).collect(), ..status }
+    };
+    state.document().vips.iter().map(status).collect()
+}
+
+fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
+    let holder = group_holder(vip, responses);
+    let node_name = |id: NodeId| state.member(id).map(|member| member.name.clone());
+    let also_on = successful_responses(responses)
+        .filter(|(id, response)| {
+            holder.is_none_or(|(holder, _)| holder != *id) && has_group(response, vip)
+        })
+        .filter_map(|(id, _)| node_name(id));
+    let (set, external_priority) = (&vip.failover_set, external_priority(vip, responses));
+    let mut status = v1::VipStatus {
+        name: vip.name.clone(),
+        addresses: vip.addresses.iter().map(ToString::to_string).collect(),
+        failover_set: set.as_str().to_owned(),
+        also_on: also_on.collect(),
+        external_priority: external_priority.unwrap_or(0),
+        ..v1::VipStatus::default()
+    };
+    let Some((id, response)) = holder else {
+        status.silent = !set.is_default() && external_priority.is_some();
+        return status;
+    };
+    let fitness = Fitness::from(response);
+    status.holder = node_name(id).unwrap_or_default();
+    status.silent = !has_group(response, vip) || fitness.unclaimable.contains_key(&vip.name);
+    status.disconnected = fitness.connected.get(&vip.name) == Some(&false);
+    // keepalived may advertise on another interface than that of its VIP.
+    let has_external_daemon = successful_responses(responses)
+        .any(|(_, it)| it.vrrp_daemon.is_some() && it.local_conflicts.contains(&vip.name));
+    let blocked = response.blocked_groups.get(&vip.name).filter(|_| !has_external_daemon);
+    let awaited = awaited_release(state, vip, responses).filter(|_| status.silent);
+    status.unclaimed_reason =
+        awaited.map(|(_, reason)| reason).or_else(|| blocked.cloned()).unwrap_or_default();
+    status.gated = response.gated.contains(&vip.name);
+    if !status.gated {
+        status.ungated_reason.clone_from(&response.ungated_reason);
+    }
+    if set.is_default() {
+        with_lease(status, response)
+    } else {
+        let failback = response.sets.get(set.as_str()).and_then(|it| it.failback.clone());
+        v1::VipStatus { authority: Policy::Vrrp.name().to_owned(), failback, ..status }
+    }
+}
+
+/// Adds the tenure of the default set's `holder`.
+fn with_lease(status: v1::VipStatus, holder: &SelfResponse) -> v1::VipStatus {
+    let is_leased = holder.unleased.is_empty();
+    v1::VipStatus {
+        epoch: holder.epoch,
+        lease_remaining_ms: holder.lease_remaining_ms,
+        promise_ms: if is_leased { holder.promise_ms } else { 0 },
+        authority: if is_leased { LEASE_AUTHORITY.to_owned() } else { holder.unleased.clone() },
+        failback: holder.failback.clone(),
+        ..status
+    }
+}
+
+/// If the group has changed its failover set and the previous holder still has it: returns that node's name, if it
+/// responds, and a description of the wait.
+fn awaited_release(
+    state: &State,
+    vip: &Vip,
+    responses: &NodeResponses,
+) -> Option<(Option<String>, String)> {
+    let set = &vip.failover_set;
+    let holder = group_holder(vip, responses).map(|(_, response)| response);
+    if holder.is_some_and(|it| has_group(it, vip)) {
+        return None;
+    }
+    // A lagging node explains a move to the default set only if it holds a named one.
+    let holds_named_set = |id: &NodeId| {
+        let mut sets = responses.get(id).into_iter().flatten().flat_map(|it| it.sets.values());
+        sets.any(|state| state.holding)
+    };
+    let lagging =
+        lagging_holder(state, vip, responses).filter(|id| !set.is_default() || holds_named_set(id));
+    let awaited = format!("the move to failover set {set} waits for");
+    if let Some(member) = lagging.and_then(|id| state.member(id)) {
+        let (name, revision) = (&member.name, state.revision());
+        let reason = format!("{awaited} {name}, which has not applied revision {revision}");
+        return Some((Some(name.clone()), reason));
+    }
+    let is_awaited = holder?.sets.get(set.as_str())?.awaiting_groups.contains(&vip.name);
+    is_awaited
+        .then(|| (None, format!("{awaited} the previous holder, which still advertises the group")))
+}
+
+/// Adds warnings about groups that have no holder, no lease, or an address on another node, and about split sets.
+/// `statuses` has all groups, in the document's order.
+pub(super) fn add_holder_warnings(
+    warnings: &mut Warnings,
+    state: &State,
+    responses: &NodeResponses,
+    facts: &Facts,
+    statuses: &[v1::VipStatus],
+) {
+    for (vip, status) in
+        state.document().vips.iter().zip(statuses).filter(|(vip, _)| !vip.is_routed())
+    {
+        let name = &vip.name;
+        if let Some((node, reason)) = awaited_release(state, vip, responses) {
+            let command = node.as_ref().map_or_else(
+                || "lvsctl doctor --all".to_owned(),
+                |it| format!("lvsctl doctor {it}"),
+            );
+            warnings.set_context(Severity::Trouble, command);
+            warnings.push_about(
+                node.map_or(Topic::Other, Topic::Node),
+                format!("VIP group {name}: {reason}"),
+            );
+            continue;
+        }
+        let (has_no_holder, reason) = (status.holder.is_empty(), facts.of_group(name));
+        let yields = reason == Some(Reason::ForeignMaster);
+        let weight = if has_no_holder && !yields { Severity::Outage } else { Severity::Trouble };
+        warnings.set_context(weight, "lvsctl vip status");
+        let set = &vip.failover_set;
+        if yields {
+            warnings.push(format!(
+                "VIP group {name} has no holder, because another VRRP router is master"
+            ));
+        } else if has_no_holder {
+            let is_unknown = reason == Some(Reason::HolderUnknown);
+            let is_advertised = is_unknown
+                && set.is_default()
+                && successful_responses(responses).any(|(_, it)| it.hears_member);
+            let detail = match () {
+                () if is_advertised => " among the reachable nodes, but another one advertises",
+                () if is_unknown && !set.is_default() => " among the reachable nodes",
+                () => "",
+            };
+            let line = format!("VIP group {name} has no holder{detail}");
+            warnings.push_about(Topic::NoHolder { set: set.clone(), is_advertised }, line);
+        } else if set.is_default() && !status.has_lease() {
+            let line = format!(
+                "DEGRADED: {} holds VIP group {name} without a lease, as allowed by `no_quorum: {}`",
+                status.holder,
+                state.document().fleet.no_quorum.name()
+            );
+            warnings.push_about(Topic::NoLease { holder: status.holder.clone() }, line);
+        }
+        for node in &status.also_on {
+            let topic = Topic::AlsoOn { group: name.clone(), node: node.clone() };
+            let line = format!(
+                "VIP group {name}: one of its addresses is also configured on {node}, which is not the holder"
+            );
+            warnings.push_about(topic, line);
+        }
+    }
+    warnings.set_context(Severity::Trouble, "lvsctl vip status");
+    for set in state.document().named_sets() {
+        let groups = statuses.iter().filter(|it| it.failover_set == set.as_str());
+        let holders: BTreeSet<String> = groups.map(|it| it.holder.clone()).collect();
+        if holders.len() > 1 {
+            let holders = join_names(&Vec::from_iter(holders));
+            warnings.push(format!(
+                "failover set {set} is split: {holders} each hold some of its VIP groups"
+            ));
+        }
+    }
+}
