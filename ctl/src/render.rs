@@ -49,17 +49,27 @@ fn format_columns<const N: usize>(
     rows: &[[String; N]],
     indent: &str,
 ) -> String {
-    let rows: Vec<[String; N]> =
-        rows.iter().map(|row| row.each_ref().map(|cell| escape_to_one_line(cell))).collect();
-    let mut widths = headings.map(|(heading, _)| heading.chars().count());
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
+    format_rows(&headings, rows, indent)
+}
+
+/// Like [`format_columns`], for a number of columns that is known only at run time.
+fn format_rows(headings: &[(&str, Align)], rows: &[impl AsRef<[String]>], indent: &str) -> String {
+    let mut lines: Vec<Vec<String>> =
+        vec![headings.iter().map(|(heading, _)| (*heading).to_owned()).collect()];
+    lines.extend(
+        rows.iter().map(|row| {
+            row.as_ref().iter().map(|cell| escape_to_one_line(cell)).collect::<Vec<_>>()
+        }),
+    );
+    let mut widths = vec![0_usize; headings.len()];
+    for cells in &lines {
+        for (width, cell) in widths.iter_mut().zip(cells) {
             *width = (*width).max(cell.chars().count());
         }
     }
-    let line = |cells: [&str; N]| {
+    let line = |cells: &Vec<String>| {
         let mut text = indent.to_owned();
-        for ((cell, width), (_, align)) in cells.into_iter().zip(widths).zip(headings) {
+        for ((cell, &width), (_, align)) in cells.iter().zip(&widths).zip(headings) {
             text += &match align {
                 Align::Left => format!("{cell:<width$}  "),
                 Align::Right => format!("{cell:>width$}  "),
@@ -67,11 +77,7 @@ fn format_columns<const N: usize>(
         }
         format!("{}\n", text.trim_end())
     };
-    let mut text = line(headings.map(|(heading, _)| heading));
-    for row in &rows {
-        text += &line(row.each_ref().map(String::as_str));
-    }
-    text
+    lines.iter().map(line).collect()
 }
 
 /// Returns `text`, or `-` if it is empty, because a blank cell looks like an error.

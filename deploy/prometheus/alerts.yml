@@ -4,15 +4,22 @@ groups:
   - name: lvsmesh
     rules:
       - alert: LvsmeshVipsDark
-        # Does not fire if all VIP groups are routed, because those need no holder.
-        expr: (max by (fleet) (lvsmesh_holding) unless on (fleet) (max by (fleet) (lvsmesh_vip_groups{attach="routed"} > 0) unless on (fleet) lvsmesh_vip_groups{attach!="routed"} > 0)) == 0
+        # Does not fire if every VIP group is routed or in a named failover set, because those need no lease.
+        expr: (max by (fleet) (lvsmesh_holding) unless on (fleet) (lvsmesh_set_holding unless on (fleet) lvsmesh_set_holding{set="default"}) unless on (fleet) (max by (fleet) (lvsmesh_vip_groups{attach="routed"} > 0) unless on (fleet) lvsmesh_vip_groups{attach!="routed"} > 0)) == 0
         for: 10s
         labels: { severity: critical }
         annotations:
           summary: No director holds the VIPs
           description: "`lvsctl status` shows the cause. If quorum is lost, see docs/recovery.md."
+      - alert: LvsmeshSetDark
+        expr: max by (fleet, set) (lvsmesh_set_holding{set!="default"}) == 0
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: "No director holds the failover set {{ $labels.set }}"
+          description: "`lvsctl status` shows the cause."
       - alert: LvsmeshFleetUnreachable
-        # While any agent is up, LvsmeshVipsDark reports the loss of all directors.
+        # While any agent is up, the two alerts above report the loss of all directors.
         expr: max by (fleet) (up{job="lvsmesh"}) == 0
         for: 30s
         labels: { severity: critical }
@@ -46,6 +53,13 @@ groups:
         annotations:
           summary: "Split brain: more than one director holds the VIPs"
           description: This is possible only without a quorum, under a `no_quorum` other than `strict`.
+      - alert: LvsmeshSetHasTwoHolders
+        expr: sum by (fleet, set) (lvsmesh_set_holding{set!="default"}) > 1
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: "More than one director holds the failover set {{ $labels.set }}"
+          description: "Its segment is split, or no director can serve all its VIP groups. `lvsctl status` shows which."
       - alert: LvsmeshNoLeader
         expr: max by (fleet) (lvsmesh_raft_leader) == 0
         for: 30s

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use lvsmesh_core::model::Document;
-use lvsmesh_core::model::Document;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_proto::internal::status::{DirectorState, EMPTY_FLEET_STATE, Severity};

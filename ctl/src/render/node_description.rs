@@ -1,6 +1,9 @@
 //! Output of `lvsctl node describe`.
 
-use lvsmesh_proto::v1::{Cause, NodeStatus, StatusResponse, TrackedItem};
+use std::collections::BTreeSet;
+
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_proto::v1::{Cause, NodeStatus, StatusResponse, TrackedItem, VipStatus};
 
 use super::Align::Left;
 use super::node::{convergence_state, stall_note};
@@ -10,6 +13,16 @@ use super::{causes, escape_to_one_line, format_columns, or_dash, time, time_or_d
 pub(crate) fn held_groups<'a>(status: &'a StatusResponse, node: &NodeStatus) -> Vec<&'a str> {
     let held = status.vips.iter().filter(|vip| vip.routed.is_none() && vip.holder == node.name);
     held.map(|vip| vip.name.as_str()).collect()
+}
+
+/// Returns the failover sets of which `node` holds a group. Empty in a fleet without named sets.
+fn held_sets(status: &StatusResponse, node: &NodeStatus) -> Vec<String> {
+    if !status.vips.iter().any(VipStatus::is_in_named_set) {
+        return Vec::new();
+    }
+    let held = status.vips.iter().filter(|vip| vip.routed.is_none() && vip.holder == node.name);
+    let sets: BTreeSet<SetName> = held.map(|vip| SetName::new(&vip.failover_set)).collect();
+    sets.iter().map(ToString::to_string).collect()
 }
 
 /// Returns the causes that affect `node`.
@@ -38,7 +51,7 @@ pub(crate) fn render(status: &StatusResponse, node: &NodeStatus) -> String {
 }
 
 /// Returns the node's properties by label. Those that are unknown or do not apply are empty.
-fn properties(status: &StatusResponse, node: &NodeStatus) -> [(&'static str, String); 11] {
+fn properties(status: &StatusResponse, node: &NodeStatus) -> [(&'static str, String); 12] {
     let with_time = |text: &str, word: &str, unix_ms: u64| {
         if unix_ms == 0 { text.to_owned() } else { format!("{text}, {word} {}", time(unix_ms)) }
     };
@@ -62,6 +75,7 @@ fn properties(status: &StatusResponse, node: &NodeStatus) -> [(&'static str, Str
         ("addresses", node.addresses.join(", ")),
         ("state", with_time(&node.state, "since", node.state_since_unix_ms)),
         ("holds", held_groups(status, node).join(", ")),
+        ("holds sets", held_sets(status, node).join(", ")),
         ("raft", format!("{}{leader}", node.raft)),
         ("agent", with_time(&node.version, "started", node.started_unix_ms)),
         ("revision", revision),

@@ -66,7 +66,12 @@ pub(crate) fn render_node_operations(
 ) -> String {
     let mut text = String::new();
     for (index, node) in nodes.iter().enumerate() {
-        let holds = if node.holding { ", which holds the VIPs" } else { "" };
+        let holds = match node.held_sets.as_slice() {
+            [] if node.holding => ", which holds the VIPs".to_owned(),
+            [] => String::new(),
+            [set] => format!(", which holds failover set {set}"),
+            sets => format!(", which holds failover sets {}", sets.join(", ")),
+        };
         let name = format!("{}{holds}", node.node);
         if !node.fault.is_empty() {
             let line = format!("! no plan from {name}: {}", node.fault);

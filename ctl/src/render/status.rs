@@ -1,14 +1,17 @@
 //! Output of `lvsctl status`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::v1::{
-    DrainStatus, NodeStatus, OverrideStatus, PoolStatus, RealServerStatus, ServiceStatus,
-    SorryStatus, StatusResponse, VipStatus,
+    DrainStatus, FailbackStatus, NodeStatus, OverrideStatus, PoolStatus, RealServerStatus,
+    ServiceStatus, SorryStatus, StatusResponse, VipStatus,
 };
 
 use super::Align::{Left, Right};
 use super::service_health::ServiceHealth;
-use super::vip_holder::{self, format_pending_failback};
+use super::vip_holder::{self, format_group_table, format_pending_failback};
 use super::{
     causes, directors, format_columns, node, or_dash, pending_change, routed_vips, service_health,
     time,
@@ -65,9 +68,9 @@ fn vip_table(vips: &[VipStatus], wide: bool) -> String {
             vip.name.clone(),
             vip.addresses.join(", "),
             vip_holder::format_holder(vip),
-            vip.epoch.to_string(),
+            vip_holder::format_epoch(vip),
             // Without a lease, `vip status` shows the mode, which need not be the document's `no_quorum` value.
-            if vip_holder::is_leased(vip) {
+            if vip_holder::is_leased(vip) || vip.is_in_named_set() {
                 vip_holder::format_lease(vip)
             } else {
                 "none".to_owned()
@@ -88,13 +91,19 @@ fn vip_table(vips: &[VipStatus], wide: bool) -> String {
         let more = [("PROMISE", Right), ("GATE", Left), ("ALSO ON", Left)];
         let [promise, gate, also_on] = more;
         let headings = [name, addresses, holder, epoch, lease, promise, gate, also_on];
-        format_columns(headings, &rows.collect::<Vec<_>>(), "")
+        format_group_table(headings, rows.collect(), &vips)
     } else {
-        format_columns(headings, &vips.iter().map(row).collect::<Vec<_>>(), "")
+        format_group_table(headings, vips.iter().map(row).collect(), &vips)
     };
-    // All groups move together.
-    if let Some(failback) = vips.iter().find_map(|vip| vip.failback.as_ref()) {
-        text += &format!("  {}\n", format_pending_failback(failback));
+    // The groups of a failover set move together.
+    let failbacks: BTreeMap<SetName, &FailbackStatus> = vips
+        .iter()
+        .filter_map(|vip| Some((SetName::new(&vip.failover_set), vip.failback.as_ref()?)))
+        .collect();
+    let has_named_sets = vips.iter().any(|vip| vip.is_in_named_set());
+    for (set, failback) in failbacks {
+        let prefix = if has_named_sets { format!("set {set}: ") } else { String::new() };
+        text += &format!("  {prefix}{}\n", format_pending_failback(failback));
     }
     text
 }
@@ -295,6 +304,8 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
         let name = &vip.name;
         if vip.routed.is_some() {
             lines.extend(routed_vips::degraded_reasons(vip));
+        } else if vip.holder.is_empty() && vip.silent {
+            lines.push(format!("VIP group {name} is left to another VRRP router"));
         } else if vip.holder.is_empty() {
             lines.push(routed_vips::unserved_message(vip));
         } else if vip.silent {
@@ -317,12 +328,22 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
             vip.reasons.first().filter(|_| vip.level() == Some(Level::Unknown))
         {
             lines.push(format!("VIP group {name} may be down: {}", reason.message));
-        } else if !vip_holder::is_leased(vip) {
+        } else if !vip_holder::is_leased(vip) && !vip.is_in_named_set() {
             lines.push(format!("VIP group {name} is held without a lease"));
         }
         if !vip.also_on.is_empty() {
             lines.push(format!("VIP group {name} is also on {}", vip.also_on.join(", ")));
         }
+    }
+    let mut holders = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for vip in status.vips.iter().filter(|vip| vip.is_in_named_set() && !vip.holder.is_empty()) {
+        holders.entry(&vip.failover_set).or_default().insert(&vip.holder);
+    }
+    for (set, holders) in holders.into_iter().filter(|(_, holders)| holders.len() > 1) {
+        lines.push(format!(
+            "failover set {set} is split: its groups are on {}",
+            Vec::from_iter(holders).join(", ")
+        ));
     }
     // Without a holder, the VIP group's line already covers all services.
     let any_held = status.vips.iter().any(|vip| !vip.holder.is_empty());

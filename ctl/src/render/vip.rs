@@ -7,11 +7,11 @@ use lvsmesh_proto::v1::{StatusResponse, VipStatus};
 use serde::Serialize;
 
 use super::Align::{Left, Right};
-use super::vip_holder::{format_holder, format_lease};
-use super::{format_columns, or_dash, routed_vips};
+use super::vip_holder::{format_epoch, format_group_table, format_holder, format_lease};
+use super::{or_dash, routed_vips};
 use fencing::{
-    describe_failback, describe_failover_time, describe_fences, describe_no_quorum,
-    describe_split_brain, resolve_no_quorum_policy,
+    describe_failback, describe_failover_time, describe_fences, describe_named_set_split_brain,
+    describe_no_quorum, describe_split_brain, resolve_no_quorum_policy,
 };
 
 /// A VIP group's desired configuration and observed status.
@@ -56,7 +56,7 @@ pub(crate) fn render_vip_status(
             [
                 vip.name.clone(),
                 format_holder(observed),
-                observed.epoch.to_string(),
+                format_epoch(observed),
                 format_lease(observed),
                 arp_responder_label(vip.attach).to_owned(),
                 or_dash(&observed.also_on.join(", ")),
@@ -71,14 +71,19 @@ pub(crate) fn render_vip_status(
         ("ANSWERS", Left),
         ("ALSO ON", Left),
     ];
-    let mut text = format_columns(headings, &rows, "");
-    let (resolved, _) = resolve_no_quorum_policy(document.fleet.no_quorum, status);
+    let statuses: Vec<&VipStatus> = groups.iter().map(|(_, observed)| *observed).collect();
+    let mut text = format_group_table(headings, rows, &statuses);
     for (vip, observed) in groups {
-        let split_brain = describe_split_brain(vip.attach, observed.gated, resolved);
+        let split_brain = split_brain_lines(document, status, vip, observed);
         let fences = describe_fences(vip.attach, observed);
         let fences: Vec<&str> = fences.iter().map(String::as_str).collect();
-        text += &format!("\n{} (attach: {})\n", vip.name, vip.attach.name());
-        let policy = describe_no_quorum(document.fleet.no_quorum, status);
+        let set = if document.has_named_sets() {
+            format!(", failover_set: {}", vip.failover_set)
+        } else {
+            String::new()
+        };
+        text += &format!("\n{} (attach: {}{set})\n", vip.name, vip.attach.name());
+        let policy = no_quorum_lines(document, status, vip);
         let policy: Vec<&str> = policy.iter().map(String::as_str).collect();
         let failback_lines =
             [describe_failback(document.fleet.failback, observed.failback.as_ref())];
@@ -100,6 +105,30 @@ pub(crate) fn render_vip_status(
         }
     }
     if routed.is_empty() { text } else { format!("{text}\n{routed}") }
+}
+
+fn split_brain_lines(
+    document: &Document,
+    status: &StatusResponse,
+    vip: &Vip,
+    observed: &VipStatus,
+) -> Vec<&'static str> {
+    if !vip.failover_set.is_default() {
+        return describe_named_set_split_brain(vip.attach, observed.gated);
+    }
+    let (policy, _) = resolve_no_quorum_policy(document.fleet.no_quorum, status);
+    describe_split_brain(vip.attach, observed.gated, policy)
+}
+
+fn no_quorum_lines(document: &Document, status: &StatusResponse, vip: &Vip) -> Vec<String> {
+    let line = if vip.is_routed() {
+        "all directors announce the route with a lower preference (spare) and keep forwarding"
+    } else if !vip.failover_set.is_default() {
+        "no effect: a named failover set is elected on the segment"
+    } else {
+        return describe_no_quorum(document.fleet.no_quorum, status);
+    };
+    vec![line.to_owned()]
 }
 
 #[derive(Debug, Serialize)]
@@ -131,18 +160,9 @@ pub(crate) fn json<'a>(
         status: observed,
         attach: vip.attach.name(),
         fences: describe_fences(vip.attach, observed),
-        overlap: describe_split_brain(
-            vip.attach,
-            observed.gated,
-            resolve_no_quorum_policy(policy, status).0,
-        )
-        .to_vec(),
+        overlap: split_brain_lines(document, status, vip, observed),
         no_quorum: policy.name(),
-        without_quorum: if vip.is_routed() {
-            vec!["all directors announce the route with a lower preference (spare) and keep forwarding".to_owned()]
-        } else {
-            describe_no_quorum(policy, status)
-        },
+        without_quorum: no_quorum_lines(document, status, vip),
     };
     Json { vips: groups.iter().map(group).collect() }
 }

@@ -1,16 +1,41 @@
 //! Formats a VIP group's holder, lease and pending failback, for `status` and `vip status`.
 
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_proto::internal::status::FailbackCondition;
 use lvsmesh_proto::v1::{FailbackStatus, VipStatus};
 
+use super::{Align, format_rows};
+
+/// Formats a table with one row for each of `vips`. If one is in a named failover set, the second column has the sets.
+pub(super) fn format_group_table<const N: usize>(
+    headings: [(&str, Align); N],
+    rows: Vec<[String; N]>,
+    vips: &[&VipStatus],
+) -> String {
+    let mut headings = headings.to_vec();
+    let mut rows: Vec<Vec<String>> = rows.into_iter().map(Vec::from).collect();
+    if vips.iter().any(|vip| vip.is_in_named_set()) {
+        headings.insert(1, ("SET", Align::Left));
+        for (row, vip) in rows.iter_mut().zip(vips) {
+            row.insert(1, SetName::new(&vip.failover_set).to_string());
+        }
+    }
+    format_rows(&headings, &rows, "")
+}
+
+/// Formats the Raft term in which the holder got the group. A named failover set has none.
+pub(super) fn format_epoch(vip: &VipStatus) -> String {
+    if vip.is_in_named_set() { "-".to_owned() } else { vip.epoch.to_string() }
+}
+
 /// Whether the VIP group is held under a lease. Also true if the status does not report how the group is held.
 pub(super) fn is_leased(vip: &VipStatus) -> bool {
-    vip.authority.is_empty() || vip.has_lease()
+    !vip.is_in_named_set() && (vip.authority.is_empty() || vip.has_lease())
 }
 
 /// Formats the remaining lease time, or the fallback mode under which the group is held without a lease.
 pub(super) fn format_lease(vip: &VipStatus) -> String {
-    if vip.holder.is_empty() {
+    if vip.holder.is_empty() || vip.is_in_named_set() {
         "-".to_owned()
     } else if is_leased(vip) {
         format!("{} ms", vip.lease_remaining_ms)

@@ -39,6 +39,7 @@ fn healthy_status() -> StatusResponse {
         revision: 7,
         vips: vec![VipStatus {
             external_priority: 0,
+            failover_set: String::new(),
             unclaimed_reason: String::new(),
             name: "web".into(),
             addresses: strings(&["192.168.3.100"]),
@@ -254,6 +255,38 @@ fn lost_capacity_or_redundancy_is_reported_as_degraded() {
     service empty is down: no director holds the VIP
     node lvs-2 is unreachable
     ");
+}
+
+#[test]
+fn named_set_has_its_own_row_and_failback_and_needs_no_lease() {
+    let mut status = healthy_status();
+    let failback = FailbackStatus {
+        to: "lvs-1".into(),
+        waits_for: "move".into(),
+        ..FailbackStatus::default()
+    };
+    let db = VipStatus {
+        name: "db".into(),
+        addresses: strings(&["192.168.3.110"]),
+        failover_set: "db".into(),
+        holder: "lvs-2".into(),
+        authority: "vrrp-fallback".into(),
+        failback: Some(failback),
+        ..VipStatus::default()
+    };
+    status.vips.push(db.clone());
+    insta::assert_snapshot!(vip_table(&status.vips, false), @r"
+    VIP  SET      ADDRESSES      HOLDER  EPOCH   LEASE
+    web  default  192.168.3.100  lvs-1       3  163 ms
+    db   db       192.168.3.110  lvs-2       -       -
+      set db: failback to lvs-1 now
+    ");
+    assert_eq!(degraded_reasons(&status), [""; 0]);
+    status.vips.push(VipStatus { name: "dns".into(), holder: "lvs-1".into(), ..db });
+    assert_eq!(
+        degraded_reasons(&status),
+        ["failover set db is split: its groups are on lvs-1, lvs-2"]
+    );
 }
 
 #[test]

@@ -35,7 +35,13 @@ pub(super) fn render_graph(
             .partition_point(|(sample_ms, _)| *sample_ms < event.unix_ms)
             .min(graph_width - 1);
         let lost = event.event_kind() == Some(Kind::VipsLost);
-        let label = if lost { "✕ nobody".to_owned() } else { format!("▲ {}", event.node) };
+        let set = if event.failover_set.is_empty() {
+            String::new()
+        } else {
+            format!("{}: ", event.failover_set)
+        };
+        let label =
+            if lost { format!("✕ {set}nobody") } else { format!("▲ {set}{}", event.node) };
         for (mark, letter) in marks.iter_mut().skip(index).zip(label.chars()) {
             *mark = letter;
         }

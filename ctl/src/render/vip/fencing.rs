@@ -82,6 +82,29 @@ pub(super) fn describe_split_brain(
     [&[partition], agent_failures, &[paused]].concat()
 }
 
+/// Like [`describe_split_brain`], for a group in a named failover set, which has no lease.
+pub(super) fn describe_named_set_split_brain(
+    attach: Attach,
+    has_egress_filter: bool,
+) -> Vec<&'static str> {
+    let agent_failures = match (attach, has_egress_filter) {
+        (Attach::Responder, _) => {
+            "agent crash: not possible; agent hang: at most one reply that was in flight"
+        }
+        (Attach::Address | Attach::Routed, true) => {
+            "agent crash or hang: possible until the guard process removes the address, at most 2 s"
+        }
+        (Attach::Address | Attach::Routed, false) => {
+            "agent crash or hang: possible until the guard process removes the address or it expires, at most 3 s"
+        }
+    };
+    vec![
+        "partition of the segment: possible until it heals, because the set has no lease",
+        agent_failures,
+        "paused virtual machine: possible until it detects the new holder",
+    ]
+}
+
 /// Returns the effective no-quorum policy, and the number of voting directors that determined it.
 pub(super) fn resolve_no_quorum_policy(
     policy: NoQuorum,

@@ -20,6 +20,7 @@ fn document_with_attach(attach: &str) -> Document {
 fn status_with_holder(holder: &str) -> StatusResponse {
     let vip = VipStatus {
         external_priority: 0,
+        failover_set: String::new(),
         unclaimed_reason: String::new(),
         name: "web".into(),
         addresses: vec!["192.0.2.100".into()],
@@ -60,6 +61,18 @@ fn vip_status_lists_fences_of_each_group() {
                       the VIPs go down
       failback        never: the VIPs stay where they are
     ");
+}
+
+#[test]
+fn named_set_does_not_promise_the_guarantees_of_a_lease() {
+    let (mut document, mut status) =
+        (document_with_attach("responder"), status_with_holder("lvs-1"));
+    document.vips[0].failover_set = lvsmesh_core::model::internal::SetName::new("db");
+    (status.vips[0].failover_set, status.vips[0].promise_ms) = ("db".into(), 0);
+    let text = render_vip_status(&document, &status, &select_groups(&document, &status, None));
+    assert!(text.contains("web (attach: responder, failover_set: db)"), "{text}");
+    assert!(text.contains("partition of the segment: possible"), "{text}");
+    assert!(!text.contains("checks its lease") && !text.contains("the VIPs go down"), "{text}");
 }
 
 #[test]

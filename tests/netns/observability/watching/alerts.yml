@@ -1,4 +1,4 @@
-# For `promtool test rules`. Fleets `a` and `b` are healthy; each other fleet has the one fault that it is named after.
+# For `promtool test rules`. Fleets with lower-case names are healthy; each other has the fault that it is named after.
 rule_files: [../../../../deploy/prometheus/alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -75,10 +75,30 @@ tests:
       - { series: 'lvsmesh_route_wanted{fleet="DirectorNotReady",instance="r4",vip="web"}', values: 1+0x20 }
       - { series: 'lvsmesh_route_state{fleet="DirectorNotReady",instance="r4",vip="web",state="spare"}', values: 1+0x20 }
       - { series: 'lvsmesh_bgp_session_up{fleet="BgpDown",instance="r5",session="router4"}', values: 0+0x20 }
+      # Each set has its own holder, and a fleet with only named sets needs no lease.
+      - { series: 'lvsmesh_holding{fleet="sets",instance="n1"}', values: 1+0x20 }
+      - { series: 'lvsmesh_holding{fleet="sets",instance="n2"}', values: 0+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="sets",instance="n1",set="default"}', values: 1+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="sets",instance="n2",set="default"}', values: 0+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="sets",instance="n1",set="db"}', values: 0+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="sets",instance="n2",set="db"}', values: 1+0x20 }
+      - { series: 'lvsmesh_holding{fleet="named",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="named",instance="n1",set="db"}', values: 1+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="named",instance="n2",set="dns"}', values: 1+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="SetDark",instance="n1",set="db"}', values: 0+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="SetDark",instance="n1",set="dns"}', values: 1+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="SetHasTwoHolders",instance="n1",set="db"}', values: 1+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="SetHasTwoHolders",instance="n2",set="db"}', values: 1+0x20 }
+      - { series: 'lvsmesh_holding{fleet="DefaultSetDark",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="DefaultSetDark",instance="n1",set="default"}', values: 0+0x20 }
+      - { series: 'lvsmesh_set_holding{fleet="DefaultSetDark",instance="n1",set="db"}', values: 1+0x20 }
     promql_expr_test:
       - expr: count by (alertname, fleet) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
+          - { labels: '{alertname="LvsmeshVipsDark",fleet="DefaultSetDark"}', value: 1 }
+          - { labels: '{alertname="LvsmeshSetDark",fleet="SetDark"}', value: 1 }
+          - { labels: '{alertname="LvsmeshSetHasTwoHolders",fleet="SetHasTwoHolders"}', value: 1 }
           - { labels: '{alertname="LvsmeshVipsDark",fleet="VipsDark"}', value: 1 }
           - { labels: '{alertname="LvsmeshVipNotAnnounced",fleet="VipNotAnnounced"}', value: 1 }
           - { labels: '{alertname="LvsmeshDirectorNotReady",fleet="DirectorNotReady"}', value: 1 }
