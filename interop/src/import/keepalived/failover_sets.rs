@@ -233,7 +233,8 @@ impl Sets<'_> {
     }
 
     /// Merges the set of each NAT service with the units that seem to be the gateway of its real servers, because they
-    /// have an address in their network. A gateway has the service's order, unless `is_order_guessed`.
+    /// have an address in their network. A gateway has the service's order, unless `is_order_guessed`. If
+    /// no unit fits, the gateway may have a host prefix or be a hop away, so all units of that order are merged.
     fn merge_nat_gateways(
         &mut self,
         entries: &[Entry],
@@ -253,22 +254,37 @@ impl Sets<'_> {
         }
         let mut nat_servers: BTreeSet<(usize, IpAddr)> = BTreeSet::new();
         for entry in entries.iter().filter(|entry| !entry.service.source_nat) {
-            let Some(&unit) = entry.address.and_then(|it| owners.get(&it)) else { continue };
-            let servers = real_servers(entry).filter(|(_, it)| *it == Forwarding::Nat);
-            nat_servers.extend(servers.map(|(address, _)| (unit, address)));
+            let service_units: BTreeSet<usize> = if let Some(address) = entry.address {
+                owners.get(&address).copied().into_iter().collect()
+            } else {
+                // A firewall mark can match any address of its family.
+                let candidates = owners.iter().filter(|(it, _)| it.is_ipv6() == entry.ipv6);
+                candidates.map(|(_, &unit)| unit).collect()
+            };
+            for (server, forwarding) in real_servers(entry) {
+                if forwarding == Forwarding::Nat && !server.is_loopback() {
+                    nat_servers.extend(service_units.iter().map(|&unit| (unit, server)));
+                }
+            }
         }
         for (unit, server) in nat_servers {
             let matching = networks.iter().filter(|(_, network)| network.contains(&server));
-            let gateways: Vec<usize> = matching.map(|&(gateway, _)| gateway).collect();
+            let mut gateways: Vec<usize> = matching.map(|&(gateway, _)| gateway).collect();
             if gateways.iter().any(|&gateway| self.partition.are_joined(gateway, unit)) {
                 continue;
             }
+            let has_same_order = |other: &usize| units[*other].order == units[unit].order;
+            gateways.retain(|gateway| is_order_guessed || has_same_order(gateway));
+            let certainty = if gateways.is_empty() {
+                gateways.extend((0..units.len()).filter(has_same_order));
+                "may be"
+            } else {
+                "seems to be"
+            };
             for gateway in gateways {
-                if is_order_guessed || units[gateway].order == units[unit].order {
-                    let name = units[gateway].name;
-                    let reason = format!("{name} seems to be the gateway of NAT real servers");
-                    self.merge(unit, gateway, &reason, outcomes);
-                }
+                let name = units[gateway].name;
+                let reason = format!("{name} {certainty} the gateway of NAT real servers");
+                self.merge(unit, gateway, &reason, outcomes);
             }
         }
     }

@@ -264,6 +264,23 @@ fn nat_service_moves_with_the_gateway_of_its_real_servers() {
 }
 
 #[test]
+fn active_passive_nat_pair_keeps_its_gateway_in_the_default_set() {
+    let outside = instance("web", 1, "HIGH", "");
+    for (listen, gateway, real_server) in [
+        ("fwmark 7", "10.8.0.1/24", "10.8.0.7"),
+        ("10.0.1.1 80", "10.8.0.1/32", "10.8.0.7"),
+        ("10.0.1.1 80", "10.8.0.1/24", "10.9.0.7"),
+    ] {
+        let inside =
+            instance("gate", 3, "HIGH", "").replace("eth0", "eth1").replace("10.0.3.1", gateway);
+        let service = virtual_server(listen, "NAT", real_server);
+        for text in [format!("{outside}{inside}{service}"), format!("{inside}{outside}{service}")] {
+            assert_merged(&import_pair(&text), "the gateway of NAT real servers");
+        }
+    }
+}
+
+#[test]
 fn route_moves_with_its_source_address() {
     let route = "virtual_routes {\n src 10.0.1.1 to 172.16.0.0/16 via 10.0.2.9\n }";
     let text = instance("web", 1, "HIGH", "") + &instance("db", 2, "LOW", route);
