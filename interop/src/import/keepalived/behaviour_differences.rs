@@ -34,6 +34,13 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
             "a single file does not describe the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
         );
     }
+    if !has_named_sets && may_be_active_active(directors) {
+        remarks.push(
+            "the instances differ in `state` or `priority`, but all move together; if they have different masters, \
+             import the files of all directors with --node NAME=FILE"
+                .to_owned(),
+        );
+    }
     remarks.extend(advert_interface_remarks(directors));
     let sets = document.failover_sets().into_iter();
     remarks
@@ -79,15 +86,27 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     remarks
 }
 
+/// Whether there is a single file, and instances that keepalived moves independently differ in state or priority.
+fn may_be_active_active(directors: &[DirectorConfig]) -> bool {
+    let [director] = directors else { return false };
+    let Some((first, others)) = director.instances.split_first() else { return false };
+    others.iter().any(|it| {
+        it.unit() != first.unit()
+            && (it.starts_as_master, it.vrrp.priority)
+                != (first.starts_as_master, first.vrrp.priority)
+    })
+}
+
 /// Returns the remarks on named failover sets, of which there is at least one if the document has such a set.
 fn named_sets_remarks(directors: &[DirectorConfig], document: &Document) -> Vec<String> {
     let names: Vec<&str> = document.named_sets().map(SetName::as_str).collect();
     if names.is_empty() {
         return Vec::new();
     }
+    let policy = if document.fleet.no_quorum == NoQuorum::Auto { "auto" } else { "vrrp-fallback" };
     let mut remarks = vec![format!(
         "failover sets that move independently of the default set: {}. They have no lease, so a split segment can \
-         have two holders, as with keepalived, and `fleet.no_quorum` must be `auto` or `vrrp-fallback`",
+         have two holders, as with keepalived, and they need `fleet.no_quorum: {policy}`, which the import has set",
         abbreviate_list(&names)
     )];
     if directors.len() == 1 {

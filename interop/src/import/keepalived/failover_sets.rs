@@ -44,7 +44,9 @@ pub(super) fn place_groups(
     let units = find_units(groups, directors);
     let mut sets = Sets { units: &units, partition: Partition::new(units.len()) };
     let are_all_named = directors.iter().all(|director| director.name.is_some());
-    sets.merge_equal_units(are_all_named && directors.len() > 1, outcomes);
+    // A `preference` of guessed names may match no node, and then does not keep sets on the same master.
+    let are_names_certain = are_all_named && !directors.iter().any(|it| it.is_name_guessed);
+    sets.merge_equal_units(are_names_certain && directors.len() > 1, outcomes);
     let owners = address_owners(&units);
     sets.merge_route_sources(&owners, outcomes);
     sets.merge_nat_gateways(entries, &owners, directors.len() == 1, outcomes);
@@ -145,14 +147,19 @@ fn find_units<'a>(groups: &[Instances<'a>], directors: &[DirectorConfig]) -> Vec
             partition.join(*first_groups.entry(*id).or_insert(group), group);
         }
     }
-    let has_master = groups.iter().flatten().any(|(_, it)| it.starts_as_master);
+    let parts = partition.parts();
+    let masters =
+        parts.iter().map(|members| groups[members[0]][0].1).filter(|it| it.starts_as_master);
+    let master_priority = masters.map(|it| it.vrrp.priority).max().unwrap_or(0);
     let are_all_named = directors.iter().all(|director| director.name.is_some());
     let build_unit = |members: Vec<usize>| {
         let first_group = &groups[members[0]];
         let first: &'a VrrpInstance = first_group[0].1;
         let order = match directors.len() {
-            1 if has_master => vec![usize::from(!first.starts_as_master)],
-            1 => vec![usize::from(u8::MAX - first.vrrp.priority)],
+            // Active/passive files often vary in `state` or in `priority`, so both must point to another master.
+            1 => {
+                vec![usize::from(!first.starts_as_master && first.vrrp.priority < master_priority)]
+            }
             _ if are_all_named => rank_directors(first_group, true),
             // Without `preference`, only different masters are a reason for separate sets.
             _ => rank_directors(first_group, true)[..1].to_vec(),
@@ -167,7 +174,7 @@ fn find_units<'a>(groups: &[Instances<'a>], directors: &[DirectorConfig]) -> Vec
         let (name, statement_id) = first.unit();
         Unit { name, statement_id, groups: members, instances, order, dependencies }
     };
-    partition.parts().into_iter().map(build_unit).collect()
+    parts.into_iter().map(build_unit).collect()
 }
 
 /// Returns the index of the first unit that lists each address.

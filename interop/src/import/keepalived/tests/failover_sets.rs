@@ -193,7 +193,7 @@ fn sync_groups_that_differ_between_files_leave_their_set_a_director() {
 }
 
 #[test]
-fn single_file_is_split_by_state_or_else_by_priority() {
+fn single_file_is_split_only_if_a_backup_has_a_lower_priority_than_a_master() {
     let (together, apart) = (
         ["web in default prefers a", "db in default prefers a"],
         ["web in default prefers a", "db in db"],
@@ -201,8 +201,10 @@ fn single_file_is_split_by_state_or_else_by_priority() {
     #[rustfmt::skip]
     let cases = [
         (("150", "state MASTER"), ("100", "state BACKUP\n nopreempt"), apart),
-        (("150", ""),             ("100", ""),                         apart),
-        (("100", ""),             ("150", ""),                         ["web in default", "db in db prefers a"]),
+        (("100", ""),             ("150", "state MASTER"),             ["web in default", "db in db prefers a"]),
+        (("101", "state BACKUP"), ("100", "state BACKUP"),             together),
+        (("100", "state MASTER"), ("100", ""),                         together),
+        (("100", "state MASTER"), ("150", "state BACKUP"),             together),
         (("150", "state MASTER"), ("100", "state MASTER"),             together),
         (("100", "state BACKUP"), ("100", "state BACKUP"),             together),
     ];
@@ -214,7 +216,12 @@ fn single_file_is_split_by_state_or_else_by_priority() {
         let policy = if expected == together { NoQuorum::Strict } else { NoQuorum::Auto };
         let fleet = &imported.document.fleet;
         assert_eq!((fleet.no_quorum, fleet.failback), (policy, Failback::Immediate), "{text}");
-        assert_eq!(imported.report.text().contains("guessed"), expected != together, "{text}");
+        let report = imported.report.text();
+        for remark in ["guessed", "`fleet.no_quorum: auto`, which the import has set"] {
+            assert_eq!(report.contains(remark), expected != together, "{report}");
+        }
+        let is_doubtful = expected == together && web != db;
+        assert_eq!(report.contains("if they have different masters"), is_doubtful, "{report}");
     }
 }
 
@@ -228,6 +235,8 @@ fn tracking_separates_instances_only_if_the_directors_are_named() {
         ["web in default prefers a b", "db in db prefers a b"]
     );
     assert_merged(&import_files(&[&text, &text], false), "they need the files of all directors");
+    let [a, b] = ["a", "b"].map(|id| format!("global_defs {{\n router_id {id}\n}}\n{text}"));
+    assert_merged(&import_files(&[&a, &b], false), "they need the files of all directors");
 }
 
 #[test]
