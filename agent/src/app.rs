@@ -60,7 +60,7 @@ use crate::fleet::set_handovers::SetHandovers;
 use crate::fleet::status_report_store::StatusReports;
 use crate::fleet::timeouts::Timeouts;
 use crate::health::AllowedPrograms;
-use crate::health::track::results::Tracked;
+use crate::health::track::results::TrackedResults;
 use crate::lease::{self, Demotion, LeaseCommand, LeaseThreadConfig};
 use crate::metrics::endpoint::Endpoint;
 use crate::node::identity::Identity;
@@ -268,7 +268,7 @@ impl Agent {
             listening_sockets: Listeners::default(),
             failback: FailbackHandle::default(),
             failover_readiness: watch::Sender::default(),
-            tracked_results: watch::Sender::new(Tracked::initial(&config.track)),
+            tracked_results: watch::Sender::new(TrackedResults::initial(&config.track)),
             tracked_details: watch::Sender::default(),
             health_view: Arc::default(),
             discovery_warnings: SourceWarnings::default(),

@@ -3,6 +3,7 @@
 pub(crate) mod aliases;
 mod methods;
 pub(crate) mod tasks;
+pub(crate) mod tracking;
 
 pub use {
     crate::controllers::election_priority as standing,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::fleet::local_service_health::FailoverState;
 use crate::fleet::watch_channel::send_if_changed;
-use crate::health::track::results::Tracked;
+use crate::health::track::results::TrackedResults;
 use crate::raft::Applied;
 use crate::reconcile::NodeReport;
 use crate::reconcile::exclusion_table::ExclusionTable;
@@ -32,7 +32,7 @@ const STILL_BLOCKING: &str =
 #[derive(Debug)]
 pub(crate) struct MandatoryTracking {
     pub(crate) own_id: NodeId,
-    pub(crate) tracked: watch::Receiver<Tracked>,
+    pub(crate) tracked: watch::Receiver<TrackedResults>,
     pub(crate) served: watch::Receiver<Applied>,
     pub(crate) failover_state: watch::Receiver<FailoverState>,
     pub(crate) table: ExclusionTable,
@@ -72,7 +72,7 @@ pub(crate) async fn run(tracking: MandatoryTracking, shutdown: CancellationToken
 
 async fn forward_reports(
     mut reconciled: watch::Receiver<NodeReport>,
-    mut tracked: watch::Receiver<Tracked>,
+    mut tracked: watch::Receiver<TrackedResults>,
     mut status: watch::Receiver<TableStatus>,
     report: watch::Sender<NodeReport>,
 ) {
@@ -89,7 +89,7 @@ async fn forward_reports(
     }
 }
 
-fn add_exclusions(report: &mut NodeReport, tracked: &Tracked, status: &TableStatus) {
+fn add_exclusions(report: &mut NodeReport, tracked: &TrackedResults, status: &TableStatus) {
     report.warnings.extend(status.warning.clone());
     report.ineligible = report
         .ineligible
@@ -209,7 +209,7 @@ mod tests {
     async fn director_is_ineligible_until_its_vips_are_unblocked() {
         let reconciled =
             watch::Sender::new(NodeReport { ineligible: None, ..NodeReport::default() });
-        let tracked = watch::Sender::new(Tracked::default());
+        let tracked = watch::Sender::new(TrackedResults::default());
         let status = watch::Sender::new(TableStatus::default());
         let (report, mut published) = watch::channel(NodeReport::default());
         let forward = forward_reports(
@@ -237,14 +237,15 @@ mod tests {
 
     #[test]
     fn director_is_ineligible_only_for_the_sets_that_are_excluded_or_blocked() {
-        let eligibility = |kernel_fault: Option<&str>, tracked: &Tracked, status: TableStatus| {
-            let ineligible = kernel_fault.map(str::to_owned);
-            let mut report = NodeReport { ineligible, ..NodeReport::default() };
-            add_exclusions(&mut report, tracked, &status);
-            assert_eq!(report.ineligible.as_deref(), report.ineligible_for(&SetName::DEFAULT));
-            ["default", "db"].map(|set| report.ineligible_for(&SetName::new(set)).is_none())
-        };
-        let (passing, mut failing) = (Tracked::default(), Tracked::default());
+        let eligibility =
+            |kernel_fault: Option<&str>, tracked: &TrackedResults, status: TableStatus| {
+                let ineligible = kernel_fault.map(str::to_owned);
+                let mut report = NodeReport { ineligible, ..NodeReport::default() };
+                add_exclusions(&mut report, tracked, &status);
+                assert_eq!(report.ineligible.as_deref(), report.ineligible_for(&SetName::DEFAULT));
+                ["default", "db"].map(|set| report.ineligible_for(&SetName::new(set)).is_none())
+            };
+        let (passing, mut failing) = (TrackedResults::default(), TrackedResults::default());
         failing.0.insert("all".into(), Reading::Excludes(None));
         let inherited = TableStatus { is_inherited: true, ..TableStatus::default() };
         assert_eq!(eligibility(None, &passing, TableStatus::default()), [true, true]);

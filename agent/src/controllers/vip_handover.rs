@@ -35,7 +35,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{NodeError, NodeResponses, successful_responses};
-use crate::health::track::results::Tracked;
+use crate::health::track::results::TrackedResults;
 use crate::lease::{Tenure, format_vips};
 use crate::reconcile::NodeReport;
 
@@ -57,7 +57,7 @@ pub struct Handover {
     pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) fleet: FleetHandle,
     pub(crate) node_report: watch::Receiver<NodeReport>,
-    pub(crate) tracked_results: watch::Sender<Tracked>,
+    pub(crate) tracked_results: watch::Sender<TrackedResults>,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
     pub(crate) readiness: watch::Sender<FailoverReadiness>,

@@ -19,7 +19,6 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::command::{AllowedPrograms, exit_to_result};
 use super::connect::{ProbeResult, error_text};
@@ -27,7 +26,7 @@ use super::probe::file;
 use super::tcp_self_connect;
 use super::track::item_status::{ItemDetails, result_of};
 use super::track::results::Reading;
-use super::track::results::Tracked;
+use super::track::results::TrackedResults;
 use crate::config::Config;
 use crate::config::{Target, Tracker};
 use crate::raft::Applied;
@@ -37,23 +36,11 @@ use crate::scripts::{Runner, ScriptError};
 /// Lower limit of a tracked file's weighted value. Reaching it is a fault, as in keepalived.
 const MIN_FILE_WEIGHT: i32 = -254;
 
-/// Monitors the tracked items of `config` until `shutdown` is cancelled.
-pub async fn run(
-    config: Arc<Config>,
-    tracked: watch::Sender<Tracked>,
-    links: watch::Receiver<Links>,
-    shutdown: CancellationToken,
-) {
-    let details = watch::Sender::default();
-    let (configs, applied) = (watch::channel(config).1, watch::channel(Applied::default()).1);
-    shutdown.run_until_cancelled(monitor_items(configs, applied, tracked, details, links)).await;
-}
-
 /// Monitors the tracked items of each new configuration. A reload does not interrupt unchanged items.
 pub(crate) async fn monitor_items(
     mut configs: watch::Receiver<Arc<Config>>,
     mut applied: watch::Receiver<Applied>,
-    tracked: watch::Sender<Tracked>,
+    tracked: watch::Sender<TrackedResults>,
     details: watch::Sender<ItemDetails>,
     links: watch::Receiver<Links>,
 ) {
@@ -114,7 +101,7 @@ pub(crate) async fn monitor_items(
 struct ItemMonitor<'a> {
     runner: Runner,
     allowed_programs: AllowedPrograms,
-    tracked: &'a watch::Sender<Tracked>,
+    tracked: &'a watch::Sender<TrackedResults>,
     details: &'a watch::Sender<ItemDetails>,
     links: &'a watch::Receiver<Links>,
     name: String,
@@ -288,3 +275,5 @@ impl ItemMonitor<'_> {
         }
     }
 }
+
+pub use crate::released_paths::aliases::health_track::*;

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{Config, NotifyScript};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::notify_results::NotifyResults;
-use crate::health::track::results::Tracked;
+use crate::health::track::results::TrackedResults;
 use crate::reconcile::NodeReport;
 use crate::scripts::Runner;
 use crate::scripts::program::{KillOnDrop, build_command};
@@ -44,7 +44,7 @@ pub struct Hooks {
     pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) script_results: watch::Sender<NotifyResults>,
     pub(crate) node_report: watch::Receiver<NodeReport>,
-    pub(crate) tracked_items: watch::Sender<Tracked>,
+    pub(crate) tracked_items: watch::Sender<TrackedResults>,
     /// The claimed VIP groups whose routes are installed.
     pub(crate) groups_with_routes: watch::Sender<BTreeSet<String>>,
 }

@@ -128,6 +128,16 @@ pub(crate) mod health_probe_server {
     pub use crate::health::probe_server::handle_probe_request as answer;
 }
 
+pub(crate) mod health_track {
+    #[doc(hidden)]
+    pub use crate::released_paths::tracking::run;
+}
+
+pub(crate) mod health_track_results {
+    #[doc(hidden)]
+    pub use crate::released_paths::tracking::Tracked;
+}
+
 pub(crate) mod health {
     #[doc(hidden)]
     pub use crate::health::{

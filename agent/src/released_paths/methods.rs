@@ -42,7 +42,6 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::{NodeError, NodeResponses};
 use crate::fleet::removal_detection::{MembershipState, NonMember};
-use crate::health::track::results::Tracked;
 use crate::lease::{LeaseCommand, LeaseInputs};
 use crate::metrics::Sources;
 use crate::node::identity::{Identity, IdentityError};
@@ -264,13 +263,6 @@ impl NonMember {
 impl MembershipState {
     pub fn cast_out(&self, non_member: &NonMember) {
         self.mark_non_member(non_member);
-    }
-}
-
-#[doc(hidden)]
-impl Tracked {
-    pub fn doubt(&self) -> Option<String> {
-        self.unready_reason()
     }
 }
 

@@ -14,7 +14,7 @@ use crate::config::RoutingDaemon;
 use crate::controllers::hash_scheduler_sync::HashOrder;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::route_announcement_status::OwnRoutes;
-use crate::health::track::results::Tracked;
+use crate::health::track::results::TrackedResults;
 use crate::reconcile::{ReorderRequest, RoutedRound};
 
 /// The channels and handles that connect the routed VIP task to the rest of the agent.
@@ -22,7 +22,7 @@ use crate::reconcile::{ReorderRequest, RoutedRound};
 pub(crate) struct RoutedVips {
     pub(crate) fleet: FleetHandle,
     pub(crate) reconciler_rounds: watch::Receiver<Option<RoutedRound>>,
-    pub(crate) tracked_items: watch::Sender<Tracked>,
+    pub(crate) tracked_items: watch::Sender<TrackedResults>,
     pub(crate) probe_results: watch::Receiver<RoutedResults>,
     pub(crate) routing_daemon: Option<RoutingDaemon>,
     pub(crate) hash_order: HashOrder,

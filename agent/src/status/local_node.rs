@@ -41,7 +41,7 @@ use crate::fleet::served_state::ServedState;
 use crate::health::standby_probing::is_probed_by_every_director;
 use crate::health::track::by_set::unknown_set_warnings;
 use crate::health::track::item_status::{ItemDetails, item_statuses};
-use crate::health::track::results::Tracked;
+use crate::health::track::results::TrackedResults;
 use crate::lease::LeaseHandle;
 use crate::lease::{LeaseStatus, Tenure, Unleased};
 use crate::node::identity::Identity;
@@ -75,7 +75,7 @@ pub(crate) struct LocalNode {
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
     pub(crate) failover_readiness: watch::Sender<FailoverReadiness>,
-    pub(crate) tracked_results: watch::Sender<Tracked>,
+    pub(crate) tracked_results: watch::Sender<TrackedResults>,
     pub(crate) tracked_details: watch::Sender<ItemDetails>,
     pub(crate) health_view: Arc<watch::Sender<HealthView>>,
     pub(crate) discovery_warnings: SourceWarnings,

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::model::internal::SetName;
 
-use super::results::{ItemSets, Reading, Tracked};
+use super::results::{Reading, TrackedResults};
 use crate::config::Track;
 
 /// Start of the item name of a notify script that counts as a failing tracked item.
 const NOTIFY_SCRIPT_PREFIX: &str = "notify.script.";
 
-impl Tracked {
+impl TrackedResults {
     /// Returns the items that count for `set`, so that the methods of the result describe that set.
     pub(crate) fn of_set(&self, set: &SetName) -> Self {
         self.select(|name| self.counts_for(name, set))
@@ -68,7 +68,7 @@ impl Tracked {
     pub(super) fn select(&self, keep: impl Fn(&str) -> bool) -> Self {
         let mut readings = self.0.clone();
         readings.retain(|name, _| keep(name));
-        Self(readings, ItemSets::new())
+        Self::new(readings)
     }
 
     fn counts_for(&self, name: &str, set: &SetName) -> bool {
@@ -122,7 +122,7 @@ mod tests {
              file.primary = { path = '/a', mandatory = true, sets = ['db'] }\n\
              file.cache = { path = '/b', weight = 1, sets = ['default'] }",
         );
-        let (db, mut tracked) = (SetName::new("db"), Tracked::initial(&track));
+        let (db, mut tracked) = (SetName::new("db"), TrackedResults::initial(&track));
         assert!(tracked.assign_sets(&track, &document_with_named_set()));
         assert!(!tracked.assign_sets(&track, &document_with_named_set()));
         tracked.0.insert("primary".into(), Reading::Excludes(Some("a replica".into())));
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(tracked.of_set(&db).programs(), Programs::Fail("a replica".into()));
         assert_eq!(tracked.of_set(&db).score(track.priority_in(&db)).effective(), Some(100));
         assert_eq!(tracked.excluded_sets(), BTreeMap::from([(db, "a replica".to_owned())]));
-        assert_eq!(tracked.common(), Tracked::default());
+        assert_eq!(tracked.common(), TrackedResults::default());
         assert_eq!(tracked.warnings(), ["a replica", "cold"]);
         assert!(unknown_set_warnings(&track, &document_with_named_set()).is_empty());
     }
@@ -143,7 +143,7 @@ mod tests {
         let track = track(
             "priority = { db = 100 }\nfile.primary = { path = '/a', mandatory = true, sets = ['db'] }",
         );
-        let mut tracked = Tracked::initial(&track);
+        let mut tracked = TrackedResults::initial(&track);
         tracked.assign_sets(&track, &document_with_named_set());
         assert_eq!(tracked.ineligible_reason(), None);
         assert!(tracked.assign_sets(&track, &reference_document()));
@@ -165,12 +165,12 @@ mod tests {
 
     #[test]
     fn failing_notify_script_counts_only_for_the_set_of_its_group() {
-        let (db, mut tracked) = (SetName::new("db"), Tracked::default());
+        let (db, mut tracked) = (SetName::new("db"), TrackedResults::default());
         let failure = ("503".to_owned(), Some(db.clone()));
         assert!(tracked.set_failing_scripts([("notify.script.a".to_owned(), failure)].into()));
         assert!(!tracked.assign_sets(&track(""), &document_with_named_set()));
         assert_eq!((tracked.fault(), tracked.of_set(&db).fault()), (None, Some("503".to_owned())));
         assert!(tracked.set_failing_scripts(BTreeMap::new()));
-        assert_eq!(tracked, Tracked::default());
+        assert_eq!(tracked, TrackedResults::default());
     }
 }

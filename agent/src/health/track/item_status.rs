@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use lvsmesh_proto::internal::status::TrackResult;
 use lvsmesh_proto::v1;
 
-use super::results::{Reading, Tracked};
+use super::results::{Reading, TrackedResults};
 use crate::config::{Target, Track, Tracker};
 
 /// What is known about each tracked item besides its [`Reading`], by name.
@@ -35,7 +35,7 @@ pub(super) fn result_of(reading: Option<&Reading>) -> (TrackResult, Option<&Stri
 /// Returns the status of every item in `track`.
 pub(crate) fn item_statuses(
     track: &Track,
-    readings: &Tracked,
+    readings: &TrackedResults,
     details: &ItemDetails,
 ) -> Vec<v1::TrackedItem> {
     let status = |(name, tracker): (&String, &Tracker)| {
@@ -88,7 +88,7 @@ mod tests {
                     [track.interface.uplink]\ninterface = 'eth1'\nweight = 10\n\
                     [track.port.web]\naddress = '127.0.0.1:80'\nmandatory = true\n";
         let track = Config::read(text).unwrap().track;
-        let mut readings = Tracked::initial(&track);
+        let mut readings = TrackedResults::initial(&track);
         readings.0.insert("haproxy".into(), Reading::Fails("a tracked process fails".into()));
         readings.0.insert("uplink".into(), Reading::Adds(10, None));
         let error = Some("`haproxy`: 0 `haproxy` processes are running".into());

@@ -33,12 +33,12 @@ pub(super) type ItemSets = BTreeMap<String, BTreeSet<SetName>>;
 
 /// The result of each tracked item, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tracked(pub BTreeMap<String, Reading>, pub(super) ItemSets);
+pub(crate) struct TrackedResults(pub(crate) BTreeMap<String, Reading>, pub(super) ItemSets);
 
-impl Tracked {
-    /// Creates a pending result for each name.
-    pub fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
-        Self(names.map(|name| (name.clone(), Reading::Pending)).collect(), ItemSets::new())
+impl TrackedResults {
+    /// Creates results that count for all failover sets.
+    pub(crate) const fn new(readings: BTreeMap<String, Reading>) -> Self {
+        Self(readings, ItemSets::new())
     }
 
     /// Creates the results at startup, when mandatory items still make this director ineligible.
@@ -70,14 +70,12 @@ impl Tracked {
     }
 
     /// Returns why this director should relinquish the VIPs: the first unweighted or mandatory item that fails.
-    #[must_use]
-    pub fn fault(&self) -> Option<String> {
+    pub(crate) fn fault(&self) -> Option<String> {
         self.fault_reasons().next().cloned()
     }
 
     /// Returns why this director should not receive the VIPs: a fault, or an item without a result.
-    #[must_use]
-    pub fn unready_reason(&self) -> Option<String> {
+    pub(crate) fn unready_reason(&self) -> Option<String> {
         let pending = self.default_set_items().find(|(_, reading)| reading.is_pending());
         self.fault().or_else(|| {
             pending.map(|(name, _)| format!("the tracked program `{name}` has not passed yet"))
@@ -85,8 +83,7 @@ impl Tracked {
     }
 
     /// Returns one warning for each failing item, weighted or not, in any failover set.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let all = self.select(|_| true);
         all.fault_reasons()
             .chain(all.priority_adjustments().filter_map(|(_, reason)| reason))
@@ -114,8 +111,7 @@ impl Tracked {
     }
 
     /// Returns the ranking score of a director with the configured `priority`.
-    #[must_use]
-    pub fn score(&self, priority: Option<u8>) -> Score {
+    pub(crate) fn score(&self, priority: Option<u8>) -> Score {
         Score {
             failing: u32::try_from(self.fault_reasons().count()).unwrap_or(u32::MAX),
             priority,
@@ -144,3 +140,5 @@ impl Tracked {
         })
     }
 }
+
+pub use crate::released_paths::aliases::health_track_results::*;

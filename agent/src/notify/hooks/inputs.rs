@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::Hooks;
 use crate::config::Config;
 use crate::fleet::set_authority::SetAuthority;
-use crate::health::track::results::Tracked;
+use crate::health::track::results::TrackedResults;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 use crate::reconcile::NodeReport;
@@ -28,7 +28,7 @@ pub(super) struct Inputs {
     groups_with_routes: watch::Receiver<BTreeSet<String>>,
     lease_status: watch::Receiver<LeaseStatus>,
     node_report: watch::Receiver<NodeReport>,
-    tracked_items: watch::Receiver<Tracked>,
+    tracked_items: watch::Receiver<TrackedResults>,
     authority: watch::Receiver<SetAuthority>,
 }
 
