@@ -107,6 +107,10 @@ pub(super) fn assess_real_servers<'a>(
     let real_servers = state.real_servers(pool);
     let mixed = allows_mixed_families(state.document(), real_servers, vip);
     let routed_group = lookup.document_index.vip_group(service).filter(|group| group.is_routed());
+    // Without named sets, a held group follows the leader, which is its holder.
+    let uses_local_results = || {
+        routed_group.is_some() || state.document().held().any(|it| !it.failover_set.is_default())
+    };
     let removed = state
         .discovered(&pool.name)
         .filter(|_| removes_unlisted_servers(state.document(), service, pool))
@@ -146,11 +150,8 @@ pub(super) fn assess_real_servers<'a>(
             }
         });
         let socket_addr = real_server.socket_addr();
-        // Without named sets, a held group follows the leader, which is its holder.
-        let local_failure = state.local_failure(&pool.name, socket_addr).filter(|_| {
-            routed_group.is_some()
-                || state.document().held().any(|it| !it.failover_set.is_default())
-        });
+        let local_failure =
+            state.local_failure(&pool.name, socket_addr).filter(|_| uses_local_results());
         let health_failure = state.fault(&pool.name, socket_addr).or(local_failure);
         let verdict = active_override.map(|active_override| active_override.verdict);
         let effective_fault = health_failure.filter(|_| verdict != Some(Verdict::Up));
@@ -199,8 +200,8 @@ pub(super) fn assess_real_servers<'a>(
     let mut missing = pool.min_healthy.saturating_sub(healthy_count);
     for index in failed {
         let assessment = &mut assessments[index];
-        // Removing the real server would make this director's hash order differ from the other directors'.
-        let keeps_hash_position = routed_group.is_some()
+        // Removing the real server would cut its connections, and change the hash order on this director only.
+        let keeps_hash_position = uses_local_results()
             && !service.is_udp()
             && state.has_no_replicated_fault(&pool.name, assessment.real_server.socket_addr());
         if missing > 0 && assessment.real_server.weight > 0 {

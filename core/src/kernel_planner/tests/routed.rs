@@ -2,7 +2,6 @@ use std::sync::Arc;
 
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
-use crate::model::OnFailure;
 use crate::model::internal::SetName;
 use crate::routed_vips::{by_seniority, has_other_ready_director};
 use crate::service_health::{Facts, Reason};
@@ -84,7 +83,6 @@ fn local_health_failure_sets_weight_zero_unless_kept_by_min_healthy() {
     );
     let mut with_set = reference_document();
     with_set.vips[0].failover_set = SetName::new("web");
-    with_set.pools[0].on_failure = OnFailure::Drain;
     assert_eq!(weights(with_set, &[3]), [0, 3], "the holder of a named set need not be the leader");
 }
 
