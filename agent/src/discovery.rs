@@ -218,7 +218,7 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         now: Mono,
     ) -> Result<(bool, Option<Mono>), String> {
         let in_use = if self.safeguards.is_draining() {
-            self.context.connection_tracker.real_servers_in_use().await
+            self.context.connection_tracker.real_servers_in_use(&self.pool).await
         } else {
             None
         };

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::iter::successors;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::kernel_planner::service_keys;
-use lvsmesh_core::model::{NodeId, Protocol};
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, NodeId, Protocol};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_kernel::KernelError;
@@ -22,14 +24,17 @@ use crate::fleet::node_status::reported_set_holder;
 use crate::lease::Tenure;
 
 pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
-    /// Returns all real servers that have connections, or `None` if that cannot be determined now.
-    fn real_servers_in_use(&self) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
+    /// Returns all real servers that have connections, or `None` if that cannot be determined now for `pool`.
+    fn real_servers_in_use(
+        &self,
+        pool: &str,
+    ) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
 }
 
 /// Reads the local IPVS table, and those of the directors that forward routed groups or hold other failover sets. The
-/// result is unknown while this node does not hold the default set, or another set has no holder.
+/// result is unknown while this node does not hold the default set, or a set that uses the pool has no holder.
 impl ConnectionTracker for FleetHandle {
-    async fn real_servers_in_use(&self) -> Option<BTreeSet<SocketAddr>> {
+    async fn real_servers_in_use(&self, pool: &str) -> Option<BTreeSet<SocketAddr>> {
         let is_holder = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
         let listing = match Ipvs::open().await {
             Ok(mut ipvs) if is_holder => ipvs.list().await.ok()?,
@@ -40,7 +45,7 @@ impl ConnectionTracker for FleetHandle {
             Ok(_) | Err(_) => return None,
         };
         let mut remote = routed_services_by_director(self)?;
-        let elsewhere = named_set_services_by_holder(self).await?;
+        let elsewhere = named_set_services_by_holder(self, pool).await?;
         // This node's entries for those are stale, or copies.
         let counters = listing
             .counters
@@ -63,8 +68,11 @@ impl ConnectionTracker for FleetHandle {
 /// The IPVS services that each other director forwards.
 type ServicesByDirector = BTreeMap<NodeId, BTreeSet<ServiceKey>>;
 
-/// Returns the services of the named sets that other directors hold, or `None` if a set with services has no holder.
-async fn named_set_services_by_holder(fleet: &FleetHandle) -> Option<ServicesByDirector> {
+/// Returns the services of the named sets that other directors hold, or `None` if a set that uses `pool` has no holder.
+async fn named_set_services_by_holder(
+    fleet: &FleetHandle,
+    pool: &str,
+) -> Option<ServicesByDirector> {
     let (state, held) = (fleet.applied_state(), fleet.held_sets());
     let mut groups = groups_by_ipvs_service(state.document());
     groups.retain(|_, vip| !held.contains(&vip.failover_set));
@@ -73,11 +81,26 @@ async fn named_set_services_by_holder(fleet: &FleetHandle) -> Option<ServicesByD
         return Some(services);
     }
     let responses = fleet.query_directors().await;
+    let needed = sets_using_pool(state.document(), pool);
     for (key, vip) in groups {
-        let (holder, _) = reported_set_holder(&responses, &vip.failover_set)?;
-        services.entry(holder).or_default().insert(key);
+        if let Some((holder, _)) = reported_set_holder(&responses, &vip.failover_set) {
+            services.entry(holder).or_default().insert(key);
+        } else if needed.contains(&vip.failover_set) {
+            return None;
+        }
     }
     Some(services)
+}
+
+/// Returns the failover sets with a service that uses `pool`, as its own pool or as a sorry pool.
+fn sets_using_pool(document: &Document, pool: &str) -> BTreeSet<SetName> {
+    let users = document.services.iter().filter(|service| {
+        let tiers = successors(document.pool(&service.pool), |it| document.pool(it.sorry_pool()?));
+        tiers.take(document.pools.len()).any(|it| it.name == pool)
+    });
+    let groups: BTreeSet<&String> = users.map(|service| &service.vip).collect();
+    let held = document.held().filter(|vip| groups.contains(&vip.name));
+    held.map(|vip| vip.failover_set.clone()).collect()
 }
 
 /// Returns the services of routed groups on the other directors. Skips a drained or unreachable director if another is
@@ -147,4 +170,22 @@ async fn servers_in_use_on_other_directors(
         }
     }
     Some(used)
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::model::Sorry;
+
+    use super::*;
+    use crate::fixtures::document_with_named_set;
+
+    #[test]
+    fn pool_needs_the_holders_of_only_the_sets_that_use_it() {
+        let mut document = document_with_named_set();
+        assert_eq!(sets_using_pool(&document, "web"), BTreeSet::from([SetName::DEFAULT]));
+        let sorry = Sorry { pool: Some("web".to_owned()), quorum: 1, hysteresis: 0 };
+        document.pools.last_mut().unwrap().sorry = Some(sorry);
+        let both = BTreeSet::from([SetName::DEFAULT, SetName::new("db")]);
+        assert_eq!(sets_using_pool(&document, "web"), both);
+    }
 }

@@ -86,7 +86,7 @@ fn file_source(path: &std::path::Path) -> Discovery {
 struct NoConnections;
 
 impl ConnectionTracker for NoConnections {
-    async fn real_servers_in_use(&self) -> Option<BTreeSet<SocketAddr>> {
+    async fn real_servers_in_use(&self, _pool: &str) -> Option<BTreeSet<SocketAddr>> {
         Some(BTreeSet::new())
     }
 }

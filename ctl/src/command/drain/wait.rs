@@ -150,7 +150,7 @@ async fn count_fleet_connections(
         Some(count_table_connections(&table, drained, services))
     };
     let uncounted_directors = unknown_directors.update(&groups, Instant::now());
-    if status.vips.is_empty() || status.vips.iter().any(|vip| vip.holder.is_empty()) {
+    if status.vips.is_empty() || lacks_needed_holder(&status, drained) {
         return None;
     }
     // A drained director may keep a spare route, but its entries are stale.
@@ -176,7 +176,7 @@ async fn count_fleet_connections(
             .collect();
     }
     let includes_unsynced = !sync && counts.iter().any(OpenConnections::may_have_connections);
-    let held = status.vips.iter().filter(|vip| vip.routed.is_none());
+    let held = status.vips.iter().filter(|vip| vip.routed.is_none() && !vip.holder.is_empty());
     let holders: BTreeSet<&str> = held.map(|vip| vip.holder.as_str()).collect();
     for holder in holders {
         counts.push(count_on_node(holder, false).await?);
@@ -190,6 +190,20 @@ async fn count_fleet_connections(
         includes_unsynced,
         uncounted_directors,
     })
+}
+
+/// Whether a VIP group that may have connections to the `drained` real servers has no holder. With named failover sets,
+/// only the groups whose services list one of those servers count.
+fn lacks_needed_holder(status: &v1::StatusResponse, drained: &BTreeSet<&str>) -> bool {
+    let has_named_sets = status.vips.iter().any(|vip| !vip.failover_set.is_empty());
+    let uses_drained = |vip: &v1::VipStatus| {
+        status.services.iter().filter(|service| service.vip == vip.name).any(|service| {
+            let sorry_servers = service.sorry.iter().flat_map(|sorry| &sorry.real_servers);
+            let mut servers = service.real_servers.iter().chain(sorry_servers);
+            servers.any(|server| drained.contains(server.address.as_str()))
+        })
+    };
+    status.vips.iter().any(|vip| vip.holder.is_empty() && (!has_named_sets || uses_drained(vip)))
 }
 
 /// Removes the services of the VIP groups that another director holds.
@@ -308,6 +322,38 @@ mod tests {
             let uncounted = unknown.update(&[&group], start + ROUTE_EXPIRY);
             assert_eq!(uncounted.contains("lvs-1"), has_connections);
         }
+    }
+
+    #[test]
+    fn set_without_a_holder_blocks_only_the_drain_of_its_own_servers() {
+        let vip = |name: &str, holder: &str| v1::VipStatus {
+            name: name.into(),
+            failover_set: name.into(),
+            holder: holder.into(),
+            ..Default::default()
+        };
+        let servers = |address: &str| {
+            vec![v1::RealServerStatus { address: address.into(), ..Default::default() }]
+        };
+        let service = |vip: &str, address: &str, sorry: &str| v1::ServiceStatus {
+            vip: vip.into(),
+            real_servers: servers(address),
+            sorry: vec![v1::SorryStatus { real_servers: servers(sorry), ..Default::default() }],
+            ..Default::default()
+        };
+        let status = v1::StatusResponse {
+            vips: vec![vip("web", "lvs-1"), vip("db", "")],
+            services: vec![
+                service("web", "192.0.2.3:80", "192.0.2.4:80"),
+                service("db", "192.0.2.5:80", "192.0.2.6:80"),
+            ],
+            ..Default::default()
+        };
+        let is_blocked = |server: &str| lacks_needed_holder(&status, &BTreeSet::from([server]));
+        assert_eq!(
+            ["192.0.2.3:80", "192.0.2.5:80", "192.0.2.6:80"].map(is_blocked),
+            [false, true, true]
+        );
     }
 
     #[test]
