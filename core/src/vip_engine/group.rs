@@ -126,7 +126,9 @@ impl Group {
         let may_skip_probes = !matches!(old.claim, Claim::Released)
             || context.settings.of(&self.vip).policy == Policy::Strict;
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
-        if old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip) {
+        let is_same_router =
+            old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip);
+        if is_same_router {
             // Unicast adverts have shown nothing about the VRID, and are not affected by it.
             if self.vrid_use != VridUse::Established
                 && VridUse::new(&old.vip, context.now) != VridUse::Established
@@ -164,6 +166,13 @@ impl Group {
             if self.is_serving() {
                 self.serve(context.now);
             }
+        } else if is_same_router && !self.is_in_default_set() && !hands_back {
+            // The holder may have resigned because of this very change.
+            self.fallback = old.fallback;
+            if old.vip.addresses != self.vip.addresses {
+                self.fallback.restart_timers(context.now);
+            }
+            self.apply_settings(context);
         }
     }
 

@@ -244,9 +244,15 @@ impl Fallback {
     /// Applies a new configuration. A holder keeps the group unless the new policy forbids it.
     #[must_use = "a holder that may not hold must be silenced"]
     pub fn reconfigure(&mut self, now: Mono, config: FallbackConfig) -> Option<Effect> {
-        let is_changed = std::mem::replace(&mut self.config, config) != config;
+        let old = std::mem::replace(&mut self.config, config);
+        let is_changed = old != config;
         let Phase::Master(Mastership { sticky, .. }) = self.phase else {
-            if is_changed && !(self.is_reclaiming() && config.policy == Policy::Vrrp) {
+            // A named set's takeover could not start again early, because it has used up its evidence.
+            let keeps_probing = (self.is_reclaiming() && config.policy == Policy::Vrrp)
+                || (self.is_in_named_set()
+                    && config
+                        == FallbackConfig { priority: config.priority, rank: config.rank, ..old });
+            if is_changed && !keeps_probing {
                 self.phase = Phase::Idle;
             }
             return None;

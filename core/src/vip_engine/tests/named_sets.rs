@@ -365,3 +365,19 @@ fn holder_that_lacks_a_revision_for_ten_seconds_hands_over() {
     assert!(fleet.run(3000) <= 1);
     assert_eq!(fleet.holders(0), [1]);
 }
+
+#[test]
+fn standby_keeps_its_early_takeover_when_it_applies_the_removal_of_the_holder() {
+    // The revision arrives with the priority-0 advert, after it, and during the probes.
+    for lag in [0, 10, 60] {
+        let mut fleet = two_sets(3);
+        let directors = vec!["lvs-1".into(), "lvs-2".into()];
+        fleet.commit(vec![Vip { directors, ..group(0, "a", &[]) }, group(1, "b", &[])]);
+        fleet.configure(0);
+        let mut gap = fleet.run(lag);
+        (1..3).for_each(|node| fleet.configure(node));
+        gap += fleet.run(4000);
+        assert!(gap <= 120, "{gap} ms with a lag of {lag} ms");
+        assert_eq!(fleet.transitions(0), [(0, RELEASE), (1, CLAIM)]);
+    }
+}
