@@ -331,6 +331,10 @@ impl Controller {
         let for_all_groups = |takeover: Takeover| {
             view.groups.iter().map(|group| (group.clone(), takeover)).collect()
         };
+        if !view.set.is_default() && view.is_in_charge(own_node) {
+            // In a split set, the holders' heartbeats would keep each other from claiming a new group.
+            return for_all_groups(Takeover::Allowed);
+        }
         let others = view.holders().filter(|(id, _)| *id != self.local_id);
         let Some((_, holder)) = others.max_by_key(|(_, node)| node.hold) else {
             let leader_may_hold = leader

@@ -381,3 +381,27 @@ fn standby_keeps_its_early_takeover_when_it_applies_the_removal_of_the_holder() 
         assert_eq!(fleet.transitions(0), [(0, RELEASE), (1, CLAIM)]);
     }
 }
+
+#[test]
+fn group_that_is_added_to_a_split_set_is_served() {
+    let groups = |count: u8| (0..count).map(|index| group(index, "a", &[])).collect::<Vec<_>>();
+    let mut fleet = Fleet::new(2, groups(2));
+    fleet.has_datagrams = false;
+    for node in 0..2 {
+        let name = format!("group-{node}");
+        fleet.send(node, Input::DownGroups([name.clone()].into()));
+        fleet.nodes[node].report.fitness.unclaimable.insert(name, "no carrier".into());
+    }
+    fleet.run(8000);
+    fleet.has_datagrams = true;
+    fleet.run(1000);
+    assert_eq!([0, 1].map(|index| fleet.holders(index)), [[1], [0]]);
+    fleet.apply(groups(3));
+    for _ in 0..6 {
+        for node in 0..2 {
+            fleet.send(node, Input::FramesReceived(["group-2".into()].into(), fleet.now));
+        }
+        fleet.run(1000);
+    }
+    assert_eq!([0, 1, 2].map(|index| fleet.holders(index).len()), [1, 1, 1]);
+}
