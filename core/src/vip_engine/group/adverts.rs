@@ -156,9 +156,11 @@ impl Group {
                 // A learned source address proves nothing, so the caller must compare the advert's contents.
                 return false;
             }
-            // Under the other policies, a member may also advertise while it is only probing.
-            let proves_ownership =
-                |advert: &Advert| advert.priority != PRIORITY_GOODBYE && self.matches_own(advert);
+            // Under the other policies, a member may also advertise while it is only probing. A lower priority comes
+            // from a holder without a lease, which has not applied the change to `strict` and ignores elections.
+            let proves_ownership = |advert: &Advert| {
+                advert.priority == self.vip.vrrp.priority && self.matches_own(advert)
+            };
             if is_strict && packet.marked && advert.is_some_and(proves_ownership) {
                 self.coexist.record_member_ownership(now);
             }

@@ -405,3 +405,21 @@ fn group_that_is_added_to_a_split_set_is_served() {
     }
     assert_eq!([0, 1, 2].map(|index| fleet.holders(index).len()), [1, 1, 1]);
 }
+
+#[test]
+fn strict_leader_probes_after_the_adverts_of_a_holder_without_a_lease() {
+    for (priority, must_probe) in [(200, false), (199, true)] {
+        let mut director = Director::standby(Policy::Strict, web());
+        director.receive_advert(PEER_ADDRESS, advert(priority));
+        director.elect();
+        director.run(1000);
+        assert_eq!(director.state(), GroupState::HoldingWithLease);
+        let effects = director.take_effects();
+        let mut before_claim = effects.iter().take_while(|it| **it != GroupEffect::Claim);
+        assert_eq!(
+            before_claim.any(|it| *it == GroupEffect::Probe(VIP)),
+            must_probe,
+            "priority {priority}"
+        );
+    }
+}
