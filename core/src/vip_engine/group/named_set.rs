@@ -76,6 +76,8 @@ impl Group {
         let _silenced_below = self.fallback.become_idle(context.now);
         if self.is_claimed() {
             context.emit(GroupEffect::Mute);
+            // Only a later advert shows that the successor has claimed.
+            self.routers.last_member_advert = None;
         }
         self.fall_silent(Awaiting::Successor);
         if serves_all { 0 } else { self.mask_bit() }

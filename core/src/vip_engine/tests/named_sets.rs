@@ -423,3 +423,17 @@ fn strict_leader_probes_after_the_adverts_of_a_holder_without_a_lease() {
         );
     }
 }
+
+#[test]
+fn advert_from_before_a_failed_move_does_not_count_as_a_claim() {
+    let mut fleet = two_sets(2);
+    fleet.advertise(Some(1), ID, Advert { priority: 198, ..Advert::from_vip(&group(0, "a", &[])) });
+    fleet.run(10);
+    move_set(&mut fleet, 0, 1);
+    fleet.run(2);
+    fleet.nodes[1].is_running = false;
+    fleet.run(1000);
+    assert_eq!(move_results(&fleet), [Err(MoveError::NotClaimed)]);
+    assert!(!fleet.transitions(0).contains(&(0, RELEASE)));
+    assert_eq!(fleet.holders(0), [0]);
+}
