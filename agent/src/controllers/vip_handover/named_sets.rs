@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lvsmesh_core::failover::TICK;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::vip_engine::internal::MoveError;
@@ -31,15 +32,17 @@ pub(super) async fn hand_over_all(
 }
 
 async fn hand_over(fleet: &FleetHandle, observer: &Observer, set: &SetName, reason: &str) {
-    let Some(to) = wait_for_successor(observer, set).await else {
-        tracing::info!(%set, "no other director is ready to take over the failover set");
-        return;
-    };
-    if fleet.move_set(set, to, reason.to_owned()).await == Err(MoveError::InProgress) {
-        let mut tenures = fleet.lease.set_tenures.clone();
-        // An error indicates that the lease thread has exited, and so holds nothing.
-        drop(tenures.wait_for(|tenures| !tenures.contains_key(set)).await);
+    let mut tenures = fleet.lease.set_tenures.clone();
+    while let Some(to) = wait_for_successor(observer, set).await {
+        if fleet.move_set(set, to, reason.to_owned()).await != Err(MoveError::InProgress) {
+            return;
+        }
+        // The other move may fail. An error from `wait_for` means that the lease thread has exited, and holds nothing.
+        if timeout(TICK, tenures.wait_for(|tenures| !tenures.contains_key(set))).await.is_ok() {
+            return;
+        }
     }
+    tracing::info!(%set, "no other director is ready to take over the failover set");
 }
 
 async fn wait_for_successor(observer: &Observer, set: &SetName) -> Option<NodeId> {
