@@ -196,7 +196,7 @@ mod tests {
     fn set_heartbeat_verifies_only_as_a_heartbeat_and_with_the_right_key() {
         let (member, other) =
             (sample_authenticator("lab", 1, 7), sample_authenticator("lab", 1, 8));
-        let heartbeat = Heartbeat::decode(&[3; 16]).unwrap();
+        let heartbeat = Heartbeat::decode(&[3; 20]).unwrap();
         let datagram = member.write_set_heartbeat(&heartbeat).unwrap();
         let report = member.write_report(&heartbeat.encode()).unwrap();
         assert_eq!(member.read_set_heartbeat(&datagram), Some(heartbeat));

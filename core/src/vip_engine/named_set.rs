@@ -65,6 +65,8 @@ pub(super) struct NamedSet {
     pub(super) interim_until: Option<Mono>,
     /// The sender and time of another holder's last heartbeat, for one promise.
     other_holder: Option<(NodeId, Mono)>,
+    /// When a heartbeat last had the promise that is in the set's settings.
+    promise_heard_at: Mono,
     /// The last time at which the set's groups had a reason to be on several directors.
     unsettled_at: Mono,
     pub(super) outgoing: Option<OutgoingMove>,
@@ -222,14 +224,33 @@ impl Engine {
                     out.push(Effect::StatusChanged);
                 }
                 set.unsettled_at = now;
+                engine.record_holder_promise(now, (name, set), heartbeat.promise, out);
                 engine.for_each_group_of(set, now, out, Group::on_set_heartbeat);
             }
         });
     }
 
+    /// Adopts a holder's promise. A shorter one counts only once the holder with the longer one has fallen silent.
+    fn record_holder_promise(
+        &mut self,
+        now: Mono,
+        (name, set): (&SetName, &mut NamedSet),
+        promise: Duration,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(settings) = self.settings.named_sets.get_mut(name) else { return };
+        let previous = settings.holder_promise;
+        if promise >= previous || now.since(set.promise_heard_at) >= previous {
+            (settings.holder_promise, set.promise_heard_at) = (promise, now);
+            if promise != previous {
+                self.for_each_group_of(set, now, out, Group::apply_settings);
+            }
+        }
+    }
+
     pub(super) fn named_sets_deadline(&self) -> Option<Mono> {
-        let promise = self.settings.promise;
-        let deadlines = self.named.sets.values().flat_map(|set| {
+        let deadlines = self.named.sets.iter().flat_map(|(name, set)| {
+            let promise = self.settings.promise_in(name);
             let heard_at = set.other_holder.map(|(_, at)| at);
             [
                 // Only a timer between the last heartbeat and a takeover can show a stall.
@@ -249,8 +270,8 @@ impl Engine {
         polled_at: Mono,
         out: &mut Vec<Effect>,
     ) {
-        let promise = self.settings.promise;
         self.for_each_named_set(|engine, name, set| {
+            let promise = engine.settings.promise_in(name);
             let has_lost_holder =
                 set.other_holder.take_if(|(_, at)| now.since(*at) >= promise).is_some();
             if set.interim_until.take_if(|until| *until <= now).is_some() || has_lost_holder {
@@ -331,10 +352,12 @@ impl Engine {
         self.named.next_heartbeat_at =
             (!beats.is_empty()).then(|| now.after(self.lease.span().beat));
         let (sender, revision) = (self.lease.id(), self.named.revision);
+        let promise = self.settings.promise.max(self.lease.span().promise);
         for (to, sets) in beats {
             let heartbeats = sets.chunks(MAX_SETS).map(|sets| Heartbeat {
                 sender,
                 revision,
+                promise,
                 sets: sets.to_vec(),
             });
             out.extend(heartbeats.map(|heartbeat| Effect::Heartbeat(to, heartbeat)));

@@ -131,7 +131,8 @@ impl Engine {
         (heartbeat, beat): (&Heartbeat, Beat),
         out: &mut Vec<Effect>,
     ) {
-        let (own_id, sender, promise) = (self.lease.id(), heartbeat.sender, self.settings.promise);
+        let (own_id, sender) = (self.lease.id(), heartbeat.sender);
+        let promise = self.settings.promise.max(heartbeat.promise);
         let expires_at = now.after(promise);
         let incoming = set.incoming.filter(|it| it.holder == sender && now < it.expires_at);
         let outgoing = set.outgoing.filter(|it| it.to == sender);

@@ -28,6 +28,8 @@ pub(super) struct SetSettings {
     pub(super) posture: Posture,
     /// Whether this node holds a named set, and preempts a lower-ranked member that has another of its groups.
     pub(super) gathers_groups: bool,
+    /// The promise in the heartbeats of a named set's last other holder.
+    pub(super) holder_promise: Duration,
 }
 
 impl SetSettings {
@@ -40,6 +42,7 @@ impl SetSettings {
             is_eligible: false,
             posture: Posture::default(),
             gathers_groups: false,
+            holder_promise: Duration::ZERO,
         }
     }
 
@@ -97,6 +100,11 @@ impl NodeSettings {
         self.of_set(&vip.failover_set)
     }
 
+    /// Returns how long the holder of a named set may be silent. Its timing profile may be slower than this node's.
+    pub(super) fn promise_in(&self, set: &SetName) -> Duration {
+        self.promise.max(self.of_set(set).holder_promise)
+    }
+
     /// Returns the reduced advert priority if this node has a fitness penalty and the policy is `vrrp-fallback`.
     fn penalized_priority(&self, vip: &Vip) -> Option<u8> {
         let set = self.of(vip);
@@ -149,7 +157,7 @@ impl NodeSettings {
             patience: if vip.failover_set.is_default() {
                 quorum_timeout(self.voters.len(), self.promise)
             } else {
-                self.promise
+                self.promise_in(&vip.failover_set)
             },
             priority: self.unleased_priority(vip),
             rank: set.rank,

@@ -251,7 +251,12 @@ impl Fallback {
             let keeps_probing = (self.is_reclaiming() && config.policy == Policy::Vrrp)
                 || (self.is_in_named_set()
                     && config
-                        == FallbackConfig { priority: config.priority, rank: config.rank, ..old });
+                        == FallbackConfig {
+                            priority: config.priority,
+                            rank: config.rank,
+                            patience: config.patience,
+                            ..old
+                        });
             if is_changed && !keeps_probing {
                 self.phase = Phase::Idle;
             }

@@ -46,7 +46,7 @@ impl OtherDirector {
             assert!(Instant::now() < deadline, "no heartbeat of kind {kind}");
             let (length, source) = self.socket.recv_from(&mut buffer).unwrap();
             let heartbeat = self.authenticator.read_set_heartbeat(&buffer[..length]);
-            if let Some(bytes) = heartbeat.map(|it| it.encode()).filter(|bytes| bytes[24] == kind) {
+            if let Some(bytes) = heartbeat.map(|it| it.encode()).filter(|bytes| bytes[28] == kind) {
                 assert_eq!(bytes[8..16], REVISION.to_be_bytes());
                 return source;
             }
@@ -54,7 +54,9 @@ impl OtherDirector {
     }
 
     fn send(&self, kind: u8, to: SocketAddr) {
-        let mut bytes = [OTHER_ID.0, REVISION, fleet_hash("db")].map(u64::to_be_bytes).concat();
+        let mut bytes = [OTHER_ID.0, REVISION].map(u64::to_be_bytes).concat();
+        bytes.extend(200_u32.to_be_bytes());
+        bytes.extend(fleet_hash("db").to_be_bytes());
         bytes.push(kind);
         bytes.extend([OWN_ID.0, 1, 0].map(u64::to_be_bytes).concat());
         let heartbeat = Heartbeat::decode(&bytes).unwrap();

@@ -147,7 +147,7 @@ impl Group {
         // Other directors take over from a holder without a lease after two missing adverts, and a named set also
         // after a promise without heartbeats.
         if stall > self.vip.vrrp.advert_interval
-            || (!self.is_in_default_set() && stall > self.fallback.config().patience)
+            || (!self.is_in_default_set() && stall > context.settings.promise)
             || (self.fallback.is_reclaiming() && self.fallback.count_restart())
         {
             self.begin_reclaim(context);

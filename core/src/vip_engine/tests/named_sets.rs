@@ -437,3 +437,25 @@ fn advert_from_before_a_failed_move_does_not_count_as_a_claim() {
     assert!(!fleet.transitions(0).contains(&(0, RELEASE)));
     assert_eq!(fleet.holders(0), [0]);
 }
+
+#[test]
+fn standby_waits_for_the_promise_of_a_holder_with_a_slower_profile() {
+    let mut fleet = settled(2, vec![group(0, "a", &[])]);
+    fleet.restart(1);
+    fleet.nodes[1].engine =
+        Engine::new(LeaseConfig::new(node_id(1), Profile::Wan.timing(), 0), Mono(0));
+    fleet.run(4000);
+    move_set(&mut fleet, 0, 1);
+    fleet.run(4000);
+    assert_eq!(fleet.holders(0), [1]);
+    fleet.log.clear();
+    fleet.run(2000);
+    fleet.nodes[1].is_running = false;
+    fleet.run(700);
+    assert!(
+        !fleet.log.iter().any(|(_, it)| matches!(it, Effect::SetTenure(..))),
+        "the standby began a takeover"
+    );
+    fleet.run(3000);
+    assert_eq!(fleet.holders(0), [0]);
+}
