@@ -25,6 +25,10 @@ fn undocumented_fields(
         .map(|(_, field)| format!("{name}.{}", field.name()))
         .collect();
     for (index, nested) in message.nested_type.iter().enumerate() {
+        // The compiler generates the entry type of a map, which therefore has no comments.
+        if nested.options.as_ref().is_some_and(|options| options.map_entry()) {
+            continue;
+        }
         let name = format!("{name}.{}", nested.name());
         undocumented.extend(undocumented_fields(
             nested,
