@@ -10,6 +10,7 @@ mod directors;
 mod historical_status;
 pub mod ipvs_table;
 pub(crate) mod local_node;
+mod recent_change;
 pub(crate) mod routed_vips;
 mod services;
 mod sole_voter;
@@ -34,7 +35,7 @@ use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use crate::fleet::failure_impact::{FailureImpact, critical_real_server_nodes};
+use crate::fleet::failure_impact::{BrokenLink, FailureImpact, critical_real_server_nodes};
 use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::fleet_view::liveness_evidence;
 use crate::fleet::node_status::NodeError;
@@ -55,6 +56,17 @@ pub fn fleet_status(
     raft: &RaftStatus,
     responses: &NodeResponses,
     answered_by: &str,
+) -> v1::StatusResponse {
+    fleet_status_at(state, raft, responses, answered_by, None)
+}
+
+/// Like [`fleet_status`]. With `now_ms`, also names a recent revision that may explain an outage.
+fn fleet_status_at(
+    state: &State,
+    raft: &RaftStatus,
+    responses: &NodeResponses,
+    answered_by: &str,
+    now_ms: Option<u64>,
 ) -> v1::StatusResponse {
     let leader_with_quorum = quorum_leader(raft, responses);
     let leader = leader_with_quorum.or_else(|| last_known_leader(responses));
@@ -107,9 +119,16 @@ pub fn fleet_status(
     }
     director_states::set_states(&mut status, state, responses);
     let warnings = collect_warnings(state, raft, responses, &services, (&facts, &impact), &status);
-    let evidence = Evidence { state, raft, responses, status: &status };
+    let has_broken_link = !impact.broken_links().is_empty();
+    let evidence = Evidence { state, raft, responses, status: &status, has_broken_link };
     let causes = evidence.causes(warnings.with_topics());
-    status.summary = Some(summary::summarize(&status, state.document(), &facts, causes));
+    let mut summary = summary::summarize(&status, state.document(), &facts, causes);
+    let is_outage = [Level::Down, Level::Unknown].iter().any(|it| it.name() == summary.state);
+    // A rollback needs a quorum.
+    if is_outage && status.quorum && evidence.may_be_misconfigured(warnings.with_topics()) {
+        summary.causes.extend(now_ms.and_then(|now_ms| recent_change::note(state, now_ms)));
+    }
+    status.summary = Some(summary);
     (status.warnings, status.concerns) = warnings.finish();
     status
 }
@@ -317,7 +336,9 @@ fn collect_warnings(
     }
     add_service_warnings(&mut warnings, services, facts);
     warnings.set_context(Severity::Trouble, "lvsctl doctor --all");
-    warnings.extend(impact.broken_link_warnings());
+    for BrokenLink { nodes, port, warning } in impact.broken_links() {
+        warnings.push_about(Topic::BrokenLink { nodes, port }, warning);
+    }
     // A strict pair gets its own warning, which includes the remedy.
     if raft.voters.len() != 2 || no_quorum_policy_warning(state.document(), state, raft).is_none() {
         directors::add_single_point_warnings(&mut warnings, state, impact);
@@ -336,6 +357,7 @@ fn collect_warnings(
                 )
             }),
     );
+    directors::add_drain_causes(&mut warnings, state, &status.nodes);
     directors::add_director_warnings(&mut warnings, state, responses, impact);
     warnings.set_context(Severity::Trouble, "lvsctl ipvs list --all");
     warnings.extend(hash_table_warnings(state, responses));

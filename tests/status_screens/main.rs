@@ -179,7 +179,6 @@ fn node_description_has_the_state_the_tracked_items_and_the_causes() {
         - a failure of lvs-2 would cause an outage
         - director lvs-1 ranks below lvs-2
         next: repair haproxy on lvs-1; the fleet then recovers by itself
-        see:  lvsctl node describe lvs-1
     ");
     let holder = render_node(&status, &status.nodes[1]);
     assert!(holder.contains("holds        www") && !holder.contains("WARNINGS"), "{holder}");

@@ -26,6 +26,15 @@ pub(crate) struct FailureImpact<'a> {
     routed_directors: BTreeMap<&'a str, Vec<Director<'a>>>,
 }
 
+/// Traffic from one reachable voter that does not arrive at another.
+#[derive(Debug)]
+pub(crate) struct BrokenLink {
+    pub(crate) nodes: [String; 2],
+    /// The protocol and the port, such as `UDP 7401`.
+    pub(crate) port: String,
+    pub(crate) warning: String,
+}
+
 impl<'a> FailureImpact<'a> {
     pub(crate) fn new(
         state: &'a State,
@@ -51,23 +60,37 @@ impl<'a> FailureImpact<'a> {
 
     /// Returns one message for each broken link between voters.
     pub(crate) fn broken_link_warnings(&self) -> Vec<String> {
+        self.broken_links().into_iter().map(|link| link.warning).collect()
+    }
+
+    pub(crate) fn broken_links(&self) -> Vec<BrokenLink> {
         let member = |id: &NodeId| self.state.member(*id);
-        let mut lines = Vec::new();
+        let mut links = Vec::new();
         for (reporter, node) in
             self.fleet_view.nodes.iter().filter_map(|(id, node)| Some((member(id)?, node)))
         {
             for to in node.unreachable.iter().filter_map(member) {
-                lines
-                    .push(format!("{} cannot reach {} at TCP {}", reporter.name, to.name, to.grpc));
+                links.push(BrokenLink {
+                    nodes: [reporter.name.clone(), to.name.clone()],
+                    port: format!("TCP {}", to.grpc.port()),
+                    warning: format!(
+                        "{} cannot reach {} at TCP {}",
+                        reporter.name, to.name, to.grpc
+                    ),
+                });
             }
             for from in node.unheard.iter().filter_map(member) {
-                lines.push(format!(
-                    "lease heartbeats from {} do not reach {} at UDP {}",
-                    from.name, reporter.name, reporter.lease
-                ));
+                links.push(BrokenLink {
+                    nodes: [from.name.clone(), reporter.name.clone()],
+                    port: format!("UDP {}", reporter.lease.port()),
+                    warning: format!(
+                        "lease heartbeats from {} do not reach {} at UDP {}",
+                        from.name, reporter.name, reporter.lease
+                    ),
+                });
             }
         }
-        lines
+        links
     }
 
     /// Returns why the loss of `node` would take VIPs down, or `None` if it would not.

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::SystemTime;
 
+use lvsmesh_core::doctor::ports::Obstacle;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, modules};
 use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
 use lvsmesh_kernel::chain;
@@ -85,10 +86,18 @@ pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
     let mut machine = read(&config, needed, false).await;
     if !is_agent_running {
         machine.ports = listen_addresses::obstacles(&config.listen);
+        // If the state was readable, this node's agent is stopped, and an agent that has the port is a second one.
+        if purpose.plan.is_none() {
+            machine.ports.retain(|port| !is_held_by_agent(&port.obstacle));
+        }
     }
     findings.extend(doctor::examine(&machine, &purpose));
     doctor::sort(&mut findings);
     Examined { node: config.name, findings }
+}
+
+fn is_held_by_agent(obstacle: &Obstacle) -> bool {
+    matches!(obstacle, Obstacle::Taken(Some((program, _))) if program == "lvs-agent")
 }
 
 /// Converts an error that would prevent the agent from starting into a finding.
@@ -112,6 +121,14 @@ fn fallback_config(options: &MachineOptions) -> Option<Config> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_port_of_lvs_agent_is_held_by_the_agent() {
+        let taken_by = |program: &str| Obstacle::Taken(Some((program.to_owned(), 812)));
+        assert!(is_held_by_agent(&taken_by("lvs-agent")));
+        assert!(!is_held_by_agent(&taken_by("nginx")));
+        assert!(!is_held_by_agent(&Obstacle::Taken(None)));
+    }
 
     #[tokio::test]
     async fn a_syntax_error_is_the_only_finding() {

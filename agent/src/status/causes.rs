@@ -3,7 +3,7 @@
 //! Every warning ends up in exactly one cause: as its description, as a consequence, or as a restatement that is left
 //! out. A warning whose cause is not known becomes a cause itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
@@ -11,7 +11,7 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
-use lvsmesh_proto::internal::status::{Severity, TrackResult};
+use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
@@ -21,6 +21,9 @@ use super::warnings::{Topic, Warning};
 use crate::fleet::node_status::{NodeResponses, holds_set, set_ineligibility};
 use crate::raft::RaftStatus;
 
+/// The reason that the ranking gives for a drained director.
+const DRAINED_REASON: &str = "it is drained";
+
 /// The facts from which causes are derived.
 #[derive(Debug)]
 pub(super) struct Evidence<'a> {
@@ -28,6 +31,8 @@ pub(super) struct Evidence<'a> {
     pub(super) raft: &'a RaftStatus,
     pub(super) responses: &'a NodeResponses,
     pub(super) status: &'a v1::StatusResponse,
+    /// Whether traffic does not pass between two reachable voters.
+    pub(super) has_broken_link: bool,
 }
 
 /// Identifies a cause. Warnings with equal roots are reported together.
@@ -39,8 +44,12 @@ enum Root {
     SeveralHolders,
     /// A tracked item fails, on any number of nodes.
     TrackedItem { kind: String, name: String },
-    /// Any other fault that a node reports.
-    Fault { node: String, reason: String },
+    /// All broken links between reachable voters, because only together they cost the quorum.
+    BrokenLinks,
+    /// A director is drained.
+    Drained(String),
+    /// Any other fault that one node reports, or that several directors report alike.
+    Fault { nodes: Vec<String>, reason: String },
     /// A warning that stands alone.
     Line(String),
 }
@@ -75,6 +84,15 @@ impl Evidence<'_> {
         causes.into_iter().map(|(_, cause)| cause).collect()
     }
 
+    /// Whether the document could be the cause of one of the worst `warnings`.
+    pub(super) fn may_be_misconfigured(&self, warnings: &[Warning]) -> bool {
+        let worst = warnings.iter().map(|warning| self.severity(warning)).min();
+        warnings
+            .iter()
+            .filter(|warning| Some(self.severity(warning)) == worst)
+            .any(|warning| matches!(self.attribute(warning), None | Some((Root::Fault { .. }, _))))
+    }
+
     fn severity(&self, warning: &Warning) -> Severity {
         if self.is_held_across_split(warning) { Severity::Trouble } else { warning.severity }
     }
@@ -95,7 +113,20 @@ impl Evidence<'_> {
                 Some((self.unreachable(node)?, None))
             }
             Topic::Node(node) => Some((self.unreachable(node)?, whole_line())),
-            Topic::Election => Some((self.lost_peers()?, whole_line())),
+            Topic::Drained(node) => {
+                let holds = self.node(node)?.director_state() == Some(DirectorState::Holder);
+                let effect = "it still holds VIPs, until another director is ready to take them";
+                Some((Root::Drained(node.clone()), holds.then(|| effect.to_owned())))
+            }
+            Topic::BrokenLink { .. } => Some((Root::BrokenLinks, None)),
+            Topic::Election => Some(match self.lost_peers() {
+                Some(root) => (root, whole_line()),
+                None => {
+                    let effect =
+                        "the configuration is read-only, because no leader keeps a majority";
+                    (self.broken_links()?, Some(effect.to_owned()))
+                }
+            }),
             Topic::NoQuorum => {
                 let voters = self.raft.voters.len();
                 let effect = format!(
@@ -142,7 +173,9 @@ impl Evidence<'_> {
         let vips = vips_of(self.state.document(), set);
         let lost = if lacks_quorum { self.lost_peers() } else { self.lost_directors(set) };
         let Some(root) = lost else {
-            return Some((self.ineligible_director(set)?, Some(format!("{vips} have no holder"))));
+            let link = self.broken_links().filter(|_| set.is_default());
+            let root = self.ineligible_director(set).or(link)?;
+            return Some((root, Some(format!("{vips} have no holder"))));
         };
         let effect = if self.is_held_across_split(warning) {
             format!("a director on the other side advertises {vips}, and probably serves them")
@@ -174,7 +207,7 @@ impl Evidence<'_> {
                 let root = self.lost_directors(set).or_else(|| self.ineligible_director(set))?;
                 return Some((root, Some(format!("there is no standby: {effect}"))));
             }
-            Outage::NoMajority => self.lost_peers(),
+            Outage::NoMajority => self.lost_peers().or_else(|| self.broken_links()),
             Outage::SecondHolder => self.several_holders(),
             Outage::Unfit(reason) => standbys
                 .find(|(node, _)| node.warnings.contains(reason))
@@ -234,7 +267,12 @@ impl Evidence<'_> {
 
     /// Returns why a holder is cut off from the majority, if that is known.
     fn lost_majority(&self) -> Option<Root> {
-        self.lost_peers().filter(|_| !self.status.quorum).or_else(|| self.several_holders())
+        let lost = self.lost_peers().filter(|_| !self.status.quorum);
+        lost.or_else(|| self.several_holders()).or_else(|| self.broken_links())
+    }
+
+    fn broken_links(&self) -> Option<Root> {
+        self.has_broken_link.then_some(Root::BrokenLinks)
     }
 
     /// Returns the directors that hold a VIP group together with another director.
@@ -265,6 +303,9 @@ impl Evidence<'_> {
 
     /// Returns the root of the fault that node `name` reports as `reason`.
     fn fault(&self, name: &str, reason: &str) -> Root {
+        if reason == DRAINED_REASON && self.state.routes().drains.contains_key(name) {
+            return Root::Drained(name.to_owned());
+        }
         let response = self.response(name);
         let is_reported = |item: &&v1::TrackedItem| {
             let warning = response.and_then(|it| it.tracked_warnings.get(&item.name));
@@ -276,7 +317,21 @@ impl Evidence<'_> {
         // A director that can claim no VIP group lists the fault of each in one reason.
         let combined = response.map(|it| it.ineligible_reason.as_str());
         let reason = combined.filter(|combined| combined.contains(reason)).unwrap_or(reason);
-        Root::Fault { node: name.to_owned(), reason: reason.to_owned() }
+        let has_fault = |node: &&v1::NodeStatus| {
+            let combined = self.response(&node.name).map_or("", |it| it.ineligible_reason.as_str());
+            if combined.contains(reason) {
+                combined == reason
+            } else {
+                node.warnings.iter().any(|warning| warning == reason)
+            }
+        };
+        let directors = self.status.nodes.iter().filter(|node| node.is_director());
+        let mut nodes: Vec<String> =
+            directors.filter(has_fault).map(|it| it.name.clone()).collect();
+        if !nodes.iter().any(|node| node == name) {
+            nodes = vec![name.to_owned()];
+        }
+        Root::Fault { nodes, reason: reason.to_owned() }
     }
 
     /// Builds a cause, except for its weight. `symptoms` is not empty, and sorted by severity.
@@ -285,21 +340,18 @@ impl Evidence<'_> {
             Root::Unreachable(names) => self.describe_unreachable(names, symptoms),
             Root::SeveralHolders => self.describe_several_holders(),
             Root::TrackedItem { kind, name } => self.describe_tracked_item(kind, name),
-            Root::Fault { node, reason } if symptoms.len() > 1 => v1::Cause {
-                what: format!("{node}: {reason}"),
-                command: format!("lvsctl doctor {node}"),
-                nodes: vec![node.clone()],
+            Root::BrokenLinks => describe_broken_links(symptoms),
+            Root::Drained(_) => describe_drain(symptoms),
+            Root::Fault { nodes, reason } if symptoms.len() > 1 => v1::Cause {
+                what: format!("{}: {reason}", join_names(nodes)),
+                command: match nodes.as_slice() {
+                    [node] => format!("lvsctl doctor {node}"),
+                    _ => "lvsctl doctor --all".to_owned(),
+                },
+                nodes: nodes.clone(),
                 ..v1::Cause::default()
             },
-            Root::Fault { .. } | Root::Line(_) => {
-                let warning = symptoms[0].0;
-                return v1::Cause {
-                    what: warning.line.clone(),
-                    command: warning.command.clone(),
-                    nodes: warning.topic.node().map(str::to_owned).into_iter().collect(),
-                    ..v1::Cause::default()
-                };
-            }
+            Root::Fault { .. } | Root::Line(_) => return describe_warning(symptoms[0].0),
         };
         for consequence in symptoms.iter().filter_map(|(_, consequence)| consequence.as_ref()) {
             if !cause.consequences.contains(consequence) {
@@ -412,5 +464,44 @@ impl Evidence<'_> {
             nodes,
             ..v1::Cause::default()
         }
+    }
+}
+
+fn describe_warning(warning: &Warning) -> v1::Cause {
+    v1::Cause {
+        what: warning.line.clone(),
+        command: warning.command.clone(),
+        nodes: warning.topic.node().map(str::to_owned).into_iter().collect(),
+        ..v1::Cause::default()
+    }
+}
+
+fn describe_drain(symptoms: &Symptoms<'_>) -> v1::Cause {
+    let drain = symptoms.iter().find(|(warning, _)| matches!(warning.topic, Topic::Drained(_)));
+    describe_warning(drain.unwrap_or(&symptoms[0]).0)
+}
+
+fn describe_broken_links(symptoms: &Symptoms<'_>) -> v1::Cause {
+    let (mut names, mut ports, mut lines) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for (warning, _) in symptoms {
+        let Topic::BrokenLink { nodes, port } = &warning.topic else { continue };
+        names.extend(nodes.iter().cloned());
+        ports.insert(port.clone());
+        lines.push(warning.line.clone());
+    }
+    let nodes = Vec::from_iter(names);
+    let (list, ports) = (join_names(&nodes), join_names(&Vec::from_iter(ports)));
+    let what = if lines.len() == 1 {
+        lines.remove(0)
+    } else {
+        format!("traffic between {list} is blocked")
+    };
+    v1::Cause {
+        what,
+        consequences: lines,
+        next_step: format!("open {ports} between {list} in the firewall, or repair the network"),
+        command: "lvsctl doctor --all".to_owned(),
+        nodes,
+        ..v1::Cause::default()
     }
 }

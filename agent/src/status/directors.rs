@@ -6,11 +6,11 @@ use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::internal::set_directors;
-use lvsmesh_core::model::Member;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Member, text};
 use lvsmesh_core::service_health::{Facts, Reason};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::status::Severity;
+use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
@@ -126,6 +126,21 @@ pub(super) fn add_director_warnings(
         impact.views().filter(|it| !it.groups.is_empty() || !state.document().has_named_sets())
     {
         add_ranking_notes(warnings, state, view);
+    }
+}
+
+/// Adds a cause for each drained director: a note, unless it still holds VIPs.
+pub(super) fn add_drain_causes(warnings: &mut Warnings, state: &State, nodes: &[v1::NodeStatus]) {
+    // Without the option, the name could match a real server.
+    let option = if state.document().pools.is_empty() { "" } else { "--director " };
+    for node in nodes {
+        let name = &node.name;
+        let Some(drain) = state.routes().drains.get(name) else { continue };
+        let holds = node.director_state() == Some(DirectorState::Holder);
+        let severity = if holds { Severity::Trouble } else { Severity::Note };
+        warnings.set_context(severity, format!("lvsctl undrain {option}{name}"));
+        let line = format!("since {}, director {name} is {drain}", text::time(drain.unix_ms));
+        warnings.push_cause_only(Topic::Drained(name.clone()), line);
     }
 }
 

@@ -83,7 +83,8 @@ pub(crate) fn past_status(
     warnings.extend(past.silent.iter().map(|name| format!("node {name} was unreachable")));
     add_service_warnings(&mut warnings, &views, &facts);
     let (raft, responses) = (&RaftStatus::default(), &NodeResponses::new());
-    let evidence = Evidence { state: &past.state, raft, responses, status: &status };
+    let evidence =
+        Evidence { state: &past.state, raft, responses, status: &status, has_broken_link: false };
     let mut causes = evidence.causes(warnings.with_topics());
     (status.warnings, status.concerns) = warnings.finish();
     // Omit the suggested commands, because they show the current state.

@@ -29,6 +29,13 @@ pub(super) enum Topic {
         reason: String,
         effect: String,
     },
+    /// The director is drained.
+    Drained(String),
+    /// Traffic to `port` does not pass between two reachable voters.
+    BrokenLink {
+        nodes: [String; 2],
+        port: String,
+    },
     /// A majority of the voters is unreachable.
     NoQuorum,
     /// A majority of the voters is reachable, but has no leader.
@@ -67,12 +74,14 @@ impl Topic {
             Self::Unreachable(node)
             | Self::SignOfLife(node)
             | Self::Node(node)
+            | Self::Drained(node)
             | Self::Reported { node, .. }
             | Self::Fault { node, .. }
             | Self::NoLease { holder: node }
             | Self::AlsoOn { node, .. } => Some(node),
             Self::NoQuorum
             | Self::Election
+            | Self::BrokenLink { .. }
             | Self::NoHolder { .. }
             | Self::SinglePoint { .. }
             | Self::Other => None,
@@ -119,6 +128,12 @@ impl Warnings {
             self.suggested_command.clone(),
         );
         self.lines.push(line);
+    }
+
+    /// Adds a warning that appears among the causes, but not among the lines and the concerns.
+    pub(super) fn push_cause_only(&mut self, topic: Topic, line: String) {
+        let (severity, command) = (self.current_severity, self.suggested_command.clone());
+        self.warnings.push(Warning { severity, line, command, topic });
     }
 
     pub(super) fn extend(&mut self, lines: impl IntoIterator<Item = String>) {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Request, Status};
 
 use super::director_states::set_unreachable_times;
-use super::{add_non_member_warning, clear_converged_if_outdated, fleet_status};
+use super::{add_non_member_warning, clear_converged_if_outdated, fleet_status_at};
 use crate::fleet::call_error::CallError;
 use crate::fleet::drains_and_overrides::with_uncommitted_changes;
 use crate::fleet::handle::FleetHandle;
@@ -30,7 +30,8 @@ pub(crate) async fn current_status(fleet: &FleetHandle) -> StatusResponse {
     let responses = fleet.collect_statuses().await;
     let raft = fleet.raft.status.borrow().clone();
     let state = with_uncommitted_changes(fleet.applied_state(), &responses);
-    let mut status = fleet_status(&state, &raft, &responses, &fleet.identity.name);
+    let mut status =
+        fleet_status_at(&state, &raft, &responses, &fleet.identity.name, Some(unix_ms()));
     clear_converged_if_outdated(&mut status, &before_queries, &state);
     // A holder without a quorum records events only in the state that it serves.
     set_unreachable_times(&mut status.nodes, &fleet.serving.state());

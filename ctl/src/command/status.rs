@@ -86,11 +86,9 @@ fn no_quorum_error(status: &v1::StatusResponse) -> Failure {
     if let Some(fault) = status.nodes.iter().find_map(|node| node.faults.first()) {
         return failure("no quorum").with_hint(fault);
     }
-    let voters = status.nodes.iter().filter(|node| node.raft_role() != Some(RaftRole::Learner));
-    let reachable_voters = voters.clone().filter(|node| node.reachable).count();
-    if reachable_voters > voters.count() / 2 {
-        return failure("no leader yet: an election is in progress")
-            .with_hint("try again in a moment");
+    if is_majority_reachable(status) {
+        return failure(&no_quorum_message(status))
+            .with_hint("try again in a moment; if this lasts, run `lvsctl doctor --all`");
     }
     let mut hint = "start the voters that are down, or, after a network partition, use an agent on the other side: \
                     --endpoint HOST"
@@ -99,7 +97,25 @@ fn no_quorum_error(status: &v1::StatusResponse) -> Failure {
         hint += ". Meanwhile, real servers keep their VIPs, and directors that are not also real servers keep their \
                  IPVS tables";
     }
-    failure("no quorum: a majority of the voters is unreachable").with_hint(hint)
+    failure(&no_quorum_message(status)).with_hint(hint)
+}
+
+fn is_majority_reachable(status: &v1::StatusResponse) -> bool {
+    let voters = status.nodes.iter().filter(|node| node.raft_role() != Some(RaftRole::Learner));
+    voters.clone().filter(|node| node.reachable).count() > voters.count() / 2
+}
+
+/// Describes what the voters lack in a status without a quorum.
+pub(super) fn no_quorum_message(status: &v1::StatusResponse) -> String {
+    match (is_majority_reachable(status), status.leader.as_str()) {
+        (false, _) => "no quorum: a majority of the voters is unreachable".to_owned(),
+        (true, "") => "no leader yet: an election is in progress".to_owned(),
+        (true, leader) => {
+            format!(
+                "no quorum: a majority of the voters is reachable, but does not confirm {leader} as the leader"
+            )
+        }
+    }
 }
 
 /// Prints each status that the agent streams, until standard output is closed. If the agent stops, reconnects to the
@@ -157,6 +173,17 @@ mod tests {
         assert!(text.contains("hint: ") && !text.contains("IPVS"), "{text}");
         status.services.push(v1::ServiceStatus::default());
         assert!(exit_code_and_reasons(&status, false).1.contains("IPVS"));
+    }
+
+    #[test]
+    fn unconfirmed_leader_is_not_reported_as_an_election_or_as_unreachable_voters() {
+        let nodes = vec![v1::NodeStatus { reachable: true, ..v1::NodeStatus::default() }; 2];
+        let status =
+            v1::StatusResponse { nodes, leader: "a".to_owned(), ..v1::StatusResponse::default() };
+        assert_eq!(
+            no_quorum_error(&status).message,
+            "no quorum: a majority of the voters is reachable, but does not confirm a as the leader"
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Add, Remove, Set, VIP};
 use super::get::{DesiredState, fetch_latest_revision};
+use super::status::no_quorum_message;
 use super::submit_revision::{local_author, new_request_id};
 use super::watch::WatchOption;
 use crate::client::{Client, RetryPolicy};
@@ -175,8 +176,7 @@ async fn show_status(
     if status.quorum {
         return Ok(outcome);
     }
-    let failure =
-        Failure::new(Exit::NoQuorum, "no quorum: a majority of the voters is unreachable");
+    let failure = Failure::new(Exit::NoQuorum, no_quorum_message(&status));
     Ok(Outcome { stderr: failure.render(), exit_code: Exit::NoQuorum, ..outcome })
 }
 

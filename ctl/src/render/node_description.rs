@@ -39,7 +39,12 @@ pub(crate) fn render(status: &StatusResponse, node: &NodeStatus) -> String {
         .collect();
     properties.extend(node.stall.iter().map(|stall| stall_note(&node.name, stall)));
     let warnings = if status.summary.is_some() {
-        causes::cause_list(causes_of(status, node))
+        let this_command = format!("lvsctl node describe {}", node.name);
+        let mut own: Vec<Cause> = causes_of(status, node).into_iter().cloned().collect();
+        for cause in own.iter_mut().filter(|cause| cause.command == this_command) {
+            cause.command.clear();
+        }
+        causes::cause_list(&own)
     } else {
         // An older agent sends no causes.
         let to_cause = |line: &String| Cause { what: line.clone(), ..Cause::default() };

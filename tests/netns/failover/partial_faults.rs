@@ -199,7 +199,13 @@ fn a_drained_director_holds_only_while_no_other_can_serve() {
     clients.wait_until_served_by(HOLDER);
     cluster.start(STANDBY);
     clients.wait_until_served_by(STANDBY);
-    cluster.wait_for_output(HOLDER, "status", 0, "director lvs-1 ranks below lvs-2: it is drained");
+    cluster.wait_for_output(HOLDER, "status", 0, "director lvs-1 is drained by ");
+    cluster.wait_for_output(
+        HOLDER,
+        "status -o wide",
+        0,
+        "director lvs-1 ranks below lvs-2: it is drained",
+    );
     cluster.wait_for_output(HOLDER, "failover --to lvs-1", 1, "it is drained");
     for (is_healthy, holder) in [(false, HOLDER), (true, STANDBY)] {
         cluster.set_tracked_app_health(STANDBY, is_healthy);

@@ -2,6 +2,7 @@
 
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::service_health::{Holder, Holding};
+use lvsmesh_proto::internal::v1::Links;
 
 use super::*;
 
@@ -154,4 +155,82 @@ fn unreachable_director_has_the_time_of_its_recorded_loss() {
     };
     assert_eq!(time_after(Fact::Silent(LVS_2), 5000), 5000);
     assert_eq!(time_after(Fact::Answers(LVS_2), 6000), 0, "the next loss is not recorded yet");
+}
+
+#[test]
+fn drained_director_is_a_note_unless_it_still_holds() {
+    let status_with_drained = |name: &str, id: NodeId| {
+        let mut fleet = TestFleet::new();
+        let (author, message) = ("operator/ann".into(), "new kernel".into());
+        let drain = Some(Drain { author, unix_ms: 0, message, for_reboot: false });
+        fleet.apply_command(Command::DrainDirector { name: name.into(), drain });
+        let mut responses = healthy_responses(&fleet);
+        edit_response(&mut responses, id, |it| it.fitness.get_or_insert_default().drained = true);
+        build_status(&fleet, &responses)
+    };
+    for (name, id, weight) in [("lvs-1", LVS_1, "trouble"), ("lvs-2", LVS_2, "note")] {
+        let status = status_with_drained(name, id);
+        let outline = outline(&status);
+        let cause = summary(&status).causes.iter().find(|it| it.nodes == [name]).unwrap();
+        let what = format!(
+            "since 1970-01-01T00:00:00Z, director {name} is drained by operator/ann: new kernel"
+        );
+        assert_eq!((&cause.what, cause.weight.as_str()), (&what, weight), "{outline}");
+        assert_eq!(cause.command, format!("lvsctl undrain --director {name}"));
+        assert_eq!(outline.contains("still holds"), id == LVS_1, "{outline}");
+        assert!(!status.warnings.contains(&what), "{:?}", status.warnings);
+    }
+}
+
+#[test]
+fn broken_link_is_the_one_cause_of_a_lost_quorum_and_lease() {
+    let fleet = TestFleet::new();
+    let (voters, learners) = (BTreeSet::from([LVS_1, LVS_2]), BTreeSet::from([WEB_1]));
+    let raft = RaftStatus { voters, learners, ..leader_raft_status() };
+    let cases = [
+        (Links { unheard: vec![LVS_1.0], ..Links::default() }, "UDP 7401"),
+        (Links { uncalled: vec![LVS_1.0], ..Links::default() }, "TCP 7400"),
+    ];
+    for (links, port) in cases {
+        let mut responses = healthy_responses(&fleet);
+        edit_response(&mut responses, LVS_1, |it| {
+            (it.links, it.unleased) = (Some(Links::default()), "sticky".into());
+        });
+        edit_response(&mut responses, LVS_2, |it| (it.links, it.raft_leader) = (Some(links), 0));
+        let status = fleet_status(&fleet.state, &raft, &responses, "lvs-1");
+        let outline = outline(&status);
+        let causes = summary(&status).causes.iter().filter(|it| it.weight != "note");
+        let [cause] = causes.collect::<Vec<_>>()[..] else { panic!("{outline}") };
+        assert!(cause.what.contains("reach"), "{outline}");
+        assert!(cause.next_step.starts_with(&format!("open {port} between lvs-1 and lvs-2")));
+        assert!(outline.contains("- the configuration is read-only"), "{outline}");
+        assert!(outline.contains("- lvs-1 holds the VIPs without a majority"), "{outline}");
+    }
+}
+
+#[test]
+fn fault_of_both_directors_is_one_cause_and_a_recent_revision_is_named() {
+    let mut fleet = TestFleet::new();
+    let mut document = reference_document();
+    document.vips[0].interface = "ens192".into();
+    fleet.apply_document(document);
+    fleet.mark_ready(LVS_2);
+    fleet.mark_ready(WEB_1);
+    let mut responses = healthy_responses(&fleet);
+    for id in [LVS_1, LVS_2] {
+        edit_response(&mut responses, id, |it| {
+            (it.holding, it.vips_attached) = (false, Vec::new());
+            (it.eligible, it.ineligible_reason) = (false, "no interface ens192".into());
+        });
+    }
+    let outline_after = |responses: &NodeResponses, minutes: u64| {
+        let (raft, now_ms) = (leader_raft_status(), Some(minutes * 60_000));
+        outline(&fleet_status_at(&fleet.state, &raft, responses, "lvs-1", now_ms))
+    };
+    let text = outline_after(&responses, 3);
+    assert!(text.contains("outage: lvs-1 and lvs-2: no interface ens192"), "{text}");
+    assert_eq!(text.matches("no interface").count(), 1, "{text}");
+    assert!(text.contains("note: revision 2 by test, 3 min ago, changed "), "{text}");
+    assert!(!outline_after(&responses, 15).contains("revision 2"));
+    assert!(!outline_after(&healthy_responses(&fleet), 3).contains("revision 2"));
 }
