@@ -228,11 +228,11 @@ impl FleetView {
         self.ranked().into_iter().filter_map(move |(to, other)| {
             let deficit = self.deficit(self.nodes.get(&holder)?, other)?;
             if !self.set.is_default() {
-                return self.can_hand_over(holder, to).then_some(Move {
-                    to,
-                    route: Route::Direct,
-                    deficit,
-                });
+                // A director that holds part of the set preempts what it can serve. A move would drop the other groups.
+                let is_partial_holder =
+                    other.hold != Hold::No && !other.fitness.serves_all_groups();
+                let can_move = !is_partial_holder && self.can_hand_over(holder, to);
+                return can_move.then_some(Move { to, route: Route::Direct, deficit });
             }
             if self.is_electable(to) {
                 return Some(Move { to, route: self.route(holder, to), deficit });
