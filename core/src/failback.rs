@@ -5,7 +5,7 @@
 //! after failed failbacks outlives a tenure.
 //!
 //! A manual move is not undone: until the holder changes, a director is a failback target only after it has been
-//! ineligible or has restarted.
+//! ineligible, has restarted, or has not responded for [`MAX_POLL_GAP`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -78,10 +78,37 @@ pub enum Until {
 /// The poll history of one preferred director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Candidate {
+    /// The incarnation in the director's last response, or 0 if there was none.
     agent_incarnation: u64,
+    /// Time of the first of the consecutive polls without a response.
+    silent_since: Option<Mono>,
     /// Start time and number of the consecutive polls that found the director eligible.
     eligible_streak: Option<(Mono, u32)>,
     polled_at: Mono,
+}
+
+impl Candidate {
+    /// Returns the history after one more poll, and whether that poll shows that the director was down or ineligible.
+    fn after_poll(self, now: Mono, observation: &Observation) -> (Self, bool) {
+        let is_known = self.agent_incarnation != 0;
+        if observation.run == 0 && observation.fit.is_err() {
+            // A busy machine misses single polls. Its next response reveals a restart, if there was an earlier one.
+            let since = self.silent_since.unwrap_or(now);
+            let silent =
+                Self { silent_since: Some(since), eligible_streak: None, polled_at: now, ..self };
+            return (silent, !is_known || now.since(since) >= MAX_POLL_GAP);
+        }
+        let is_same_run = self.agent_incarnation == observation.run;
+        let is_continuous = is_same_run && now.since(self.polled_at) <= MAX_POLL_GAP;
+        let (since, polls) = self.eligible_streak.filter(|_| is_continuous).unwrap_or((now, 0));
+        let candidate = Self {
+            agent_incarnation: observation.run,
+            silent_since: None,
+            eligible_streak: observation.fit.is_ok().then_some((since, polls.saturating_add(1))),
+            polled_at: now,
+        };
+        (candidate, observation.fit.is_err() || (is_known && !is_same_run))
+    }
 }
 
 /// Backoff state after failed failbacks to one director.
@@ -237,25 +264,12 @@ impl Machine {
         self.preferred_directors
             .retain(|node, _| observations.iter().any(|observation| observation.node == *node));
         for observation in observations {
-            let previous = self.preferred_directors.get(&observation.node);
-            let same_run =
-                previous.filter(|previous| previous.agent_incarnation == observation.run);
-            let restarted =
-                previous.is_some_and(|previous| previous.agent_incarnation != observation.run);
-            if observation.fit.is_err() || restarted {
+            let previous = self.preferred_directors.remove(&observation.node).unwrap_or_default();
+            let (candidate, was_down) = previous.after_poll(now, observation);
+            if was_down {
                 self.reenabled_targets.insert(observation.node);
             }
-            let eligible_streak = observation.fit.is_ok().then(|| {
-                let recent =
-                    same_run.filter(|same_run| now.since(same_run.polled_at) <= MAX_POLL_GAP);
-                let (since, polls) =
-                    recent.and_then(|same_run| same_run.eligible_streak).unwrap_or((now, 0));
-                (since, polls.saturating_add(1))
-            });
-            self.preferred_directors.insert(
-                observation.node,
-                Candidate { agent_incarnation: observation.run, eligible_streak, polled_at: now },
-            );
+            self.preferred_directors.insert(observation.node, candidate);
         }
     }
 

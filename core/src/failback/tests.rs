@@ -172,7 +172,9 @@ fn manual_move_blocks_failback_until_the_target_has_been_ineligible() {
             let verdict = poll(&mut machine, millis, eligible_observation(A));
             assert_eq!(verdict, expected_wait(A, Until::Operator), "after {millis} ms");
         }
-        let _unused = poll(&mut machine, 60_000, ineligible_observation(A));
+        let drained =
+            Observation { fit: Err("it is drained".to_owned()), ..eligible_observation(A) };
+        let _unused = poll(&mut machine, 60_000, drained);
         assert_eq!(
             poll(&mut machine, 60_500, eligible_observation(A)),
             expected_wait(A, Until::Proven(POLL_INTERVAL))
@@ -193,6 +195,35 @@ fn failback_resumes_after_a_manual_move_when_the_target_restarts() {
     assert_eq!(poll(500, 7), expected_wait(A, Until::Operator));
     assert_eq!(poll(1000, 8), expected_wait(A, Until::Proven(POLL_INTERVAL)));
     assert_eq!(poll(1500, 8), Verdict::Move(A));
+}
+
+#[test]
+fn missed_polls_undo_a_manual_move_only_if_the_target_was_down_or_may_have_restarted() {
+    // The incarnation in each poll, half a second apart. 0 is a poll without a response.
+    let cases: [(&[u64], bool); 6] = [
+        (&[7, 0, 7, 7], false),
+        (&[7, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 7, 7], false),
+        (&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 7], false),
+        (&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 7], true),
+        (&[7, 0, 8, 8], true),
+        (&[0, 8, 8], true),
+    ];
+    for (runs, fails_back) in cases {
+        let mut machine = Machine::default();
+        machine.announce_manual_move(at_ms(0));
+        let mut verdict = Verdict::Stay;
+        for (poll, &run) in (0..).zip(runs) {
+            let observation = match run {
+                0 => ineligible_observation(A),
+                _ => Observation { run, ..eligible_observation(A) },
+            };
+            verdict =
+                machine.decide(at_ms(poll * 500), Failback::Immediate, 4, &[observation], false);
+        }
+        let expected =
+            if fails_back { Verdict::Move(A) } else { expected_wait(A, Until::Operator) };
+        assert_eq!(verdict, expected, "{runs:?}");
+    }
 }
 
 #[test]
