@@ -1,6 +1,6 @@
 //! Advice for an unreachable node whose machine does answer, so that the network needs no repair.
 //!
-//! Errors of TLS handshakes and of remote agents arrive as text, and are recognized by it.
+//! Errors of TLS handshakes and of remote agents arrive as text, also from older versions, and are recognized by it.
 
 use lvsmesh_core::peer_identity::SECOND_INIT;
 
@@ -63,4 +63,38 @@ pub(super) fn for_stopped_half(name: &str, warning: &str) -> Option<String> {
             "start the agent on {name}; if it was reimaged, run lvsctl node remove {name} --force"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::model::NodeId;
+    use lvsmesh_core::peer_identity::Mismatch;
+
+    use super::*;
+
+    #[test]
+    fn text_of_each_identity_error_is_recognized() {
+        let (other_node, rejected) =
+            ("another node answers at its address", "one node rejects the other");
+        let cases = [
+            (Mismatch::OtherFleet, "it seems to belong to another fleet"),
+            (Mismatch::Certificate(NodeId(2)), other_node),
+            (Mismatch::OtherNode { expected: NodeId(2), found: NodeId(3) }, other_node),
+            (Mismatch::Removed(NodeId(2)), rejected),
+            (Mismatch::Unassigned, rejected),
+            (Mismatch::Superseded(1), rejected),
+            (Mismatch::LaterEpoch(2), rejected),
+        ];
+        for (mismatch, problem) in cases {
+            let advice = for_wrong_identity("b", &format!("b is unreachable: {mismatch}"), false);
+            assert_eq!(
+                advice.map(|it| it.what),
+                Some(format!("b is unreachable: {problem}")),
+                "{mismatch:?}"
+            );
+        }
+        assert!(
+            for_wrong_identity("b", "b is unreachable: no response within 2s", false).is_none()
+        );
+    }
 }
