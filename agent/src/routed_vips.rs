@@ -7,7 +7,7 @@
 mod addresses;
 mod bgp_session_monitor;
 mod bird;
-pub(crate) mod director_heartbeat;
+mod director_heartbeat;
 mod frr;
 mod hash_scheduler_sync;
 mod packet_rates;

@@ -24,13 +24,13 @@ use crate::controllers::{
 };
 use crate::doctor::state_consistency;
 use crate::fleet::call_error::CallError;
+use crate::fleet::director_heartbeat;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::peer_authentication::{Judgement, check_sender};
 use crate::fleet::removal_detection::NonMemberKind;
 use crate::fleet::status_reports;
 use crate::health::probe_server;
 use crate::raft::node::has_leader_message;
-use crate::routed_vips::director_heartbeat;
 use crate::status::ipvs_table::map_kernel_error;
 use crate::status::watch::wait_for_access_loss;
 use crate::tls::peer_identity::Caller;

@@ -13,6 +13,7 @@ use lvsmesh_proto::internal::v1::RouteReports;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use crate::fleet::director_heartbeat::send_to_leader;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::FailoverState;
 use crate::fleet::set_authority::SetAuthority;
@@ -81,13 +82,8 @@ async fn last_leader_contact(fleet: &FleetHandle, previous: Mono) -> Mono {
     if fleet.held_sets().iter().all(SetName::is_default) {
         return previous.max(Mono(fleet.raft.leader_seen_at()));
     }
-    let leader = fleet.raft.status.borrow().leader.filter(|id| *id != fleet.identity.id);
-    let Some(address) = leader.and_then(|id| Some(fleet.applied_state().member(id)?.grpc)) else {
-        return previous;
-    };
     let request = RouteReports { node: fleet.identity.id.0, reports: Vec::new() };
     let limit = previous.after(LEADER_TIMEOUT).remaining(raw_now()).max(RESPONSE_TIMEOUT);
-    let mut peer = fleet.channels.peer_client(address);
-    let response = timeout(limit, peer.report_routes(request)).await;
-    if matches!(response, Ok(Ok(_))) { raw_now() } else { previous }
+    let response = timeout(limit, send_to_leader(fleet, request)).await;
+    if matches!(response, Ok(Some(_))) { raw_now() } else { previous }
 }
