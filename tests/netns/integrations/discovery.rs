@@ -3,6 +3,7 @@
 mod registries;
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, Document};
@@ -140,6 +141,9 @@ fn a_pool_follows_a_push_client() {
 /// Publishes `server_count` real servers, and replaces one of them ten times a second.
 fn assert_pool_follows_churn<R: Registry>(server_count: u32) {
     const CHANGES: u32 = 100;
+    // One of these tests keeps two CPUs busy. Several at once make the requests of other tests time out.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let fleet = Fleet::start();
     let mut registry = R::start(&fleet);
     let names: Vec<String> = (0..server_count + CHANGES)
