@@ -131,7 +131,11 @@ impl FleetView {
         if lost != holder_id
             && (view_after.can_renew_lease(holder_id) || (self.policy != Policy::Strict && !fenced))
         {
-            return None;
+            // A holder that is about to hand over gives up its lease, so an election must remain possible.
+            let is_handing_over =
+                self.moves_to_better_directors(holder_id).any(|it| self.is_electable(it.to));
+            let is_stranded = is_handing_over && view_after.takeover_candidates().next().is_none();
+            return (loss == Loss::Stop && is_stranded).then_some(Outage::NoMajority);
         }
         if view_after.ranked().is_empty() {
             return Some(Outage::NoSuccessor);

@@ -274,3 +274,23 @@ fn report_is_ignored_when_its_sequence_number_is_older() {
     reports.expire(at_ms(2000));
     assert_eq!(reports.iter().next(), None);
 }
+
+#[test]
+fn voter_cannot_stop_while_a_holder_that_cannot_write_needs_it_for_a_handover() {
+    const THIRD: NodeId = NodeId(3);
+    let outages = |holder_fault: Fault, standby_fault: Fault| {
+        let mut view =
+            FleetView { policy: Policy::Strict, ..pair_view(holder_fault, standby_fault) };
+        view.nodes.insert(THIRD, NodeView::default());
+        view.voters.insert(THIRD);
+        view.directors.push(THIRD);
+        [STANDBY, THIRD].map(|id| view.outage(id, Loss::Stop))
+    };
+    assert_eq!(outages(DISK_FULL, HEALTHY), [Some(Outage::NoMajority), Some(Outage::NoMajority)]);
+    assert_eq!(
+        outages(TRACK_FAILING, HEALTHY),
+        [None, None],
+        "the other two can elect one of them"
+    );
+    assert_eq!(outages(DISK_FULL, DISK_FULL), [None, None], "the holder keeps its lease");
+}
