@@ -92,7 +92,7 @@ impl Candidate {
     fn after_poll(self, now: Mono, observation: &Observation) -> (Self, bool) {
         let is_known = self.agent_incarnation != 0;
         if observation.run == 0 && observation.fit.is_err() {
-            // A busy machine misses single polls. Its next response reveals a restart, if there was an earlier one.
+            // A busy machine misses single polls. Without a known incarnation, a missed poll may hide a restart.
             let since = self.silent_since.unwrap_or(now);
             let silent =
                 Self { silent_since: Some(since), eligible_streak: None, polled_at: now, ..self };
