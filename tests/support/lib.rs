@@ -23,6 +23,7 @@ pub mod agent;
 pub mod browser;
 pub mod capture;
 pub mod cluster;
+pub mod concurrency;
 pub mod connections;
 pub mod cpu_usage;
 pub mod ctl;

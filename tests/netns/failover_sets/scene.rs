@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lvsmesh_tests::capture::Capture;
+use lvsmesh_tests::concurrency::{Limit, Permit};
 use lvsmesh_tests::ctl::{CtlOutput, Status};
 use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, LVS_3, VIP};
 use lvsmesh_tests::fleet::Options;
@@ -17,6 +18,10 @@ use super::{A, B, C};
 pub(super) const DIRECTORS: [&str; 3] = [A, B, C];
 const TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// With debug builds, a scene keeps about a third of a CPU busy. On an overloaded machine the agents' high-priority
+/// lease threads starve their gRPC servers, so that no fleet ever reports itself healthy.
+static SCENES: Limit = Limit::new(2);
 
 /// The directors' default gateway. It also sends the ARP requests, which on the client would drop queued datagrams.
 const GATEWAY: (&str, Ipv4Addr) = ("gateway", Ipv4Addr::new(192, 168, 3, 1));
@@ -83,6 +88,8 @@ pub(super) struct Scene {
     _capture: Capture,
     _echoes: [Echo; 3],
     pub(super) fleet: Fleet,
+    /// Dropped last, after the agents have exited.
+    _permit: Permit<'static>,
 }
 
 impl Scene {
@@ -107,6 +114,7 @@ impl Scene {
             extra_config: RECORD_GROUP_AND_STATE.to_owned(),
             ..Options::default()
         };
+        let permit = SCENES.acquire();
         let fleet = Fleet::start_on(lab, &options);
         let _applied = fleet.ctl.apply(document, &[]).expect_success();
         let (lab, arp_interval) = (&fleet.lab, Duration::from_millis(50));
@@ -116,7 +124,14 @@ impl Scene {
             GROUPS.map(|it| ArpProber::start(lab.node(GATEWAY.0), it.address, arp_interval));
         let (capture, echoes) =
             (lab.start_capture(), DIRECTORS.map(|it| Echo::start(lab.node(it))));
-        Self { probers, _arp_probers: arp_probers, _capture: capture, _echoes: echoes, fleet }
+        Self {
+            probers,
+            _arp_probers: arp_probers,
+            _capture: capture,
+            _echoes: echoes,
+            fleet,
+            _permit: permit,
+        }
     }
 
     /// Runs an `lvsctl` command through the agent of `node`.

@@ -3,9 +3,9 @@
 mod registries;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lvsmesh_tests::concurrency::Limit;
 use lvsmesh_tests::document::{CLIENT, Document};
 use lvsmesh_tests::peers::NameServer;
 use lvsmesh_tests::{Fleet, eventually, timing};
@@ -142,8 +142,8 @@ fn a_pool_follows_a_push_client() {
 fn assert_pool_follows_churn<R: Registry>(server_count: u32) {
     const CHANGES: u32 = 100;
     // One of these tests keeps two CPUs busy. Several at once make the requests of other tests time out.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    static ONE_AT_A_TIME: Limit = Limit::new(1);
+    let _permit = ONE_AT_A_TIME.acquire();
     let fleet = Fleet::start();
     let mut registry = R::start(&fleet);
     let names: Vec<String> = (0..server_count + CHANGES)
