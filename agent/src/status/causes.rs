@@ -216,7 +216,10 @@ impl Evidence<'_> {
                 let fitness = Fitness::from(response);
                 fitness.unclaimable.get(group).map(|reason| self.fault(&node.name, reason))
             }),
-            Outage::Electing | Outage::Untested(_) | Outage::WaitingToVote => None,
+            Outage::Electing
+            | Outage::Untested(_)
+            | Outage::WaitingToVote
+            | Outage::HandingOver => None,
         };
         Some((root?, Some(effect)))
     }

@@ -37,6 +37,8 @@ pub enum Outage {
     Untested(String),
     /// The successor has restarted, and cannot be elected yet.
     WaitingToVote,
+    /// The holder is about to hand over, and no successor could be elected without this voter.
+    HandingOver,
 }
 
 impl fmt::Display for Outage {
@@ -58,6 +60,9 @@ impl fmt::Display for Outage {
             ),
             Self::WaitingToVote => f.write_str(
                 "the standby has just started and cannot vote yet; retry in a few seconds",
+            ),
+            Self::HandingOver => f.write_str(
+                "the holder is about to hand over, and the election needs this voter; retry in a few seconds",
             ),
         }
     }
@@ -135,7 +140,7 @@ impl FleetView {
             let is_handing_over =
                 self.moves_to_better_directors(holder_id).any(|it| self.is_electable(it.to));
             let is_stranded = is_handing_over && view_after.takeover_candidates().next().is_none();
-            return (loss == Loss::Stop && is_stranded).then_some(Outage::NoMajority);
+            return (loss == Loss::Stop && is_stranded).then_some(Outage::HandingOver);
         }
         if view_after.ranked().is_empty() {
             return Some(Outage::NoSuccessor);

@@ -286,7 +286,7 @@ fn voter_cannot_stop_while_a_holder_that_cannot_write_needs_it_for_a_handover() 
         view.directors.push(THIRD);
         [STANDBY, THIRD].map(|id| view.outage(id, Loss::Stop))
     };
-    assert_eq!(outages(DISK_FULL, HEALTHY), [Some(Outage::NoMajority), Some(Outage::NoMajority)]);
+    assert_eq!(outages(DISK_FULL, HEALTHY), [Some(Outage::HandingOver), Some(Outage::HandingOver)]);
     assert_eq!(
         outages(TRACK_FAILING, HEALTHY),
         [None, None],
