@@ -6,14 +6,15 @@ use protox::prost::Message as _;
 
 /// Messages that `lvsctl` prints as JSON and YAML. Messages with passwords or private keys are excluded.
 const SERIALIZED_MESSAGES: &str = "\
-    Act ApplyResponse Authority Awaited BgpSession Cause Concern CreateTokenResponse DirectorRoute DirectorTraffic DrainStatus Event ExamineResponse ExplainResponse \
-    ExplainedLink ExplainedPool ExplainedRealServer FailbackStatus FailoverResponse FinalizeUpgradeResponse Finding GetUpgradeResponse \
-    IpvsConnection IpvsConnectionTimeouts IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
-    ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator OverrideStatus \
-    PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason RemoveNodeResponse \
-    ProbeServiceResponse ProbedHop ProbedPath \
-    RestoreIpvsResponse Revision RotateAuthorityResponse Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
-    Stall StatusResponse Summary Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse";
+    Act ApplyResponse Authority Awaited BgpSession Cause Concern CreateTokenResponse DirectorRoute DirectorTraffic \
+    DrainStatus Event ExamineResponse ExplainResponse ExplainedLink ExplainedPool ExplainedRealServer FailbackStatus \
+    FailoverResponse FinalizeUpgradeResponse Finding GetUpgradeResponse IpvsConnection IpvsConnectionTimeouts \
+    IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
+    ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator \
+    OverrideStatus PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason \
+    RemoveNodeResponse ProbeServiceResponse ProbedHop ProbedPath RestoreIpvsResponse Revision RotateAuthorityResponse \
+    Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus Stall StatusResponse Summary \
+    Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse";
 
 /// Serde attributes, each with the fields that it applies to.
 const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
