@@ -301,6 +301,9 @@ impl Control for MockAgent {
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
         let service = request.get_ref().service.clone();
+        if service.parse::<std::net::IpAddr>().is_ok() {
+            return Err(Status::not_found("no such service"));
+        }
         self.respond(
             request,
             v1::ExplainResponse { service, pools: self.placeholder_list(), ..Default::default() },

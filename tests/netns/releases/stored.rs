@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, LVS_1};
@@ -51,8 +52,13 @@ fn data_and_snapshot_of_eed41bc_load_without_loss() {
 }
 
 #[test]
+fn data_and_snapshot_of_a2eefaa_load_without_loss() {
+    assert_loads_without_loss("a2eefaa", 5);
+}
+
+#[test]
 fn data_and_snapshot_of_the_previous_release_load_without_loss() {
-    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], 5);
+    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], LEVEL - 1);
 }
 
 fn parse(text: &str) -> Value {

@@ -1,0 +1,23 @@
+# Keys of the previous release that deploy/examples does not use. tests/upgrade/record adds them to the history.
+fleet:
+  name: reference
+  no_quorum: auto
+  ipvs: { notrack: true, sysctls: { values: [{ name: est_nice, value: 5 }] } }
+vips:
+  - name: web
+    addresses: [192.168.3.100]
+    interface: eth0
+    attach: address
+    labels: [{ address: 192.168.3.100, label: "eth0:web" }]
+    vrrp: { vrid: 51, sources: [192.168.3.101] }
+  - name: db
+    addresses: [192.168.3.200]
+    interface: eth0
+    failover_set: db
+    directors: [lvs-1]
+    vrrp: { vrid: 52 }
+pools:
+  - name: web
+    real_servers: [{ address: 10.0.0.3, port: 80 }]
+services:
+  - { name: web, vip: web, port: 80, forwarding: nat, source_nat: true, pool: web }
