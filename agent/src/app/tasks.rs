@@ -3,6 +3,7 @@
 use std::io;
 use std::thread;
 
+use futures_util::FutureExt as _;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
@@ -21,9 +22,9 @@ impl Spawner<'_> {
         name: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.0.spawn(async move {
+        self.spawn_fallible_task(name, async move {
             future.await;
-            (name, Ok(()))
+            Ok::<_, AppError>(())
         });
     }
 
@@ -32,7 +33,8 @@ impl Spawner<'_> {
         name: &'static str,
         future: impl Future<Output = Result<(), E>> + Send + 'static,
     ) {
-        self.0.spawn(async move { (name, future.await.map_err(Into::into)) });
+        // Boxed, so that tokio's task code is compiled once, and not for each type of future.
+        self.0.spawn(async move { (name, future.await.map_err(Into::into)) }.boxed());
     }
 
     /// Spawns a task on a dedicated thread. Intended for light but frequent work, where each subtask would wake a
