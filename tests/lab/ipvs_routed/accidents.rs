@@ -188,8 +188,34 @@ fn director_sets_weight_0_for_servers_that_only_it_cannot_reach() {
 }
 
 #[test]
-fn route_is_withdrawn_when_director_is_drained_or_all_real_servers_are_down() {
+fn clients_are_served_through_restarts_and_drains_until_all_real_servers_are_down() {
     let mut fleet = start_routed_fleet(2, "");
+    assert_served_through_restarts_of_each_agent_and_of_bird(&mut fleet);
+    assert_route_is_withdrawn_for_a_drain_or_without_real_servers(&mut fleet);
+}
+
+fn assert_served_through_restarts_of_each_agent_and_of_bird(fleet: &mut RoutedFleet) {
+    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(2)));
+    fleet.wait_until_ready();
+    let (mut connections, servers) = open_connections(fleet, 30);
+    let mut assert_served = |fleet: &RoutedFleet| {
+        assert_eq!(connections.count_survivors(&servers), 30);
+        open_connections(fleet, 10);
+    };
+    for (number, name) in (1..).zip(ALL_DIRECTORS) {
+        fleet.agent(number).stop_with(Signal::SIGTERM);
+        assert_served(fleet);
+        fleet.agent(number).start();
+        assert_served(fleet);
+        fleet.network.stop_daemon(name);
+        assert_served(fleet);
+        fleet.network.start_daemon(name);
+        fleet.wait_until_ready();
+        assert_served(fleet);
+    }
+}
+
+fn assert_route_is_withdrawn_for_a_drain_or_without_real_servers(fleet: &mut RoutedFleet) {
     fleet.apply(&document(
         "",
         ", routed: { unserved: withdraw }",
@@ -197,14 +223,14 @@ fn route_is_withdrawn_when_director_is_drained_or_all_real_servers_are_down() {
         equal_weights(2),
     ));
     fleet.wait_until_ready();
-    let (mut connections, servers) = open_connections(&fleet, 90);
+    let (mut connections, servers) = open_connections(fleet, 90);
     let mut drain = fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait"]);
     let exit_status = eventually("the drain ends", TIMEOUT, || {
         assert_eq!(connections.count_survivors(&servers), 90);
         drain.try_wait()
     });
     assert!(exit_status.success(), "{}", drain.output());
-    let top = lvsctl(&fleet, "top --once");
+    let top = lvsctl(fleet, "top --once");
     assert!(top.contains("! withdrawn") && top.contains("▲ announces"), "{top}");
     let packets = fleet.network.forwarded_packets("lvs-2", VIP);
     assert_eq!(connections.count_survivors(&servers), 90);
@@ -222,7 +248,7 @@ fn route_is_withdrawn_when_director_is_drained_or_all_real_servers_are_down() {
             .shell_output("lvs-2", "ip address show lvs-spare")
             .contains(&VIP.to_string())
     );
-    lvsctl(&fleet, "undrain --director lvs-2");
+    lvsctl(fleet, "undrain --director lvs-2");
     fleet.wait_until_ready();
     assert_eq!(connections.count_survivors(&servers), 90);
 
@@ -230,7 +256,7 @@ fn route_is_withdrawn_when_director_is_drained_or_all_real_servers_are_down() {
     fleet.network.wait_for_next_hops(&[]);
     fleet.network.lab.reconnect("rs-1");
     fleet.network.wait_for_next_hops(&[1, 2, 3]);
-    open_connections(&fleet, 30);
+    open_connections(fleet, 30);
 }
 
 #[test]
@@ -324,29 +350,6 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
     disks.iter().for_each(|disk| disk.resize(64 << 10));
     fleet.wait_until_ready();
     wait_for_weight(&fleet, &ALL_DIRECTORS, 2, 1);
-}
-
-#[test]
-fn clients_are_served_through_restarts_of_each_agent_and_of_bird() {
-    let mut fleet = start_routed_fleet(2, "");
-    fleet.apply(&document("", "", TCP_CHECK_YAML, equal_weights(2)));
-    fleet.wait_until_ready();
-    let (mut connections, servers) = open_connections(&fleet, 30);
-    let mut assert_served = |fleet: &RoutedFleet| {
-        assert_eq!(connections.count_survivors(&servers), 30);
-        open_connections(fleet, 10);
-    };
-    for (number, name) in (1..).zip(ALL_DIRECTORS) {
-        fleet.agent(number).stop_with(Signal::SIGTERM);
-        assert_served(&fleet);
-        fleet.agent(number).start();
-        assert_served(&fleet);
-        fleet.network.stop_daemon(name);
-        assert_served(&fleet);
-        fleet.network.start_daemon(name);
-        fleet.wait_until_ready();
-        assert_served(&fleet);
-    }
 }
 
 #[test]

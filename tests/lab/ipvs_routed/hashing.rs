@@ -25,9 +25,15 @@ fn fleet_with_reordered_servers() -> RoutedFleet {
 }
 
 #[test]
-fn connections_survive_director_failure_and_return_without_sync() {
+fn connections_survive_director_reboots_with_and_without_quorum() {
     let mut fleet = fleet_with_reordered_servers();
-    let (mut connections, servers) = open_connections(&fleet, 300);
+    assert_connections_survive_failure_and_return_without_sync(&mut fleet);
+    fleet.wait_until_ready();
+    assert_peers_keep_their_order_when_a_director_reboots_without_quorum(&mut fleet);
+}
+
+fn assert_connections_survive_failure_and_return_without_sync(fleet: &mut RoutedFleet) {
+    let (mut connections, servers) = open_connections(fleet, 300);
     for name in ALL_DIRECTORS {
         eventually(&format!("{name} carries traffic"), TIMEOUT, || {
             (fleet.network.forwarded_packets(name, VIP) > 0).then_some(())
@@ -52,23 +58,21 @@ fn connections_survive_director_failure_and_return_without_sync() {
     assert_eq!(connections.count_survivors(&servers), 300, "after the return");
 }
 
-#[test]
-fn peers_keep_their_real_server_order_when_a_director_reboots_without_quorum() {
-    let mut fleet = fleet_with_reordered_servers();
+fn assert_peers_keep_their_order_when_a_director_reboots_without_quorum(fleet: &mut RoutedFleet) {
     // Makes lvs-1 the director that has been ready longest.
     for name in ["lvs-2", "lvs-3"] {
-        lvsctl(&fleet, &format!("drain --director {name}"));
+        lvsctl(fleet, &format!("drain --director {name}"));
     }
     fleet.network.wait_for_next_hops(&[1]);
     for name in ["lvs-2", "lvs-3"] {
-        lvsctl(&fleet, &format!("undrain --director {name}"));
+        lvsctl(fleet, &format!("undrain --director {name}"));
     }
     fleet.wait_until_ready();
-    let (mut connections, servers) = open_connections(&fleet, 300);
+    let (mut connections, servers) = open_connections(fleet, 300);
     let server_order = |fleet: &RoutedFleet, name: &str| {
         fleet.network.shell_output(name, "awk '/Route/ { print $2 }' /proc/net/ip_vs")
     };
-    let order_in_use = server_order(&fleet, "lvs-3");
+    let order_in_use = server_order(fleet, "lvs-3");
 
     // lvs-1 accepts gRPC connections but cannot open any, so there is no quorum and the log does not change.
     fleet.power_off(2);
@@ -78,10 +82,10 @@ fn peers_keep_their_real_server_order_when_a_director_reboots_without_quorum() {
         "nft 'add table ip cut; add chain ip cut out { type filter hook output priority 0; }; add rule ip cut out tcp dport 7400 drop'",
     );
     fleet.power_on(1);
-    wait_for_weight(&fleet, &["lvs-1"], 5, 0);
-    assert_ne!(server_order(&fleet, "lvs-1"), order_in_use);
+    wait_for_weight(fleet, &["lvs-1"], 5, 0);
+    assert_ne!(server_order(fleet, "lvs-1"), order_in_use);
     timing::assert_no_fault_for("lvs-3 keeps its order", Duration::from_secs(30), || {
-        Some(server_order(&fleet, "lvs-3")).filter(|current| *current != order_in_use)
+        Some(server_order(fleet, "lvs-3")).filter(|current| *current != order_in_use)
     });
 
     // When the quorum returns, no director is ready at first.
