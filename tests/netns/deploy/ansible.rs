@@ -115,7 +115,9 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     write_guide_files(&site, &package_path(), "");
     // The watchdog would restart the agent after 30 s, which a play can take on a busy machine.
     site.machine(B).run_ok("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
-    let (succeeded, output) = run_playbook(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]);
+    // Ansible upgrades the hosts in the order in which their workers finish. With one worker, lvs-1 is first.
+    let arguments = ["--forks", "1", "-e", "lvsmesh_can_stop_retries=1"];
+    let (succeeded, output) = run_playbook(&site, "", &arguments);
     assert!(!succeeded && output.contains(&format!("because {FIRST_HOST} failed")));
     site.machine(B).run_ok("pkill -CONT --exact lvs-agent");
     site.machine(A).retry_until_ok(&format!(
