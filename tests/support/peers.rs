@@ -68,8 +68,7 @@ fn wait_for_listener(node: &Node, port: u16) {
 
 /// Returns the Python virtual environment that `tests/run` creates. Panics if `package` is not installed in it.
 pub(crate) fn venv_with_package(package: &str) -> PathBuf {
-    let default_path = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/venv"));
-    let root = std::env::var_os("LVSMESH_VENV").map_or_else(default_path, PathBuf::from);
+    let root = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/python"));
     let pythons = std::fs::read_dir(root.join("lib")).into_iter().flatten().filter_map(Result::ok);
     let mut packages = pythons.map(|python| python.path().join("site-packages").join(package));
     assert!(

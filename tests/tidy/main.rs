@@ -1,5 +1,6 @@
 //! Repository rules that the compiler does not check.
 
+mod cache;
 mod comments;
 mod fault_injection;
 mod manual;
@@ -7,6 +8,7 @@ mod quickstart;
 mod release;
 mod rooms;
 mod runner;
+mod schedule;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -232,15 +234,18 @@ fn both_programs_report_the_same_commit() {
 fn scripts_are_executable_bash_and_use_pipefail() {
     for script in [
         ".ci/run",
+        ".ci/shard",
         "tests/run",
         "tests/checks",
         "tests/install",
         "tests/plan",
         "tests/provide",
+        "tests/results",
         "tests/select",
         "tests/turn",
         "tests/verdict",
         "tests/vm/boot",
+        "tests/vm/turn",
         "deploy/quickstart",
         "deploy/release",
     ] {

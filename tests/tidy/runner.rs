@@ -1,6 +1,5 @@
-//! How `tests/plan` selects tests, and how `.ci/run` chooses a shard and adds up the results.
+//! How `tests/plan` selects tests, and how `.ci/run` chooses a shard.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 
 const TIERS: &str = "[default]\nunit:: netns::vrrp::fast # comment\n[shard1]\nnetns::vrrp::\n";
@@ -60,34 +59,61 @@ fn missing_tier_stale_entry_and_unmatched_filter_are_errors() {
     }
 }
 
-/// Runs `.ci/run` with a fake commit hash, and `runner` as a stub for `tests/run`.
-fn run_ci(commit: u32, runner: &str) -> (Option<i32>, String) {
-    let script = r#"mkdir .ci tests; cp "$0/.ci/run" .ci; cp "$0/tests/tiers" tests
-        install run tests; install commit git; PATH=$PWD:$PATH .ci/run"#;
-    run_script(&[("run", runner), ("commit", &format!("echo {commit:07x}"))], script)
-}
-
 #[test]
-fn ci_runs_every_test_tier_over_consecutive_commits() {
-    let mut ran = BTreeSet::new();
-    for commit in 8..17 {
-        let (code, output) = run_ci(commit, "echo \"[$1]\"; echo 2 passed, 0 failed, 1 skipped");
-        assert!(
-            code == Some(0) && output.ends_with("\n6 passed, 0 failed, 3 skipped\n"),
-            "{output}"
-        );
-        ran.extend(output.lines().filter(|line| line.starts_with('[')).map(str::to_owned));
+fn extended_tests_run_only_in_all_or_by_name() {
+    let tiers = TIERS.replace("shard1", "extended");
+    for (selector, is_selected) in [("default", false), ("all", true), ("slow", true)] {
+        let (code, output) = run_plan(&tiers, NEEDS, selector);
+        assert_eq!((code, output.contains("ipvs_slow")), (Some(0), is_selected), "{selector}");
     }
-    let tiers = std::fs::read_to_string(super::workspace_root().join("tests/tiers"))
-        .expect("it is readable");
-    assert_eq!(
-        ran,
-        tiers.lines().filter(|line| line.starts_with('[')).map(str::to_owned).collect()
-    );
+}
+
+const SHARDS: &str = "[default]\ntidy:: netns::vrrp::fast ./docs/\n[shard1]\nnetns::vrrp::\n\
+    [shard2]\nnetns::health:: ./deploy/ansible/ ./docs/install.md\n[shard3]\nnetns::health::storm:: sim::\n";
+
+/// Returns the shards that `.ci/run` runs for three consecutive commits, each of which changes the `paths`.
+fn shards_for_change(paths: &str) -> String {
+    let script = r#"mkdir .ci tests; cp "$0"/.ci/* .ci; cp tiers tests; install run tests; install fake git
+        for commit in 0000003 0000004 0000005; do COMMIT=$commit PATH=$PWD:$PATH .ci/run | tail -n 1; done"#;
+    let git =
+        format!("if [ $1 = diff ]; then printf '%s\\n' {paths} | grep .; else echo $COMMIT; fi");
+    let files = [("tiers", SHARDS), ("run", "echo $*"), ("fake", &git)];
+    let (code, output) = run_script(&files, script);
+    assert_eq!(code, Some(0), "{output}");
+    output.replace("default safety shard", "").replace('\n', "")
 }
 
 #[test]
-fn ci_fails_if_a_tier_ends_without_a_result() {
-    let (code, output) = run_ci(0, "[ $1 = safety ] || echo 2 passed, 0 failed");
-    assert!(code == Some(1) && output.ends_with("\n4 passed, 1 failed\n"), "{output}");
+fn ci_runs_the_shards_that_a_change_concerns() {
+    for (paths, shards) in [
+        ("tests/netns/vrrp/ipv6.rs", "111"),
+        ("tests/netns/vrrp.rs docs/concepts.md tests/tidy/main.rs", "111"),
+        ("deploy/ansible/site.yml", "222"),
+        ("docs/install.md", "222"),
+        ("tests/netns/health/storm.rs", "333"),
+        ("tests/sim/main.rs", "333"),
+        ("tests/netns/health.rs", "323"),
+        ("tests/netns/vrrp/ipv6.rs tests/sim/world.rs", "313"),
+    ] {
+        assert_eq!(shards_for_change(paths), shards, "{paths}");
+    }
+}
+
+#[test]
+fn ci_rotates_through_all_shards_for_other_changes() {
+    for paths in ["core/src/lease.rs", "agent/src/app.rs tests/sim/main.rs", "docs/concepts.md", ""]
+    {
+        assert_eq!(shards_for_change(paths), "123", "{paths}");
+    }
+}
+
+#[test]
+fn paths_in_the_tiers_exist() {
+    let root = super::workspace_root();
+    let tiers = std::fs::read_to_string(root.join("tests/tiers")).expect("it is readable");
+    let entries =
+        tiers.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
+    for path in entries.filter(|entry| entry.starts_with("./")) {
+        assert!(root.join(path).exists(), "{path}");
+    }
 }

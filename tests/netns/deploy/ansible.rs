@@ -99,7 +99,8 @@ fn the_role_passes_ansible_lint() {
 #[test]
 fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers() {
     let site = Site::boot_nodes(&MACHINES[..2]);
-    write_guide_files(&site, format!("{REPOSITORY_ROOT}/target/previous/lvsmesh.deb").as_ref(), "");
+    let previous_package = format!("{REPOSITORY_ROOT}/target/previous-package/lvsmesh.deb");
+    write_guide_files(&site, previous_package.as_ref(), "");
     assert_eq!(run_and_count_unchanged(&site, &["--check"]), 0);
     site.machine(A).run_ok("! command -v lvs-agent");
     assert!(

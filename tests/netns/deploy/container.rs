@@ -23,7 +23,7 @@ fn start_pair(engine: &str, setup: &str) -> Site {
         .expect("the image was built");
         // Copy the files, because a machine cannot see this tree if it is under /tmp.
         let mut copy = Command::new("cp");
-        copy.arg("-a").arg(format!("{REPOSITORY_ROOT}/tests/netns/deploy/nested"));
+        copy.arg("-aH").arg(format!("{REPOSITORY_ROOT}/tests/netns/deploy/nested"));
         copy.args((engine == "docker").then(|| format!("{REPOSITORY_ROOT}/target/peers/docker")));
         assert!(copy.arg(machine.host_path("/root")).status().expect("cp starts").success());
         let config = guide_code_block("containers", "toml", 0) + &timing_config();

@@ -135,8 +135,9 @@ impl Consul {
     /// Starts Consul again, with an empty catalogue.
     pub fn start_again(&mut self) {
         self.registered_weights.clear();
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/usr/bin/consul");
-        assert!(program.exists(), "Consul: `tests/install consul` not found brings it");
+        let program =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/consul/usr/bin/consul");
+        assert!(program.exists(), "no Consul: run `tests/install consul`");
         let address = self.node.address.to_string();
         let mut command = Command::new(program);
         command.args([

@@ -24,7 +24,8 @@ const ADMIN_TOKEN: &str = "sesame-and-poppy";
 /// The limit that Kubernetes' EndpointSlice controller uses.
 const MAX_ENDPOINTS_PER_SLICE: usize = 100;
 
-const BINARY_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/k8s/bin");
+const BINARY_DIRECTORY: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/kubernetes/bin");
 const ENDPOINT_SLICES_PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
 /// A kube-apiserver on port 6443, with its own etcd.

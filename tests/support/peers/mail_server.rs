@@ -37,8 +37,7 @@ impl MailServer {
     #[must_use]
     pub fn start(lab: &Lab, node: &Node, tls: Option<&CertificateFiles>) -> Self {
         let directory = lab.directory(&node.name);
-        let default_path = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/venv"));
-        let root = std::env::var_os("LVSMESH_VENV").map_or_else(default_path, PathBuf::from);
+        let root = super::venv_with_package("aiosmtpd");
         let mut command = Command::new(root.join("bin/python"));
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/mail_server.py"));
         command.arg(&directory).arg("0.0.0.0");

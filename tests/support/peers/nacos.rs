@@ -89,7 +89,8 @@ impl Nacos {
     /// Starts the server again, with an empty registry.
     pub fn start_again(&mut self) {
         self.registered_weights.clear();
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/bin/rnacos");
+        let program =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/nacos/bin/rnacos");
         assert!(program.exists(), "Nacos: `tests/install nacos` not found brings it");
         let data = self.directory.join("nacos");
         let mut command = Command::new(program);

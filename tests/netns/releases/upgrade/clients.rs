@@ -58,7 +58,16 @@ fn document_with_level_5_keys() -> Document {
 }
 
 #[test]
-fn released_clients_roll_back_only_if_they_support_every_document_key() {
+fn level3_client_rolls_back_only_if_it_supports_every_document_key() {
+    assert_only_the_newer_client_rolls_back("level3", "previous");
+}
+
+#[test]
+fn level4_client_rolls_back_only_if_it_supports_every_document_key() {
+    assert_only_the_newer_client_rolls_back("level4", "level5");
+}
+
+fn assert_only_the_newer_client_rolls_back(older: &str, newer: &str) {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
     fleet.apply(&document_with_level_5_keys());
     let first = run_json(&fleet.ctl, &["get"]);
@@ -66,18 +75,26 @@ fn released_clients_roll_back_only_if_they_support_every_document_key() {
     for pool in ["", ", slow_start: 30s"] {
         fleet.apply(&document("", pool));
         let before = run_json(&fleet.ctl, &["get"]);
-        for name in ["level3", "level4"] {
-            let run = lvsctl_of_release(&fleet, name).run(&["rollback", "1"]);
-            assert!(run.code != 0 && run.err.contains("too old to roll back"), "{name}: {run:?}");
-        }
+        let run = lvsctl_of_release(&fleet, older).run(&["rollback", "1"]);
+        assert!(run.code != 0 && run.err.contains("too old to roll back"), "{run:?}");
         assert_eq!(run_json(&fleet.ctl, &["get"]), before);
     }
-    let _done = lvsctl_of_release(&fleet, "previous").run(&["rollback", "1"]).expect_success();
+    let _done = lvsctl_of_release(&fleet, newer).run(&["rollback", "1"]).expect_success();
     assert_eq!(run_json(&fleet.ctl, &["get"]), first);
 }
 
 #[test]
-fn released_clients_save_snapshots_that_restore_without_loss() {
+fn oldest_level3_and_previous_clients_save_snapshots_that_restore_without_loss() {
+    assert_snapshots_restore_without_loss(&["oldest", "level3", "previous"]);
+}
+
+#[test]
+fn level4_and_level5_clients_save_snapshots_that_restore_without_loss() {
+    assert_snapshots_restore_without_loss(&["level4", "level5"]);
+}
+
+/// `releases` are in the order of their age.
+fn assert_snapshots_restore_without_loss(releases: &[&str]) {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
     let file = fleet.ctl.directory.join("saved");
     let path = file.to_string_lossy();
@@ -109,7 +126,7 @@ fn released_clients_save_snapshots_that_restore_without_loss() {
         let _applied = fleet.ctl.apply(&yaml, &[]).expect_success();
         let _saved = fleet.ctl.run(&["snapshot", "save", &path]).expect_success();
         let full_state = read_snapshot().state;
-        for name in ["oldest", "level3", "level4", "previous"] {
+        for &name in releases {
             let response = run_json(&lvsctl_of_release(&fleet, name), &["snapshot", "save", &path]);
             assert_eq!(response["revision"], full_state.revision(), "{name}");
             let state = read_snapshot().state;
@@ -128,7 +145,7 @@ fn released_clients_save_snapshots_that_restore_without_loss() {
 
     let expected = run_json(&fleet.ctl, &["get"]);
     let _saved =
-        lvsctl_of_release(&fleet, "oldest").run(&["snapshot", "save", &path]).expect_success();
+        lvsctl_of_release(&fleet, releases[0]).run(&["snapshot", "save", &path]).expect_success();
     fleet.apply(&document("", ""));
     let _restored = fleet.ctl.run(&["snapshot", "restore", &path, "--yes"]).expect_success();
     assert_eq!(run_json(&fleet.ctl, &["get"]), expected);

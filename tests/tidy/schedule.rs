@@ -1,0 +1,113 @@
+//! What `tests/run` runs side by side, what it reports, and how `all` resumes. It runs in a repository whose cargo,
+//! set-up and tests are scripts.
+
+use super::runner::run_script;
+
+const TIERS: &str = "[default]\nnetns:: checks::\n";
+const NEEDS: &str = "[previous] slow\nnetns::upgrade\n";
+
+/// A test program. It logs each test in `events`, and runs the script with the test's name, if there is one.
+const TEST_PROGRAM: &str = r#"#!/bin/bash
+    if [ "$1" = --list ]; then
+      [[ $0 = */checks ]] && echo 'clippy: test' || printf '%s: test\n' early timed upgrade
+      exit
+    fi
+    for name in "${@:7}"; do
+      result=ok
+      [ ! -e "../$name" ] || bash "../$name" || result=FAILED
+      echo "$name" >>../events
+      echo "test $name ... $result <${#name}s>"
+    done"#;
+
+const CARGO: &str = r#"echo "{\"manifest_path\":\"$PWD/Cargo.toml\",\"test\":true},\"features\":[],\
+\"executable\":\"$PWD/netns-1a\"}""#;
+
+const SET_UP: &str = r#"mkdir -p bin tree/tests; install cargo bin; PATH=$PWD/bin:$PATH; touch events provide
+    cp "$0"/tests/{run,jobs,plan,results,select,steps,turn,verdict} tiers needs tree/tests
+    install program tree/netns-1a; install program tree/tests/checks
+    { echo '[ $1 = previous ] || exit 0'; cat provide; } | install /dev/stdin tree/tests/provide
+    install /dev/null tree/tests/install
+    cd tree; echo 'netns timed # a reason' >tests/retry; echo /target >.gitignore
+    commit() { git add .; git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m change; }
+    git init -q; commit
+"#;
+
+/// Runs `script` in the repository, and returns its output. `hooks` are the scripts of tests, or `provide`.
+fn run_in_repository(hooks: &[(&str, &str)], script: &str) -> String {
+    let files = [("tiers", TIERS), ("needs", NEEDS), ("program", TEST_PROGRAM), ("cargo", CARGO)];
+    let (code, output) = run_script(&[&files, hooks].concat(), &format!("{SET_UP}{script}"));
+    assert_eq!(code, Some(0), "{output}");
+    output
+}
+
+/// Returns a script that waits for an event, and fails if it does not come.
+fn wait_for(event: &str) -> String {
+    format!("timeout 60 sh -c 'until grep -qx {event} ../events; do sleep 0.1; done'")
+}
+
+#[test]
+fn set_up_and_lints_run_beside_tests_but_not_beside_timing_sensitive_ones() {
+    let provide = format!("{} && sleep 1 && echo built >>../events", wait_for("early"));
+    let clippy = format!("{} && sleep 1", wait_for("upgrade"));
+    let output = run_in_repository(
+        &[("provide", &provide), ("clippy", &clippy)],
+        "tests/run; cat ../events",
+    );
+    let expected = "\n4 passed, 0 failed\nearly\nbuilt\nupgrade\nclippy\ntimed\n";
+    assert!(output.ends_with(expected), "{output}");
+}
+
+#[test]
+fn run_reports_its_slowest_tests_and_its_budget() {
+    let output = run_in_repository(&[], "tests/run");
+    let slowest = "slowest tests:\n      7 s  netns::upgrade\n      6 s  checks::clippy\n";
+    assert!(output.contains(slowest) && output.contains(" of 20 minutes\n"), "{output}");
+}
+
+#[test]
+fn unavailable_need_skips_its_tests_and_a_failed_one_also_fails_the_run() {
+    for (provide, end) in [
+        ("echo no history; exit 3", "no history\n0 retried\n3 passed, 0 failed, 1 skipped\n0\n"),
+        ("exit 1", "failed: tests/provide previous\n0 retried\n3 passed, 1 failed, 1 skipped\n1\n"),
+    ] {
+        let output = run_in_repository(&[("provide", provide)], "tests/run && echo 0 || echo $?");
+        assert!(output.ends_with(end), "{output}");
+    }
+}
+
+/// Interrupts `tests/run all` in its last test, runs `between` and then `tests/run all` again. Returns the last line of
+/// that run, and the tests that it ran.
+fn resume_after(early: &str, between: &str) -> String {
+    let timed = "[ -e ../stopped ] || { touch ../stopped; sleep 60; }";
+    let script = format!(
+        "tests/run all >/dev/null & run=$!
+        timeout 60 sh -c 'until [ -e ../stopped ]; do sleep 0.1; done'; kill $run; wait $run || true
+        rm ../early ../events; {between}
+        tests/run all | tail -n 1; sort ../events | xargs"
+    );
+    run_in_repository(&[("timed", timed), ("early", early)], &script)
+}
+
+#[test]
+fn all_resumes_with_the_tests_that_have_no_result_and_records_every_result() {
+    let record =
+        "trap 'cut -d \" \" -f 2- target/results/$(git rev-parse --short=12 HEAD) | sort' EXIT";
+    let expected = "4 passed, 0 failed\ntimed\n\
+        ok checks::clippy\nok netns::early\nok netns::timed\nok netns::upgrade\n";
+    assert_eq!(resume_after("", record), expected);
+}
+
+#[test]
+fn resumed_run_keeps_failures_and_split_brains() {
+    assert_eq!(resume_after("exit 1", ""), "3 passed, 1 failed\ntimed\n");
+    let split_brain = format!("echo {}", lvsmesh_tests::split_brain::MARKER);
+    assert_eq!(resume_after(&split_brain, ""), "4 passed, 1 failed\ntimed\n");
+}
+
+#[test]
+fn all_starts_again_after_any_change() {
+    for change in ["commit", "echo >>tests/tiers", "touch new"] {
+        let expected = "4 passed, 0 failed\nclippy early timed upgrade\n";
+        assert_eq!(resume_after("exit 1", change), expected, "{change}");
+    }
+}
