@@ -323,10 +323,7 @@ fn served_state(sources: &Sources) -> Arc<State> {
 }
 
 fn held_sets(sources: &Sources) -> BTreeSet<SetName> {
-    let mut tenures = sources.lease.set_tenures.borrow().clone();
-    tenures.insert(SetName::DEFAULT, *sources.lease.tenure.borrow());
-    tenures.retain(|_, tenure| matches!(tenure, Tenure::Holding { .. }));
-    tenures.into_keys().collect()
+    sources.lease.held_epochs().into_keys().collect()
 }
 
 /// Returns the `samples` of all VIP groups on the leader and the default set's holder, and of its own groups on the

@@ -7,6 +7,8 @@
 //! A view and a controller cover one failover set: see [`FleetView::of_set`].
 
 mod controller;
+mod controllers;
+mod failback_target;
 mod handover;
 mod outage;
 mod posture;
@@ -18,6 +20,7 @@ mod view;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
+    pub use super::controllers::Controllers;
     pub use super::outage::SetOutage;
     pub use super::sets::{SetConfig, SetReport};
 }

@@ -552,7 +552,6 @@ impl<'a> Wiring<'a> {
             "ranking",
             self.when_director_or_voter(self.until_shutdown(director_ranking::rank_directors(
                 handles.handover.clone(),
-                startup_config.track.interval,
                 self.observer_senders.failover_state.clone(),
             ))),
         );

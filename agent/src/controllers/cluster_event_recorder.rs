@@ -153,7 +153,7 @@ async fn run_event_recorder(monitor: &EventMonitor) {
 }
 
 fn is_default_set_held(observer: &Observer) -> bool {
-    observer.failover_state.borrow().view.nodes.values().any(|node| node.hold != Hold::No)
+    observer.failover_state.borrow().reports().any(|(_, node)| node.hold != Hold::No)
 }
 
 /// Records which nodes respond, on a holder that has no quorum.
@@ -280,7 +280,7 @@ fn failing_directors(
     let failover = monitor.observer.failover_state.borrow();
     let mut failing = BTreeMap::new();
     if state.allows(Feature::FitnessReports) {
-        for view in failover.set_views.values().chain([&failover.view]) {
+        for view in failover.named_views().chain(failover.views.get(&SetName::DEFAULT)) {
             failing.extend(view.directors.iter().filter_map(|id| failure(view, id)));
         }
     }

@@ -1,16 +1,14 @@
-//! Drives the failover [`Controller`] of each failover set on every director and voter.
+//! Drives the failover [`Controllers`] on every director and voter.
 //!
 //! Reads this node's fitness and the other voters' reports. Sends this node's reports, sets the lease thread's takeover
 //! policy, and starts planned handovers.
 
-mod named_sets;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lvsmesh_core::failover::{
-    Controller, FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK,
-};
+use lvsmesh_core::director_ranking::Criterion;
+use lvsmesh_core::failover::internal::Controllers;
+use lvsmesh_core::failover::{FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
@@ -23,7 +21,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use self::named_sets::SetControllers;
 use super::vip_handover::{self, Handover};
 use crate::fleet::fitness_report::{Reassembler, decode, encode, split};
 use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
@@ -35,20 +32,18 @@ pub use crate::released_paths::aliases::controllers_director_ranking::*;
 /// Below cluster version 5: interval at which a holder without faults polls the other voters' status.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the lease thread exits. `track_interval` is the time between two runs of a tracked item.
+/// Runs until the lease thread exits.
 pub(crate) async fn rank_directors(
     handover: Handover,
-    track_interval: Duration,
     failover_state: watch::Sender<FailoverState>,
 ) {
     let driver = RankingDriver {
-        controller: Controller::new(handover.fleet.identity.id, track_interval, raw_now()),
         handover,
         failover_state,
-        set_controllers: SetControllers::default(),
+        controllers: Controllers::default(),
         fitness_reports: Reports::default(),
         reassembler: Reassembler::default(),
-        takeover_posture: Posture::default(),
+        postures: BTreeMap::new(),
         handover_tasks: JoinSet::new(),
         poll_tasks: JoinSet::new(),
         voters_polled_at: Mono(0),
@@ -60,13 +55,12 @@ pub(crate) async fn rank_directors(
 struct RankingDriver {
     handover: Handover,
     failover_state: watch::Sender<FailoverState>,
-    /// The controller of the default set.
-    controller: Controller,
-    set_controllers: SetControllers,
+    controllers: Controllers,
     fitness_reports: Reports<FitnessReport>,
     reassembler: Reassembler,
-    takeover_posture: Posture,
-    handover_tasks: JoinSet<()>,
+    postures: BTreeMap<SetName, Posture>,
+    /// The planned moves in progress. Each returns its set.
+    handover_tasks: JoinSet<SetName>,
     poll_tasks: JoinSet<Option<FitnessReport>>,
     voters_polled_at: Mono,
     /// The last takeover count that each other voter reported.
@@ -75,16 +69,13 @@ struct RankingDriver {
 
 impl RankingDriver {
     async fn run(mut self) {
-        let (mut ticks, mut tenure) = (interval(TICK), self.handover.fleet.lease.tenure.clone());
-        let mut set_tenures = self.handover.fleet.lease.set_tenures.clone();
+        let (mut ticks, mut lease) = (interval(TICK), self.handover.fleet.lease.clone());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
-                changed = tenure.changed() => if changed.is_err() { return },
-                Some(_) = self.handover_tasks.join_next() => self.controller.move_ended(),
-                changed = set_tenures.changed() => if changed.is_err() { return },
-                () = self.set_controllers.wait_for_move_end() => {}
+                is_running = lease.tenure_changed() => if !is_running { return },
+                Some(Ok(set)) = self.handover_tasks.join_next() => self.controllers.move_ended(&set),
             }
             self.evaluate_ranking(raw_now());
         }
@@ -95,57 +86,61 @@ impl RankingDriver {
         let state = self.handover.fleet.applied_state();
         let voters = self.handover.fleet.raft.status.borrow().voters.clone();
         let mut node = self.own_view(&state, &voters);
-        let nodes = self.node_views(&state, &node);
-        let set_views: BTreeMap<SetName, FleetView> = state
-            .document()
-            .named_sets()
-            .map(|set| (set.clone(), FleetView::of_set(&state, &voters, set, nodes.clone())))
-            .collect();
-        let view = FleetView::new(&state, &voters, nodes);
+        let views = FleetView::of_all_sets(&state, &voters, &self.node_views(&state, &node));
+        let views: BTreeMap<SetName, FleetView> =
+            views.into_iter().map(|view| (view.set.clone(), view)).collect();
         self.detect_split_brain();
-        let track_interval = self.handover.config.borrow().track.interval;
-        self.controller.set_track_interval(track_interval);
+        self.step_controllers(now, &views);
+        self.controllers.update_report(&mut node);
         let Handover { fleet, observer, tracked_results, .. } = &self.handover;
-        let (own_id, leader) = (fleet.identity.id, fleet.raft.status.borrow().leader);
-        let rival = fleet.lease.outlook.borrow().rival;
-        let deaf_groups = observer.deaf_groups.borrow().clone();
-        let deaf = view.groups.iter().any(|group| deaf_groups.contains(group));
-        let decision = self.controller.step(now, &view, Local { leader, rival, deaf });
-        let steps =
-            self.set_controllers.step(now, own_id, track_interval, &set_views, &deaf_groups);
-        self.set_controllers.perform(fleet, steps);
-        self.set_controllers.update_reports(&mut node.sets);
-        if decision.posture != self.takeover_posture {
-            self.takeover_posture = decision.posture;
-            fleet.lease.inputs.send_command(LeaseCommand::Posture(self.takeover_posture.clone()));
-        }
+        let (own_id, view) = (fleet.identity.id, &views[&SetName::DEFAULT]);
         let (receiving, since) = observer.receiving_groups.borrow().clone();
         if !receiving.is_empty() {
             fleet.lease.inputs.send_command(LeaseCommand::Received(receiving, since));
         }
-        if let Some(planned) = decision.start {
-            self.handover_tasks.spawn(hand_over_vips(self.handover.clone(), planned));
-        }
         let tracked_item_failures = tracked_results.borrow().failures_by_item();
-        node.lowered = self.takeover_posture.is_lowered();
         if view.preemptive && view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
             self.send_fitness_reports(
                 &FitnessReport { takeovers, ..encode(own_id, now.0, &node, state.document()) },
-                &view,
+                view,
             );
         } else if node.hold == Hold::Leased
             && (!node.fitness.is_flawless() || now.since(self.voters_polled_at) >= POLL_INTERVAL)
         {
-            self.poll_voters(now, &view);
+            self.poll_voters(now, view);
         }
         self.failover_state.send_replace(FailoverState {
             own_id,
-            view,
-            set_views,
-            is_raft_log_lagging: decision.lagging,
+            views,
+            is_raft_log_lagging: self.controllers.is_lagging(),
             tracked_item_failures,
         });
+    }
+
+    /// Steps the controllers, starts their planned moves, and sends their postures to the lease thread.
+    fn step_controllers(&mut self, now: Mono, views: &BTreeMap<SetName, FleetView>) {
+        let Handover { fleet, observer, config, .. } = &self.handover;
+        let (leader, track_interval) =
+            (fleet.raft.status.borrow().leader, config.borrow().track.interval);
+        let local = Local { leader, rival: fleet.lease.outlook.borrow().rival, deaf: false };
+        let (deaf_groups, mut postures) = (observer.deaf_groups.borrow().clone(), BTreeMap::new());
+        for (set, decision) in self.controllers.step(
+            (now, fleet.identity.id, track_interval),
+            views,
+            local,
+            &deaf_groups,
+        ) {
+            if let Some(planned) = decision.start.clone() {
+                self.handover_tasks.spawn(hand_over(self.handover.clone(), set.clone(), planned));
+            }
+            postures.insert(set.clone(), decision.posture.clone());
+        }
+        // The lease thread ignores the posture of a named set that it does not know yet.
+        if postures.len() > 1 || postures != self.postures {
+            fleet.lease.inputs.send_command(LeaseCommand::SetPostures(postures.clone()));
+            self.postures = postures;
+        }
     }
 
     /// Detects a split brain in the default set from the reported takeover counts, because the losing director may
@@ -188,7 +183,7 @@ impl RankingDriver {
             sets: fleet.local.set_reports(),
             ..NodeView::default()
         };
-        self.set_controllers.update_reports(&mut own.sets);
+        self.controllers.update_report(&mut own);
         own.ineligible = node_report
             .borrow()
             .obstacle_to_holding(state, fleet.identity.id, &SetName::DEFAULT)
@@ -263,7 +258,23 @@ impl RankingDriver {
     }
 }
 
-async fn hand_over_vips(handover: Handover, planned: Move) {
+/// A failure is logged, and the controller retries with a backoff.
+async fn hand_over(handover: Handover, set: SetName, planned: Move) -> SetName {
+    if set.is_default() {
+        hand_over_lease(handover, planned).await;
+        return set;
+    }
+    let fleet = &handover.fleet;
+    // The preferred director would look fit again as soon as it no longer holds the set.
+    if planned.deficit.criterion == Criterion::RealServers {
+        fleet.announce_manual_set_move(&set, planned.to).await;
+    }
+    let reason = format!("on {} {}", fleet.identity.name, planned.deficit.reason);
+    let _result = fleet.move_set(&set, planned.to, reason).await;
+    set
+}
+
+async fn hand_over_lease(handover: Handover, planned: Move) {
     let Some(to) = handover.fleet.applied_state().member(planned.to).cloned() else { return };
     tracing::warn!(
         to = to.name,

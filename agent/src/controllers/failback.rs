@@ -4,12 +4,12 @@
 //! tables, starts the handover, and publishes what the next failback is waiting for.
 
 mod candidates;
-mod named_sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lvsmesh_core::failback::{
     self as core, Machine, Observation, POLL_INTERVAL, Sample, Until, Verdict, Waiting,
 };
@@ -31,7 +31,6 @@ use self::candidates::Candidate;
 use super::vip_handover::Handover;
 use super::vip_handover::{self, Trigger};
 use crate::fleet::handle::FleetHandle;
-use crate::lease::Tenure;
 use crate::transport::channels::one_line;
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,38 +41,62 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(handover: Handover, shutdown: CancellationToken) {
-    let controllers =
-        async { tokio::join!(run_default_set(&handover), named_sets::run(&handover)) };
-    shutdown.run_until_cancelled(controllers).await;
+    shutdown.run_until_cancelled(poll_while_holding(&handover)).await;
     handover.failback.clear_statuses();
 }
 
-async fn run_default_set(handover: &Handover) {
-    let fleet = &handover.fleet;
+/// Runs until the lease thread exits.
+async fn poll_while_holding(handover: &Handover) {
+    let (mut lease, mut controllers) = (handover.fleet.lease.clone(), BTreeMap::new());
     let mut manual_moves = handover.failback.subscribe_manual_moves();
-    let mut tenures = fleet.lease.tenure.clone();
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut controller = FailbackController::default();
     loop {
         tokio::select! {
             biased;
-            changed = manual_moves.changed() => if changed.is_err() { return },
-            changed = tenures.changed() => if changed.is_err() { return },
+            Ok(()) = manual_moves.changed() => {}
+            is_running = lease.tenure_changed() => if !is_running { return },
             _ = ticks.tick() => {}
         }
-        // Without a quorum the VIPs cannot be moved, and observations from that time must not count towards a failback.
-        let is_unleased = fleet.lease.outlook.borrow().unleased.is_some();
-        let tenure = Some(*tenures.borrow()).filter(|_| !is_unleased);
-        controller.handle_manual_move(&manual_moves.borrow_and_update());
-        let Some(Tenure::Holding { epoch }) = tenure else {
-            controller.released(handover);
-            continue;
-        };
-        let state = fleet.applied_state();
-        let candidates = candidates::of_default_set(fleet, &state).await;
-        controller.evaluate(handover, &state, epoch, candidates).await;
+        let mut held = lease.held_epochs();
+        // Without a quorum the default set cannot be moved, and observations from that time must not count.
+        if lease.outlook.borrow().unleased.is_some() {
+            held.remove(&SetName::DEFAULT);
+        }
+        let manual_moves = manual_moves.borrow_and_update().clone();
+        poll(handover, &mut controllers, &held, &manual_moves).await;
     }
+}
+
+/// Evaluates the sets in `held`, which has their epochs. They share one status query of each preferred director.
+async fn poll(
+    handover: &Handover,
+    controllers: &mut BTreeMap<SetName, FailbackController>,
+    held: &BTreeMap<SetName, u64>,
+    manual_moves: &BTreeMap<SetName, Mono>,
+) {
+    let state = handover.fleet.applied_state();
+    // A controller outlives its tenures, because its backoff does.
+    controllers.retain(|set, controller| {
+        if !held.contains_key(set) {
+            controller.released(handover);
+        }
+        set.is_default()
+            || held.contains_key(set)
+            || state.document().groups_in(set).next().is_some()
+    });
+    for set in held.keys().chain(manual_moves.keys()) {
+        let new = || FailbackController { set: set.clone(), ..FailbackController::default() };
+        controllers.entry(set.clone()).or_insert_with(new).handle_manual_move(manual_moves);
+    }
+    let mut candidates = candidates::query(handover, &state, held.keys().cloned().collect()).await;
+    let evaluations: Vec<_> = controllers
+        .iter_mut()
+        .filter_map(|(set, controller)| {
+            Some(controller.evaluate(handover, &state, *held.get(set)?, candidates.remove(set)?))
+        })
+        .collect();
+    join_all(evaluations).await;
 }
 
 /// The failback state of one failover set.

@@ -127,8 +127,11 @@ async fn block_while_excluded(
         exclusions.retain(|set, _| sets.contains(set));
         let mut blocked = Blocked::default();
         for set in sets {
-            let awaits_takeover =
-                failover_state.borrow().view_of(&set).is_some_and(|it| it.awaits_takeover(own_id));
+            let awaits_takeover = failover_state
+                .borrow()
+                .views
+                .get(&set)
+                .is_some_and(|it| it.awaits_takeover(own_id));
             let exclusion = exclusions.entry(set.clone()).or_default();
             *exclusion = exclusion.step(raw_now(), true, awaits_takeover);
             if *exclusion == Exclusion::Blocking {

@@ -444,7 +444,7 @@ fn most_up_to_date_voter(fleet: &FleetHandle) -> Option<Member> {
 /// # Errors
 ///
 /// The reason why it is not eligible.
-pub(crate) async fn query_eligible_status(
+async fn query_eligible_status(
     fleet: &FleetHandle,
     member: &Member,
 ) -> Result<SelfResponse, String> {

@@ -9,15 +9,11 @@ use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
 
 use super::handle::FleetHandle;
-use crate::lease::Tenure;
 
 impl FleetHandle {
     /// Returns the failover sets that this node holds or is about to, including the default set.
     pub(crate) fn held_sets(&self) -> BTreeSet<SetName> {
-        let mut tenures = self.lease.set_tenures.borrow().clone();
-        tenures.insert(SetName::DEFAULT, *self.lease.tenure.borrow());
-        tenures.retain(|_, tenure| *tenure != Tenure::None);
-        tenures.into_keys().collect()
+        self.lease.tenures().into_keys().collect()
     }
 
     /// Returns the names of the sets that this node does not hold. Empty in a fleet without named sets.

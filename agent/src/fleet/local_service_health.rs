@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use lvsmesh_core::data_path::Fault;
-use lvsmesh_core::failover::{FleetView, Hold};
+use lvsmesh_core::failover::{FleetView, Hold, NodeView};
 use lvsmesh_core::health_probes::RoutedResults;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
@@ -66,24 +66,26 @@ impl CheckProgress {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailoverState {
     pub(crate) own_id: NodeId,
-    /// The view of the default failover set.
-    pub(crate) view: FleetView,
-    /// The view of each named failover set.
-    pub(crate) set_views: BTreeMap<SetName, FleetView>,
+    /// The view of each failover set. After the controller's first step, the default set always has one.
+    pub(crate) views: BTreeMap<SetName, FleetView>,
     pub(crate) is_raft_log_lagging: bool,
     /// This node's tracked items by name, each with the reason if it fails.
     pub(crate) tracked_item_failures: BTreeMap<String, Option<String>>,
 }
 
 impl FailoverState {
-    pub(crate) fn view_of(&self, set: &SetName) -> Option<&FleetView> {
-        if set.is_default() { Some(&self.view) } else { self.set_views.get(set) }
+    pub(crate) fn named_views(&self) -> impl Iterator<Item = &FleetView> {
+        self.views.values().filter(|view| !view.set.is_default())
+    }
+
+    /// Returns the latest report of this node and of each voter that is heard.
+    pub(crate) fn reports(&self) -> impl Iterator<Item = (&NodeId, &NodeView)> {
+        self.views.get(&SetName::DEFAULT).into_iter().flat_map(|view| &view.nodes)
     }
 
     /// Whether a majority of the voters is heard, including this node. That needs neither a leader nor a disk.
     pub(crate) fn hears_majority(&self) -> bool {
-        let FleetView { voters, nodes, .. } = &self.view;
-        voters.iter().filter(|id| nodes.contains_key(*id)).count() > voters.len() / 2
+        self.views.get(&SetName::DEFAULT).is_some_and(FleetView::hears_majority)
     }
 
     /// Returns the named sets that another director reports holding.
@@ -91,8 +93,10 @@ impl FailoverState {
         let is_held_by_other = |view: &FleetView| {
             view.nodes.iter().any(|(id, node)| *id != self.own_id && node.hold != Hold::No)
         };
-        let held = self.set_views.iter().filter(|(_, view)| is_held_by_other(view));
-        held.map(|(set, _)| set.clone()).collect()
+        self.named_views()
+            .filter(|view| is_held_by_other(view))
+            .map(|view| view.set.clone())
+            .collect()
     }
 }
 
@@ -177,9 +181,9 @@ impl Observer {
 
     /// Whether another director reaches the gateway of `group`.
     pub(crate) fn other_director_reaches_gateway(&self, group: &str) -> bool {
-        let FailoverState { own_id, view, set_views, .. } = &*self.failover_state.borrow();
-        std::iter::once(view)
-            .chain(set_views.values())
+        let FailoverState { own_id, views, .. } = &*self.failover_state.borrow();
+        views
+            .values()
             .flat_map(|view| &view.nodes)
             .any(|(id, node)| id != own_id && node.fitness.connected.get(group) == Some(&true))
     }
@@ -221,14 +225,15 @@ impl Observer {
             group.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
         }
         let failover = self.failover_state.borrow().clone();
-        for view in failover.set_views.values() {
+        for view in failover.named_views() {
             facts.in_named_sets.extend(self.named_set_holdings(state, view, failover.own_id));
         }
         if matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
             let unleased = self.lease_status.borrow().unleased.is_some();
+            let view = failover.views.get(&SetName::DEFAULT).cloned().unwrap_or_default();
             facts.holding = Holding::By(Holder {
                 unleased,
-                ..self.own_problems(state, &failover.view, failover.own_id)
+                ..self.own_problems(state, &view, failover.own_id)
             });
         }
         facts
@@ -349,7 +354,6 @@ pub(super) fn unattached_groups(
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::failover::NodeView;
     use lvsmesh_core::failover::internal::SetReport;
 
     use super::*;
@@ -373,10 +377,10 @@ mod tests {
                 &set,
                 nodes.collect(),
             );
-            let set_views = [(set.clone(), view)].into();
+            let views = [(set.clone(), view)].into();
             senders.failover_state.send_replace(FailoverState {
                 own_id: WEB_1,
-                set_views,
+                views,
                 ..FailoverState::default()
             });
             observer.verdict_facts(&fleet.state).of_group("db")

@@ -7,7 +7,7 @@ use lvsmesh_proto::internal::v1::AnnounceRequest;
 use tokio::time::timeout;
 
 use super::handle::FleetHandle;
-use crate::lease::{Tenure, format_vips};
+use crate::lease::format_vips;
 use crate::transport::channels::one_line;
 
 impl FleetHandle {
@@ -22,8 +22,7 @@ impl FleetHandle {
         to: NodeId,
         reason: String,
     ) -> Result<(), MoveError> {
-        let tenure = self.lease.set_tenures.borrow().get(set).copied();
-        if !matches!(tenure, Some(Tenure::Holding { .. })) {
+        if !self.lease.held_epochs().contains_key(set) {
             return Err(MoveError::NotHolder);
         }
         let state = self.applied_state();

@@ -66,7 +66,7 @@ pub enum LeaseCommand {
     Probe,
     /// Send an encoded fitness report to this voter.
     Report(NodeId, Vec<u8>),
-    /// New advert priority penalty and takeover rules from the failover controller.
+    /// Like [`Self::SetPostures`], for the default set alone.
     Posture(Posture),
     /// The interfaces of the named VIP groups have received frames since the given time.
     Received(BTreeSet<String>, Mono),
@@ -74,13 +74,13 @@ pub enum LeaseCommand {
     OtherMaster,
     /// Whether another VRRP daemon runs on this machine.
     LocalVrrpDaemon(bool),
-    /// The IPVS table is programmed for this tenure of a named failover set.
+    /// The IPVS table is programmed for this tenure of a failover set.
     SetTableReady { set: SetName, epoch: u64 },
     /// This node's place in each named failover set. It must precede the [`Self::Vips`] of the same revision.
     NamedSets(BTreeMap<SetName, SetConfig>),
     /// The document revision that the preceding commands came from. Needed only with named failover sets.
     Revision(u64),
-    /// Like [`Self::Posture`], for each named failover set.
+    /// The advert priority penalty and takeover rules from each set's failover controller.
     SetPostures(BTreeMap<SetName, Posture>),
     /// Hand a named failover set over to another director.
     MoveSet { set: SetName, to: NodeId, reply: MoveReply },

@@ -32,6 +32,32 @@ pub struct LeaseHandle {
 }
 
 impl LeaseHandle {
+    /// Returns the tenure of each failover set that this node holds or is preparing to hold.
+    pub(crate) fn tenures(&self) -> BTreeMap<SetName, Tenure> {
+        let mut tenures = self.set_tenures.borrow().clone();
+        tenures.insert(SetName::DEFAULT, *self.tenure.borrow());
+        tenures.retain(|_, tenure| *tenure != Tenure::None);
+        tenures
+    }
+
+    /// Returns the epoch of each failover set that this node holds.
+    pub(crate) fn held_epochs(&self) -> BTreeMap<SetName, u64> {
+        let epoch = |(set, tenure)| match tenure {
+            Tenure::Holding { epoch } => Some((set, epoch)),
+            Tenure::None | Tenure::Preparing { .. } => None,
+        };
+        self.tenures().into_iter().filter_map(epoch).collect()
+    }
+
+    /// Waits until the tenure of any set changes. Returns `false` if the lease thread has exited. Cancel safe.
+    pub(crate) async fn tenure_changed(&mut self) -> bool {
+        tokio::select! {
+            Ok(()) = self.tenure.changed() => true,
+            Ok(()) = self.set_tenures.changed() => true,
+            else => false,
+        }
+    }
+
     /// Returns the time left on the lease, or zero without one. For display only: it can change at any time.
     #[must_use]
     pub fn remaining(&self) -> Duration {

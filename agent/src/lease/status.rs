@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use lvsmesh_core::failover::Rival;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::notify::hooks::Claim;
-use lvsmesh_core::vip_engine::internal::{self as engine, SetStatus};
+use lvsmesh_core::vip_engine::internal::SetStatus;
+pub use lvsmesh_core::vip_engine::internal::Tenure;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 /// The policy under which a node holds the VIPs without a lease.
@@ -25,33 +26,6 @@ impl Unleased {
         match self {
             Self::Sticky => Policy::Sticky.name(),
             Self::Vrrp => Policy::Vrrp.name(),
-        }
-    }
-}
-
-/// Whether this node holds the VIPs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Tenure {
-    /// This node neither holds the VIPs nor prepares to.
-    #[default]
-    None,
-    /// The IPVS table is being programmed before the VIPs are claimed.
-    Preparing {
-        /// Raft term of the tenure.
-        epoch: u64,
-    },
-    Holding {
-        /// Raft term of the tenure.
-        epoch: u64,
-    },
-}
-
-impl Tenure {
-    pub(super) const fn from_engine(tenure: engine::Tenure) -> Self {
-        match tenure {
-            engine::Tenure::None => Self::None,
-            engine::Tenure::Preparing { epoch } => Self::Preparing { epoch },
-            engine::Tenure::Holding { epoch } => Self::Holding { epoch },
         }
     }
 }

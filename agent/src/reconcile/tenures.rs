@@ -19,9 +19,7 @@ pub(crate) struct Tenures {
 
 impl Tenures {
     pub(crate) fn read(lease: &LeaseHandle) -> Self {
-        let mut by_set = lease.set_tenures.borrow().clone();
-        by_set.insert(SetName::DEFAULT, *lease.tenure.borrow());
-        by_set.retain(|_, tenure| *tenure != Tenure::None);
+        let by_set = lease.tenures();
         // The claims are published separately, and must not delay the end of the last tenure.
         let claimed_groups = if by_set.is_empty() {
             BTreeSet::new()

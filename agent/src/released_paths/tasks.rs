@@ -25,10 +25,8 @@ pub async fn run_uplink_probes(
 
 pub async fn run_director_ranking(
     handover: Handover,
-    track_interval: Duration,
+    _track_interval: Duration,
     shutdown: CancellationToken,
 ) {
-    shutdown
-        .run_until_cancelled(rank_directors(handover, track_interval, watch::Sender::default()))
-        .await;
+    shutdown.run_until_cancelled(rank_directors(handover, watch::Sender::default())).await;
 }

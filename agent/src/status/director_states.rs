@@ -15,7 +15,6 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::node_status::{
     NodeResponses, holds_set, set_ineligibility, set_tracking_failure,
 };
-use crate::lease::Tenure;
 
 /// Sets the state of each director that may hold a failover set. The time of an unreachable one is left at 0.
 pub(super) fn set_states(
@@ -93,22 +92,17 @@ pub(super) fn set_unreachable_times(nodes: &mut [v1::NodeStatus], state: &State)
 
 /// Publishes the time whenever this node gets its first failover set or loses its last. Never returns.
 pub(crate) async fn record_hold_changes(fleet: FleetHandle, changed_unix_ms: watch::Sender<u64>) {
-    let (mut tenure, mut set_tenures) =
-        (fleet.lease.tenure.clone(), fleet.lease.set_tenures.clone());
-    let is_held = |tenure: &Tenure| matches!(tenure, Tenure::Holding { .. });
-    let mut was_holding = false;
+    let (mut lease, mut was_holding) = (fleet.lease.clone(), false);
     loop {
-        let has_lease = is_held(&tenure.borrow_and_update());
-        let holds_named_set = set_tenures.borrow_and_update().values().any(is_held);
-        let is_holding = holds_named_set
-            || (has_lease && !fleet.applied_state().document().has_only_named_sets());
+        let has_groups = |set: &SetName| {
+            !set.is_default() || !fleet.applied_state().document().has_only_named_sets()
+        };
+        let is_holding = lease.held_epochs().keys().any(has_groups);
         if std::mem::replace(&mut was_holding, is_holding) != is_holding {
             changed_unix_ms.send_replace(unix_ms());
         }
-        tokio::select! {
-            Ok(()) = tenure.changed() => {}
-            Ok(()) = set_tenures.changed() => {}
-            else => std::future::pending::<()>().await,
+        if !lease.tenure_changed().await {
+            std::future::pending::<()>().await;
         }
     }
 }

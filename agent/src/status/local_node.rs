@@ -129,7 +129,7 @@ impl LocalStatus for LocalNode {
         let ineligible = self.ineligible_reason(&applied, &report, &SetName::DEFAULT);
         let lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
         let reporting =
-            self.observer.failover_state.borrow().view.nodes.keys().map(|id| id.0).collect();
+            self.observer.failover_state.borrow().reports().map(|(id, _)| id.0).collect();
         let listener_errors =
             self.observer.faults.listener_errors.borrow().values().cloned().collect();
         let config_warning = Vec::from_iter(self.observer.faults.config_warning.borrow().clone());

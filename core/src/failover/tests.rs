@@ -1,10 +1,13 @@
 //! `tests/sim/world/pairs.rs` tests these parts together, with Raft and the lease.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::internal::{Controllers, SetReport};
 use super::*;
 use crate::director_ranking::{Fitness, Programs};
 use crate::model::NodeId;
+use crate::model::internal::SetName;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::Policy;
 
@@ -293,4 +296,39 @@ fn voter_cannot_stop_while_a_holder_that_cannot_write_needs_it_for_a_handover() 
         "the other two can elect one of them"
     );
     assert_eq!(outages(DISK_FULL, DISK_FULL), [None, None], "the holder keeps its lease");
+}
+
+/// Like [`pair_view`], for the named set `db`.
+fn named_view(holder_fault: Fault, standby_fault: Fault) -> FleetView {
+    let mut view = FleetView { set: SetName::new("db"), ..pair_view(holder_fault, standby_fault) };
+    for node in view.nodes.values_mut() {
+        node.hold = node.hold.min(Hold::Unleased);
+        node.sets.insert(view.set.clone(), SetReport::default());
+    }
+    view
+}
+
+#[test]
+fn failing_holder_of_a_named_set_starts_one_move_and_then_reports_a_lowered_priority() {
+    let view = named_view(TRACK_FAILING, HEALTHY);
+    let (db, mut report) = (view.set.clone(), view.nodes[&HOLDER].clone());
+    let (views, mut controllers) = (BTreeMap::from([(db.clone(), view)]), Controllers::default());
+    let mut targets = Vec::new();
+    for tick in 0..40 {
+        let decisions = controllers.step(
+            (at_ms(tick * 250), HOLDER, TICK),
+            &views,
+            Local::default(),
+            &BTreeSet::new(),
+        );
+        targets.extend(decisions.filter_map(|(_, it)| Some(it.start.as_ref()?.to)));
+    }
+    assert_eq!(targets, [STANDBY]);
+    controllers.update_report(&mut report);
+    assert!(report.sets[&db].is_lowered && !report.lowered);
+
+    let remaining = controllers
+        .step((at_ms(0), HOLDER, TICK), &BTreeMap::new(), Local::default(), &BTreeSet::new())
+        .count();
+    assert_eq!(remaining, 0, "the set was removed");
 }

@@ -190,6 +190,12 @@ impl FleetView {
         self.voters.iter().filter(|id| predicate(**id)).count() > self.voters.len() / 2
     }
 
+    /// Returns whether a majority of the voters has reported. That needs neither a leader nor a disk.
+    #[must_use]
+    pub fn hears_majority(&self) -> bool {
+        self.voter_majority_satisfies(|voter| self.nodes.contains_key(&voter))
+    }
+
     /// Returns whether a majority would acknowledge the lease heartbeats of `id`. That needs neither gRPC nor a disk.
     pub(super) fn can_renew_lease(&self, id: NodeId) -> bool {
         self.voter_majority_satisfies(|voter| self.has_datagram_link(id, voter))

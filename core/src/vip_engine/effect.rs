@@ -21,10 +21,8 @@ pub enum Effect {
     Group(GroupId, GroupEffect),
     /// Whether VIPs of any failover set may now be claimed. The guard and the next run need to know.
     Holding(bool),
-    /// The default set's tenure has changed. The reconciler programs and removes the IPVS table accordingly.
-    Tenure(Tenure),
-    /// The tenure of a named set has changed.
-    SetTenure(SetName, Tenure),
+    /// A failover set's tenure has changed. The reconciler programs and removes the IPVS table accordingly.
+    Tenure(SetName, Tenure),
     /// Send an authenticated heartbeat to this director.
     Heartbeat(NodeId, Heartbeat),
     /// The result of [`Input::MoveSet`](super::input::Input::MoveSet).

@@ -151,14 +151,20 @@ impl Engine {
                 self.apply_settings(now, out);
                 self.update_release_margin(now, out);
             }
-            Input::Posture(posture) => {
-                self.settings.default_set.posture = posture;
-                self.apply_settings(now, out);
+            Input::Posture(set, posture) => {
+                if let Some(settings) =
+                    self.settings.of_set_mut(&set).filter(|it| it.posture != posture)
+                {
+                    settings.posture = posture;
+                    self.apply_settings(now, out);
+                }
             }
             Input::NamedSets(configs) => self.configure_named_sets(now, configs, out),
-            Input::SetPosture(set, posture) => self.set_named_posture(now, &set, posture, out),
             Input::Revision(revision) => self.named.revision = revision,
-            Input::SetTableReady { set, epoch } => self.named.record_table_ready(&set, epoch),
+            Input::TableReady { set, epoch } if set.is_default() => {
+                self.handle_lease_input(now, lease::Input::TableReady { epoch }, out);
+            }
+            Input::TableReady { set, epoch } => self.named.record_table_ready(&set, epoch),
             Input::Heartbeat(heartbeat) => self.receive_heartbeat(now, &heartbeat, out),
             Input::MoveSet { set, to } => self.begin_move(now, set, to, out),
             Input::DownGroups(groups) => {

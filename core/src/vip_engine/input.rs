@@ -46,17 +46,15 @@ pub enum Input {
         rank: u8,
         other_directors: BTreeSet<NodeId>,
     },
-    /// The advert priority penalty and takeover rules from the default set's failover controller.
-    Posture(Posture),
+    /// The advert priority penalty and takeover rules from a set's failover controller. Ignored if the set is unknown.
+    Posture(SetName, Posture),
     /// The named failover sets. A set must be configured before its groups. One that is no longer listed lasts until
     /// its groups have left it.
     NamedSets(BTreeMap<SetName, SetConfig>),
-    /// Like [`Self::Posture`], for a named set. Ignored if the set is unknown.
-    SetPosture(SetName, Posture),
     /// The document revision whose groups have all been passed to the engine.
     Revision(u64),
-    /// The IPVS table is programmed for this tenure of a named set.
-    SetTableReady {
+    /// The IPVS table is programmed for this tenure of a set.
+    TableReady {
         set: SetName,
         epoch: u64,
     },

@@ -15,7 +15,6 @@ use super::input::GroupId;
 use super::set_move::{IncomingMove, OutgoingMove};
 use super::settings::SetSettings;
 use super::tenure::Tenure;
-use crate::failover::Posture;
 use crate::failover::internal::SetConfig;
 use crate::lease::wire::fleet_hash;
 use crate::model::NodeId;
@@ -57,7 +56,7 @@ pub(super) struct NamedSet {
     /// Whether the document still has the set.
     is_configured: bool,
     is_eligible: bool,
-    /// The last [`Effect::SetTenure`].
+    /// The last [`Effect::Tenure`].
     pub(super) tenure: Tenure,
     pub(super) is_table_ready: bool,
     /// Whether a group contests a foreign master, or waits for the table to do so.
@@ -147,21 +146,6 @@ impl Engine {
         }
         self.index_named_sets();
         self.apply_settings(now, out);
-    }
-
-    pub(super) fn set_named_posture(
-        &mut self,
-        now: Mono,
-        name: &SetName,
-        posture: Posture,
-        out: &mut Vec<Effect>,
-    ) {
-        if let Some(settings) =
-            self.settings.named_sets.get_mut(name).filter(|it| it.posture != posture)
-        {
-            settings.posture = posture;
-            self.apply_settings(now, out);
-        }
     }
 
     pub(super) fn index_named_sets(&mut self) {
@@ -297,7 +281,7 @@ impl Engine {
         });
     }
 
-    /// Emits [`Effect::SetTenure`] for each set whose tenure has changed, and forgets sets that no longer exist.
+    /// Emits [`Effect::Tenure`] for each set whose tenure has changed, and forgets sets that no longer exist.
     pub(super) fn update_named_tenures(&mut self, now: Mono, out: &mut Vec<Effect>) {
         self.for_each_named_set(|engine, name, set| {
             let is_held = engine.groups_of(set).any(Group::counts_as_held);
@@ -319,7 +303,7 @@ impl Engine {
                 engine.named.last_epoch = engine.named.last_epoch.max(epoch);
                 (set.is_table_ready, set.unsettled_at) = (is_held, now);
                 set.interim_until = set.interim_until.filter(|_| is_held);
-                out.extend([Effect::StatusChanged, Effect::SetTenure(name.clone(), tenure)]);
+                out.extend([Effect::StatusChanged, Effect::Tenure(name.clone(), tenure)]);
             }
         });
         self.named.sets.retain(|_, set| {

@@ -95,6 +95,10 @@ impl NodeSettings {
         }
     }
 
+    pub(super) fn of_set_mut(&mut self, set: &SetName) -> Option<&mut SetSettings> {
+        if set.is_default() { Some(&mut self.default_set) } else { self.named_sets.get_mut(set) }
+    }
+
     /// Returns the settings of the group's failover set.
     pub(super) fn of(&self, vip: &Vip) -> &SetSettings {
         self.of_set(&vip.failover_set)

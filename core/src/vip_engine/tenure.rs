@@ -7,6 +7,7 @@ use super::engine::Engine;
 use super::group::{Group, GroupState};
 use super::input::Input;
 use crate::lease::{self, Loss, Message, Phase, Span, Standing};
+use crate::model::internal::SetName;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 
@@ -17,6 +18,7 @@ use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 
 /// Whether this node holds a failover set, with or without a lease. `epoch` identifies the tenure to the reconciler.
+/// In the default set, it is the Raft term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tenure {
     #[default]
@@ -268,7 +270,7 @@ impl Engine {
             }
         };
         if std::mem::replace(&mut self.tenure.published, tenure) != tenure {
-            out.push(Effect::Tenure(tenure));
+            out.push(Effect::Tenure(SetName::DEFAULT, tenure));
         }
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use super::internal::*;
 use crate::lease::{self, LeaseConfig, Message, Profile, RaftView, Standing};
+use crate::model::internal::SetName;
 use crate::model::{Attach, Checksum, NodeId, Vip};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::Policy;
@@ -125,8 +126,8 @@ impl Director {
                     eligible: true,
                 };
                 self.step(Input::Lease(lease::Input::Datagram { from: PEER, message }));
-            } else if let Effect::Tenure(Tenure::Preparing { epoch }) = effect {
-                self.step(Input::Lease(lease::Input::TableReady { epoch }));
+            } else if let Effect::Tenure(set, Tenure::Preparing { epoch }) = effect {
+                self.step(Input::TableReady { set, epoch });
             } else if effect == Effect::Group(ID, GroupEffect::ProbeArbiters)
                 && self.has_arbiters
                 && self.is_arbiter_up

@@ -104,14 +104,10 @@ impl World {
     }
 
     pub(super) fn start_agent_tasks(&mut self, node: usize) {
-        let (Some(liveness_state), machine) = (&mut self.liveness_state, &self.machines[node])
-        else {
-            return;
-        };
-        let local = machine.clock.local_time(self.now);
+        let Some(liveness_state) = &mut self.liveness_state else { return };
         liveness_state.agents[node] = Some(AgentTasks {
             interfaces: Default::default(),
-            failover: FailoverState::new(machine.id, local, self.now),
+            failover: FailoverState::new(self.now),
             sets: BTreeMap::new(),
             next_step_at: self.now + self.rng.in_range(0..CONTROLLER_INTERVAL),
             journal: Journal::default(),

@@ -1,6 +1,6 @@
-//! Drives the production [`Controller`] and [`Handover`]. Only each node's observations and their delays are modelled.
+//! Drives the production [`Controllers`] and [`Handover`]. Only each node's observations and their delays are modelled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_agent::controllers::election_priority::priority;
@@ -8,17 +8,19 @@ use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
+use lvsmesh_core::failover::internal::Controllers;
 use lvsmesh_core::failover::{
-    Controller, DISK_TEST_INTERVAL, FleetView, Handover, Hold, Local, NodeView, Posture, Progress,
+    DISK_TEST_INTERVAL, Decision, FleetView, Handover, Hold, Local, NodeView, Posture, Progress,
     Reports, Step,
 };
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::time::{Mono, nanos};
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::internal::{Group, GroupState, Input as EngineInput};
 use raft::Storage as _;
 
-use super::sets::{NamedSets, network_of};
+use super::sets::{MoveCause, NamedSets, network_of};
 use super::{DisabledRule, MS, NODE_COUNT, Time, World, node_index};
 use crate::network::Plane;
 use crate::site::{Accident, DiskFault, NETWORK_COUNT};
@@ -32,10 +34,10 @@ const BLOCKED_PORT_DETECTION_TIME: Time = 4000 * MS;
 type Report = (NodeId, u64, NodeView);
 
 pub(super) struct FailoverState {
-    controller: Controller,
+    pub(super) controllers: Controllers,
     reports: Reports<Report>,
-    /// The failover controller's latest directives for the lease thread.
-    posture: Posture,
+    /// The failover controllers' latest directives for the lease thread.
+    postures: BTreeMap<SetName, Posture>,
     /// The node's response to a status request.
     status: NodeView,
     handover: Option<PendingHandover>,
@@ -55,11 +57,11 @@ struct PendingHandover {
 }
 
 impl FailoverState {
-    pub(super) fn new(id: NodeId, local: Mono, now: Time) -> Self {
+    pub(super) fn new(now: Time) -> Self {
         Self {
-            controller: Controller::new(id, Duration::from_secs(1), local),
+            controllers: Controllers::default(),
             reports: Reports::default(),
-            posture: Posture::default(),
+            postures: BTreeMap::new(),
             status: NodeView::default(),
             handover: None,
             gateway_answered_at: [now; NETWORK_COUNT],
@@ -171,9 +173,7 @@ impl World {
             commit,
             ..NodeView::default()
         };
-        let deaf =
-            failover.last_received_at.iter().any(|at| now >= at + NO_RECEPTION_DETECTION_TIME);
-        (own_view, Local { leader, deaf, rival })
+        (own_view, Local { leader, rival, deaf: false })
     }
 
     pub(super) fn step_failover_controller(&mut self, node: usize) {
@@ -196,17 +196,15 @@ impl World {
             own_view.ineligible = Some(String::new());
         }
         self.observe_named_sets(node, &mut own_view);
+        self.tasks_mut(node).failover.controllers.update_report(&mut own_view);
         let others =
             self.tasks_mut(node).failover.reports.iter().map(|(id, report)| (id, report.2.clone()));
         let nodes = others.chain([(id, own_view.clone())]).collect();
-        self.step_set_controllers(node, &nodes, local.deaf);
-        let view = self.fleet_view(node, nodes);
-        let decision = self.tasks_mut(node).failover.controller.step(now, &view, local);
-        let posture = decision.posture;
-        if posture != self.tasks_mut(node).failover.posture {
-            self.trace_event(node, || format!("{posture:?}"));
-            self.queue_engine_input(node, EngineInput::Posture(posture.clone()));
-        }
+        let views =
+            self.named_set_views(node, &nodes).into_iter().chain([self.fleet_view(node, nodes)]);
+        let views: BTreeMap<SetName, FleetView> =
+            views.map(|view| (view.set.clone(), view)).collect();
+        self.step_controllers(node, &views, local);
         self.report_networks_to_engine(node, &own_view);
         self.set_carrier(node, eligible);
         // Holding without a lease raises Raft's priority.
@@ -221,23 +219,59 @@ impl World {
                 base_priority
             }),
         );
-        if let Some(planned) = decision.start {
-            self.trace_event(node, || format!("{planned:?}"));
-            let machine = Handover::new(now, planned.to, planned.route, view.voters.len());
+        let controllers = &self.tasks_mut(node).failover.controllers;
+        controllers.update_report(&mut own_view);
+        own_view.obstacle = controllers.is_lagging().then(String::new);
+        self.send_reports(node, &(id, now.0, own_view.clone()), &views[&SetName::DEFAULT]);
+        self.tasks_mut(node).failover.status = own_view;
+        views
+            .values()
+            .filter(|view| !view.set.is_default())
+            .for_each(|view| self.step_failback(node, view));
+    }
+
+    fn step_controllers(
+        &mut self,
+        node: usize,
+        views: &BTreeMap<SetName, FleetView>,
+        local: Local,
+    ) {
+        let (true_time, now, id, groups) =
+            (self.now, self.local_time(node), self.machines[node].id, self.groups());
+        let failover = &mut self.tasks_mut(node).failover;
+        let is_deaf = |group: &usize| {
+            true_time >= failover.last_received_at[network_of(*group)] + NO_RECEPTION_DETECTION_TIME
+        };
+        let deaf_groups: BTreeSet<String> =
+            groups.filter(is_deaf).map(|group| group.to_string()).collect();
+        let decisions = failover.controllers.step(
+            (now, id, Duration::from_secs(1)),
+            views,
+            local,
+            &deaf_groups,
+        );
+        let decisions: Vec<_> =
+            decisions.map(|(set, decision)| (set.clone(), decision.clone())).collect();
+        for (set, Decision { posture, start, .. }) in decisions {
+            let previous =
+                self.tasks_mut(node).failover.postures.insert(set.clone(), posture.clone());
+            if previous.as_ref() != Some(&posture) {
+                self.trace_event(node, || format!("{set}: {posture:?}"));
+                self.queue_engine_input(node, EngineInput::Posture(set.clone(), posture));
+            }
+            let Some(planned) = start else { continue };
+            self.trace_event(node, || format!("{set}: {planned:?}"));
+            if !set.is_default() {
+                self.begin_set_move(node, &set, planned.to, MoveCause::Controller);
+                continue;
+            }
+            let machine = Handover::new(now, planned.to, planned.route, views[&set].voters.len());
+            let skips_disk_test = self.is_rule_disabled(DisabledRule::Electability);
             self.begin_handover(
                 node,
-                if self.is_rule_disabled(DisabledRule::Electability) {
-                    machine.without_disk_test()
-                } else {
-                    machine
-                },
+                if skips_disk_test { machine.without_disk_test() } else { machine },
             );
         }
-        (own_view.lowered, own_view.obstacle) =
-            (posture.is_lowered(), decision.lagging.then(String::new));
-        self.send_reports(node, &(id, now.0, own_view.clone()), &view);
-        let failover = &mut self.tasks_mut(node).failover;
-        (failover.posture, failover.status) = (posture, own_view);
     }
 
     fn report_networks_to_engine(&mut self, node: usize, own_view: &NodeView) {
@@ -336,7 +370,7 @@ impl World {
                 if let Step::Abdicate(next) = end {
                     self.queue_lease_input(node, Input::Abdicate { successor: Some(next) });
                 }
-                return self.tasks_mut(node).failover.controller.move_ended();
+                return self.tasks_mut(node).failover.controllers.move_ended(&SetName::DEFAULT);
             }
         }
         self.tasks_mut(node).failover.handover = Some(handover);

@@ -1,5 +1,5 @@
-//! Two named failover sets beside the default set. Drives the production [`Controller`] and failback [`Machine`] of
-//! each, and judges the service that the sets' clients receive.
+//! Two named failover sets beside the default set. Drives the production failback [`Machine`] of each,
+//! and judges the service that the sets' clients receive.
 //!
 //! | set | groups | directors, the most preferred first |
 //! |---|---|---|
@@ -8,12 +8,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Duration;
 
 use lvsmesh_core::director_ranking::Programs;
 use lvsmesh_core::failback::{Machine, Observation, Verdict};
 use lvsmesh_core::failover::internal::{SetConfig, SetReport};
-use lvsmesh_core::failover::{Controller, FleetView, Local, NodeView};
+use lvsmesh_core::failover::{FleetView, NodeView};
 use lvsmesh_core::kernel_planner::internal::preferred_directors_in;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Failback, NodeId, Vip};
@@ -56,16 +55,14 @@ pub(super) struct NamedSets {
 
 /// One agent's tasks for one named set.
 pub(super) struct SetTasks {
-    controller: Controller,
     failback: Machine,
     tenure: Tenure,
     is_eligible: bool,
-    is_lowered: bool,
     current_move: Option<MoveCause>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MoveCause {
+pub(super) enum MoveCause {
     Controller,
     Failback,
     Stop,
@@ -133,13 +130,10 @@ impl World {
     }
 
     fn set_tasks(&mut self, node: usize, set: &SetName) -> &mut SetTasks {
-        let (id, now) = (self.machines[node].id, self.local_time(node));
         self.tasks_mut(node).sets.entry(set.clone()).or_insert_with(|| SetTasks {
-            controller: Controller::new(id, Duration::from_secs(1), now),
             failback: Machine::default(),
             tenure: Tenure::None,
             is_eligible: true,
-            is_lowered: false,
             current_move: None,
         })
     }
@@ -201,7 +195,6 @@ impl World {
                 is_holding: status.is_holding,
                 is_interim: status.is_interim,
                 is_partial: status.is_partial,
-                is_lowered: self.set_tasks(node, &layout.name).is_lowered,
                 programs: if self.has_failing_program(node, &layout) {
                     Programs::Fail(String::new())
                 } else {
@@ -230,40 +223,14 @@ impl World {
         sets.layouts.iter().map(view).collect()
     }
 
-    pub(super) fn step_set_controllers(
-        &mut self,
-        node: usize,
-        nodes: &BTreeMap<NodeId, NodeView>,
-        deaf: bool,
-    ) {
-        let now = self.local_time(node);
-        for view in self.named_set_views(node, nodes) {
-            let tasks = self.set_tasks(node, &view.set);
-            let decision = tasks.controller.step(now, &view, Local { deaf, ..Local::default() });
-            tasks.is_lowered = decision.posture.is_lowered();
-            self.queue_engine_input(node, Input::SetPosture(view.set.clone(), decision.posture));
-            if let Some(planned) = decision.start {
-                self.begin_set_move(node, &view.set, planned.to, MoveCause::Controller);
-            }
-            self.step_failback(node, &view);
-        }
-    }
-
-    fn step_failback(&mut self, node: usize, view: &FleetView) {
+    pub(super) fn step_failback(&mut self, node: usize, view: &FleetView) {
         let (own_id, now) = (self.machines[node].id, self.local_time(node));
         let tasks = self.set_tasks(node, &view.set);
         let Tenure::Holding { epoch } = tasks.tenure else { return tasks.failback.released() };
-        let observe = |id: NodeId| {
-            let is_ready = view.nodes.get(&id).is_some_and(|it| {
-                it.ineligible.is_none() && it.fitness.is_flawless() && it.unadvertised.is_empty()
-            });
-            let is_fit =
-                is_ready && view.objection(own_id, id).is_none() && view.can_hand_over(own_id, id);
-            Observation {
-                node: id,
-                run: self.machines[node_index(id)].incarnation,
-                fit: if is_fit { Ok(()) } else { Err(String::new()) },
-            }
+        let observe = |id: NodeId| Observation {
+            node: id,
+            run: self.machines[node_index(id)].incarnation,
+            fit: view.check_failback_target(own_id, id),
         };
         let state = self.named_sets.as_ref().expect("it has a view").state();
         let preferred = preferred_directors_in(state, &view.set, own_id);
@@ -271,19 +238,26 @@ impl World {
         let failback = &mut self.set_tasks(node, &view.set).failback;
         if let Verdict::Move(to) =
             failback.decide(now, Failback::Immediate, epoch, &observations, false)
+            && view.handover_obstacle(own_id, to).is_none()
         {
             self.begin_set_move(node, &view.set, to, MoveCause::Failback);
         }
     }
 
-    fn begin_set_move(&mut self, node: usize, set: &SetName, to: NodeId, cause: MoveCause) {
+    pub(super) fn begin_set_move(
+        &mut self,
+        node: usize,
+        set: &SetName,
+        to: NodeId,
+        cause: MoveCause,
+    ) {
         let tasks = self.set_tasks(node, set);
         if tasks.current_move.is_none() {
             tasks.current_move = Some(cause);
             self.trace_event(node, || format!("moves {set} to node {}: {cause:?}", to.0));
             self.queue_engine_input(node, Input::MoveSet { set: set.clone(), to });
         } else if cause == MoveCause::Controller {
-            tasks.controller.move_ended();
+            self.tasks_mut(node).failover.controllers.move_ended(set);
         }
     }
 
@@ -298,7 +272,9 @@ impl World {
         let now = self.local_time(node);
         let tasks = self.set_tasks(node, set);
         match (tasks.current_move.take(), result) {
-            (Some(MoveCause::Controller), _) => tasks.controller.move_ended(),
+            (Some(MoveCause::Controller), _) => {
+                self.tasks_mut(node).failover.controllers.move_ended(set)
+            }
             (Some(MoveCause::Failback), Ok(())) => tasks.failback.record_move(to, now),
             (Some(MoveCause::Failback), Err(_)) => tasks.failback.record_failure(to, now),
             (Some(MoveCause::Stop) | None, _) => {}

@@ -7,6 +7,7 @@ use lvsmesh_agent::raft::storage::StoreError;
 use lvsmesh_core::lease::wire::{self, Header, MAX_LEN};
 use lvsmesh_core::lease::{Effect, Input};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::vip_engine::internal::{Effect as EngineEffect, Input as EngineInput, Tenure};
 use lvsmesh_proto::convert;
 
@@ -66,18 +67,7 @@ impl World {
                 match effect {
                     EngineEffect::Lease(effect) => self.handle_lease_effect(node, effect)?,
                     EngineEffect::Group(id, effect) => self.handle_group_effect(node, id.0, effect),
-                    EngineEffect::Tenure(tenure) => {
-                        self.handle_tenure(node, tenure, |epoch| {
-                            EngineInput::Lease(Input::TableReady { epoch })
-                        });
-                    }
-                    EngineEffect::SetTenure(set, tenure) => {
-                        self.record_set_tenure(node, &set, tenure);
-                        self.handle_tenure(node, tenure, |epoch| EngineInput::SetTableReady {
-                            set,
-                            epoch,
-                        });
-                    }
+                    EngineEffect::Tenure(set, tenure) => self.handle_tenure(node, set, tenure),
                     EngineEffect::Heartbeat(to, heartbeat) => {
                         self.send_heartbeat(node, to, &heartbeat);
                     }
@@ -101,19 +91,21 @@ impl World {
     }
 
     /// Models the reconciler and the failover controller, which both follow the tenure.
-    fn handle_tenure(
-        &mut self,
-        node: usize,
-        tenure: Tenure,
-        table_ready: impl FnOnce(u64) -> EngineInput,
-    ) {
+    fn handle_tenure(&mut self, node: usize, set: SetName, tenure: Tenure) {
+        if !set.is_default() {
+            self.record_set_tenure(node, &set, tenure);
+        }
         if let Tenure::Preparing { epoch } = tenure {
             let slow = if self.rng.chance_permille(50) { 100 * MS } else { 0 };
             let at = self.now + self.rng.in_range(MS / 10..10 * MS) + slow;
             let incarnation = self.machines[node].incarnation;
             self.schedule(
                 at,
-                Event::TableReady { node, incarnation, input: Box::new(table_ready(epoch)) },
+                Event::TableReady {
+                    node,
+                    incarnation,
+                    input: Box::new(EngineInput::TableReady { set, epoch }),
+                },
             );
         }
         self.wake_failover_controller(node);

@@ -28,9 +28,8 @@ pub(super) fn holder_facts(
     let holders: BTreeMap<SetName, Option<NodeId>> = {
         let failover = monitor.observer.failover_state.borrow();
         failover
-            .set_views
-            .iter()
-            .map(|(set, view)| (set.clone(), holder_to_record(&state, view)))
+            .named_views()
+            .map(|view| (view.set.clone(), holder_to_record(&state, view)))
             .collect()
     };
     if leads == Leadership::Own {

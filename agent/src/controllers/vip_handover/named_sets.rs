@@ -47,12 +47,12 @@ async fn hand_over(fleet: &FleetHandle, observer: &Observer, set: &SetName, reas
 
 async fn wait_for_successor(observer: &Observer, set: &SetName) -> Option<NodeId> {
     let successor = |state: &FailoverState| {
-        let view = state.view_of(set)?;
+        let view = state.views.get(set)?;
         view.best_other(state.own_id).filter(|to| view.can_hand_over(state.own_id, *to))
     };
     let is_decided = |state: &FailoverState| {
         successor(state).is_some()
-            || state.view_of(set).is_some_and(|view| view.directors.len() < 2)
+            || state.views.get(set).is_some_and(|view| view.directors.len() < 2)
     };
     let mut states = observer.failover_state.clone();
     let state = timeout(SUCCESSOR_TIMEOUT, states.wait_for(is_decided)).await.ok()?.ok()?;

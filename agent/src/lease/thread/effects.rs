@@ -7,7 +7,7 @@ use lvsmesh_core::lease::{Effect as LeaseEffect, Message, Span};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{self as engine, Effect, Group, GroupEffect, Input};
+use lvsmesh_core::vip_engine::internal::{Effect, Group, GroupEffect, Input};
 
 use super::state::LeaseThread;
 use crate::lease::format_vips;
@@ -57,25 +57,26 @@ impl LeaseThread {
         if effects.iter().any(is_claim_or_release) {
             self.update_responders();
         }
-        let (mut set_tenures, mut ended_moves) = (Vec::new(), Vec::new());
+        let (mut tenures, mut ended_moves) = (Vec::new(), Vec::new());
         for effect in effects {
             match effect {
-                Effect::Lease(effect) => self.perform_lease_effect(effect, before, is_persisted),
+                Effect::Lease(effect) => {
+                    // The reconciler must learn that a tenure has ended before a successor does.
+                    self.publish_tenures(std::mem::take(&mut tenures));
+                    self.perform_lease_effect(effect, before, is_persisted);
+                }
                 Effect::Group(id, effect) => {
                     self.with_group(id, |group, context| group.perform(effect, context));
                 }
                 Effect::Holding(is_holding) => self.set_holding(is_holding),
-                Effect::Tenure(tenure) => self.publish_tenure(tenure),
-                Effect::SetTenure(set, tenure) => {
-                    set_tenures.push((set, Tenure::from_engine(tenure)));
-                }
+                Effect::Tenure(set, tenure) => tenures.push((set, tenure)),
                 Effect::Heartbeat(to, heartbeat) => self.send_set_heartbeat(to, &heartbeat),
                 Effect::MoveEnded { set, result, .. } => ended_moves.push((set, result)),
                 Effect::StatusChanged => self.outputs.is_status_outdated = true,
             }
         }
         // These come last, so that the status is built once, and is current when a move's requester wakes.
-        self.publish_set_tenures(set_tenures);
+        self.publish_tenures(tenures);
         for (set, result) in ended_moves {
             self.end_move(&set, result);
         }
@@ -187,9 +188,15 @@ impl LeaseThread {
         }
     }
 
-    fn publish_tenure(&mut self, tenure: engine::Tenure) {
-        self.publish_status_if_changed();
-        self.outputs.tenure_tx.send_replace(Tenure::from_engine(tenure));
+    fn publish_tenures(&mut self, changes: Vec<(SetName, Tenure)>) {
+        for (set, tenure) in changes {
+            self.publish_status_if_changed();
+            if set.is_default() {
+                self.outputs.tenure_tx.send_replace(tenure);
+            } else {
+                self.publish_named_tenure(set, tenure);
+            }
+        }
     }
 
     pub(super) fn publish_status_if_changed(&mut self) {

@@ -1,6 +1,7 @@
 //! Handles the commands that the rest of the agent sends to the lease thread.
 
 use lvsmesh_core::lease;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::vip_engine::internal::Input;
 
 use super::state::LeaseThread;
@@ -44,7 +45,7 @@ impl LeaseThread {
                     let _sent = self.transport.socket.send_to(&datagram, address);
                 }
             }
-            LeaseCommand::Posture(posture) => self.step(Input::Posture(posture)),
+            LeaseCommand::Posture(posture) => self.step(Input::Posture(SetName::DEFAULT, posture)),
             LeaseCommand::Received(groups, since) => {
                 self.step(Input::FramesReceived(groups, since));
             }
@@ -85,11 +86,11 @@ impl LeaseThread {
             LeaseCommand::Revision(revision) => self.named_sets.pending_revision = Some(revision),
             LeaseCommand::SetPostures(postures) => {
                 for (set, posture) in postures {
-                    self.step(Input::SetPosture(set, posture));
+                    self.step(Input::Posture(set, posture));
                 }
             }
             LeaseCommand::SetTableReady { set, epoch } => {
-                self.step(Input::SetTableReady { set, epoch });
+                self.step(Input::TableReady { set, epoch });
             }
             LeaseCommand::MoveSet { set, to, reply } => self.begin_move(set, to, reply),
             LeaseCommand::Stop => {

@@ -40,20 +40,14 @@ impl LeaseThread {
         }
     }
 
-    pub(super) fn publish_set_tenures(&mut self, changes: Vec<(SetName, Tenure)>) {
-        if changes.is_empty() {
-            return;
+    pub(super) fn publish_named_tenure(&self, set: SetName, tenure: Tenure) {
+        if matches!(tenure, Tenure::Holding { .. }) {
+            self.log_new_tenure(&set);
         }
-        self.publish_status_if_changed();
         self.named_sets.tenures_tx.send_modify(|tenures| {
-            tenures.extend(changes.iter().cloned());
+            tenures.insert(set, tenure);
             tenures.retain(|_, tenure| *tenure != Tenure::None);
         });
-        for (set, tenure) in changes {
-            if matches!(tenure, Tenure::Holding { .. }) {
-                self.log_new_tenure(&set);
-            }
-        }
     }
 
     fn log_new_tenure(&self, set: &SetName) {

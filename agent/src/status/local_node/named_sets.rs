@@ -28,10 +28,9 @@ impl LocalNode {
             .observer
             .failover_state
             .borrow()
-            .view
-            .nodes
-            .get(&own_id)
-            .map(|node| node.sets.clone());
+            .reports()
+            .find(|(id, _)| **id == own_id)
+            .map(|(_, node)| node.sets.clone());
         for set in document.named_sets() {
             let status = statuses.get(set).copied().unwrap_or_default();
             if !status.is_holding && !document.may_hold(set, own) {

@@ -51,6 +51,10 @@ fn move_results(fleet: &Fleet) -> Vec<Result<(), MoveError>> {
     fleet.log.iter().filter_map(result).collect()
 }
 
+fn is_named_tenure(effect: &Effect) -> bool {
+    matches!(effect, Effect::Tenure(set, _) if !set.is_default())
+}
+
 #[test]
 fn new_sets_are_claimed_within_two_seconds_by_their_preferred_directors() {
     let restricted = Vip { directors: vec!["lvs-1".into()], ..group(3, "d", &[]) };
@@ -63,7 +67,10 @@ fn new_sets_are_claimed_within_two_seconds_by_their_preferred_directors() {
     assert_eq!(claims, [0, 1, 2, 1].map(|node| vec![(node, CLAIM)]));
     assert!(fleet.nodes.iter().all(|node| node.engine.is_holding()));
     assert!(
-        !fleet.log.iter().any(|(_, effect)| matches!(effect, Effect::Tenure(_))),
+        !fleet
+            .log
+            .iter()
+            .any(|(_, effect)| matches!(effect, Effect::Tenure(set, _) if set.is_default())),
         "nobody holds the default set"
     );
 
@@ -82,10 +89,7 @@ fn fleet_without_named_sets_sends_no_heartbeats() {
     fleet.run(1000);
     assert_eq!(fleet.holders(0), [0]);
     assert!(
-        !fleet
-            .log
-            .iter()
-            .any(|(_, it)| matches!(it, Effect::Heartbeat(..) | Effect::SetTenure(..)))
+        !fleet.log.iter().any(|(_, it)| matches!(it, Effect::Heartbeat(..)) || is_named_tenure(it))
     );
 }
 
@@ -452,10 +456,7 @@ fn standby_waits_for_the_promise_of_a_holder_with_a_slower_profile() {
     fleet.run(2000);
     fleet.nodes[1].is_running = false;
     fleet.run(700);
-    assert!(
-        !fleet.log.iter().any(|(_, it)| matches!(it, Effect::SetTenure(..))),
-        "the standby began a takeover"
-    );
+    assert!(!fleet.log.iter().any(|(_, it)| is_named_tenure(it)), "the standby began a takeover");
     fleet.run(3000);
     assert_eq!(fleet.holders(0), [0]);
 }

@@ -20,7 +20,7 @@ fn late_holder_is_silent_until_its_probes_go_unanswered_and_keeps_its_claim() {
     let is_handover = |it: &Effect| {
         matches!(
             it,
-            Effect::Tenure(Tenure::None)
+            Effect::Tenure(SetName::DEFAULT, Tenure::None)
                 | Effect::Lease(lease::Effect::Send { message: Message::Relinquish { .. }, .. })
         )
     };

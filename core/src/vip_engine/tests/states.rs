@@ -46,7 +46,7 @@ fn addresses_are_released_before_the_lease_is_relinquished() {
     let position =
         |is_wanted: fn(&Effect) -> bool| director.effects.iter().position(is_wanted).unwrap();
     let release = position(|it| *it == Effect::Group(ID, GroupEffect::Release));
-    let tenure_end = position(|it| *it == Effect::Tenure(Tenure::None));
+    let tenure_end = position(|it| *it == Effect::Tenure(SetName::DEFAULT, Tenure::None));
     let relinquish = position(|it| {
         matches!(it, Effect::Lease(lease::Effect::Send { message: Message::Relinquish { .. }, .. }))
     });
@@ -72,7 +72,10 @@ fn many_groups_are_claimed_in_several_steps() {
     }
     director.elect();
     let mut claims = 0;
-    while !director.effects.contains(&Effect::Tenure(Tenure::Holding { epoch: 1 })) {
+    while !director
+        .effects
+        .contains(&Effect::Tenure(SetName::DEFAULT, Tenure::Holding { epoch: 1 }))
+    {
         director.take_effects();
         director.pause(1);
         director.step(Input::Timer { polled_at: director.now });

@@ -218,7 +218,7 @@ impl Fleet {
             (report.is_lowered, report.is_outdated) =
                 (decision.posture.is_lowered(), decision.is_outdated);
             own.reported_at = self.now;
-            own.inbox.push_back(Input::SetPosture(set.clone(), decision.posture));
+            own.inbox.push_back(Input::Posture(set.clone(), decision.posture));
             own.inbox.extend(decision.start.map(|planned| Input::MoveSet { set, to: planned.to }));
         }
     }
@@ -255,13 +255,10 @@ impl Fleet {
                     Input::Lease(lease::Input::Datagram { from: node_id(node), message: *message }),
                 );
             }
-            Effect::Tenure(Tenure::Preparing { epoch }) => {
-                self.send(node, Input::Lease(lease::Input::TableReady { epoch: *epoch }));
-            }
-            Effect::SetTenure(set, Tenure::Preparing { epoch })
-                if self.nodes[node].programs_tables =>
+            Effect::Tenure(set, Tenure::Preparing { epoch })
+                if set.is_default() || self.nodes[node].programs_tables =>
             {
-                self.send(node, Input::SetTableReady { set: set.clone(), epoch: *epoch });
+                self.send(node, Input::TableReady { set: set.clone(), epoch: *epoch });
             }
             Effect::MoveEnded { set, .. } => {
                 self.nodes[node]
@@ -276,8 +273,7 @@ impl Fleet {
             Effect::Lease(_)
             | Effect::Group(..)
             | Effect::Holding(_)
-            | Effect::Tenure(_)
-            | Effect::SetTenure(..)
+            | Effect::Tenure(..)
             | Effect::Heartbeat(..)
             | Effect::StatusChanged => {}
         }
