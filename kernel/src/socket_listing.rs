@@ -128,7 +128,7 @@ fn processes() -> impl Iterator<Item = Program> {
 
 /// Maps socket inodes to their processes, for the processes that this one may inspect.
 fn find_socket_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
-    let mut owners = BTreeMap::new();
+    let mut owners = BTreeMap::<u64, Program>::new();
     if inodes.is_empty() {
         return owners;
     }
@@ -139,7 +139,10 @@ fn find_socket_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
             let inode = link.to_str().and_then(|link| {
                 link.strip_prefix("socket:[")?.strip_suffix(']')?.parse::<u64>().ok()
             });
-            if let Some(inode) = inode.filter(|inode| inodes.contains(inode)) {
+            // Between fork and exec, an agent's child has its sockets under the name of one of its threads.
+            let is_agents =
+                |inode: &u64| owners.get(inode).is_some_and(|(name, _)| name == AGENT_PROCESS_NAME);
+            if let Some(inode) = inode.filter(|inode| inodes.contains(inode) && !is_agents(inode)) {
                 owners.insert(inode, (name.clone(), pid));
             }
         }
@@ -153,6 +156,9 @@ pub use crate::released_paths::aliases::socket_listing::*;
 mod tests {
     use std::net::IpAddr;
     use std::net::TcpListener;
+    use std::os::fd::OwnedFd;
+    use std::os::unix::fs::MetadataExt as _;
+    use std::process::{Child, Command};
 
     use proptest::prelude::*;
 
@@ -166,6 +172,32 @@ mod tests {
             Some(SocketEntry { local_address: ([0; 4], 112).into(), state: 7, inode: 52341 })
         );
         assert_eq!(parse_entry("  sl  local_address rem_address   st tx_queue rx_queue"), None);
+    }
+
+    #[test]
+    fn socket_that_an_agent_shares_with_its_child_belongs_to_the_agent() {
+        let directory = tempfile::tempdir().unwrap();
+        let agent = directory.path().join(AGENT_PROCESS_NAME);
+        std::os::unix::fs::symlink("/bin/sleep", &agent).unwrap();
+        let socket = OwnedFd::from(TcpListener::bind("127.0.0.1:0").unwrap());
+        let inode = fs::File::from(socket.try_clone().unwrap()).metadata().unwrap().ino();
+        let mut children = [agent, "/bin/sleep".into()].map(|program| {
+            Command::new(program).arg("60").stdin(socket.try_clone().unwrap()).spawn().unwrap()
+        });
+        // A process gets its name shortly after `spawn` has returned.
+        let is_named = |child: &Child| {
+            processes().any(|(name, pid)| {
+                pid == child.id() && [AGENT_PROCESS_NAME, "sleep"].contains(&name.as_str())
+            })
+        };
+        while !children.iter().all(is_named) {
+            std::thread::yield_now();
+        }
+        let owners = find_socket_owners(&[inode].into());
+        for child in &mut children {
+            child.kill().and_then(|()| child.wait()).unwrap();
+        }
+        assert_eq!(owners[&inode].0, AGENT_PROCESS_NAME);
     }
 
     #[test]
