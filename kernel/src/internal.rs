@@ -2,7 +2,7 @@
 
 pub use crate::interface::machine_addresses::machine_addresses;
 pub use crate::nft::exclusion::{
-    delete_exclusion_table, has_exclusion_rules, replace_exclusion_table,
+    delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
 };
 pub use crate::nft::ruleset::list_firewall_rules;
 pub use crate::vip_probe::syn::send_syn;

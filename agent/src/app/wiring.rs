@@ -36,7 +36,6 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::notify::{delivery, hooks};
 use crate::pki::handle::Pki;
 use crate::pki::{lease_key_sync, renewal, rotation};
-use crate::reconcile::exclusion_table::ExclusionTable;
 use crate::reconcile::{self, NodeReport, Reconciler, RoutedRound};
 use crate::status::diagnostics::Diagnostics;
 use crate::status::director_states::record_hold_changes;
@@ -235,7 +234,7 @@ impl<'a> Wiring<'a> {
                 tracked: self.local_node.tracked_results.subscribe(),
                 served: served.clone(),
                 failover_state: self.observer_senders.failover_state.subscribe(),
-                table: ExclusionTable::in_data_dir(&self.local_node.startup_config.data_dir),
+                config: self.local_node.current_config.clone(),
                 reconciled: report.subscribe(),
                 report: published,
             };

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use crate::config::Config;
 use crate::fleet::local_service_health::FailoverState;
 use crate::fleet::watch_channel::send_if_changed;
 use crate::health::track::results::TrackedResults;
@@ -35,7 +36,7 @@ pub(crate) struct MandatoryTracking {
     pub(crate) tracked: watch::Receiver<TrackedResults>,
     pub(crate) served: watch::Receiver<Applied>,
     pub(crate) failover_state: watch::Receiver<FailoverState>,
-    pub(crate) table: ExclusionTable,
+    pub(crate) config: watch::Receiver<Arc<Config>>,
     /// The reconciler's reports.
     pub(crate) reconciled: watch::Receiver<NodeReport>,
     /// Publishes those reports, marked ineligible while this director is excluded or blocks its VIPs.
@@ -54,7 +55,7 @@ struct TableStatus {
 /// Runs until `shutdown` is cancelled, and then removes the nftables table.
 pub(crate) async fn run(tracking: MandatoryTracking, shutdown: CancellationToken) {
     let status = watch::Sender::new(TableStatus {
-        is_inherited: tracking.table.may_exist(),
+        is_inherited: has_mandatory_item(&tracking.config),
         ..TableStatus::default()
     });
     let forward = forward_reports(
@@ -111,8 +112,9 @@ async fn block_while_excluded(
     status: &watch::Sender<TableStatus>,
     shutdown: &CancellationToken,
 ) {
-    let MandatoryTracking { own_id, mut tracked, mut served, failover_state, mut table, .. } =
+    let MandatoryTracking { own_id, mut tracked, mut served, failover_state, config, .. } =
         tracking;
+    let mut table = ExclusionTable::default();
     let mut exclusions = BTreeMap::<SetName, Exclusion>::new();
     let mut desired = Blocked::default();
     let mut next_check_at = Instant::now();
@@ -146,7 +148,7 @@ async fn block_while_excluded(
         }
         let is_handing_over =
             exclusions.values().any(|it| matches!(it, Exclusion::HandingOver { .. }));
-        let needs_check = !desired.vips.is_empty() || table.may_exist();
+        let needs_check = has_mandatory_item(&config) || table.may_exist();
         tokio::select! {
             biased;
             () = shutdown.cancelled() => break,
@@ -156,7 +158,13 @@ async fn block_while_excluded(
             () = sleep_until(next_check_at), if needs_check => {}
         }
     }
-    update_table(&mut table, &Blocked::default(), status).await;
+    if table.may_exist() {
+        update_table(&mut table, &Blocked::default(), status).await;
+    }
+}
+
+fn has_mandatory_item(config: &watch::Receiver<Arc<Config>>) -> bool {
+    config.borrow().track.items.values().any(|item| item.mandatory)
 }
 
 /// The VIPs to block, and the sets that they are in.

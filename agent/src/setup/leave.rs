@@ -94,8 +94,7 @@ async fn take_out_of_service(
     )
     .await?;
     leftovers.extend(lvsmesh_kernel::routing::withdraw().await);
-    let mut exclusion_table = ExclusionTable::in_data_dir(&config.data_dir);
-    leftovers.extend(exclusion_table.block_vips(&BlockedVips::new()).await);
+    leftovers.extend(ExclusionTable::default().block_vips(&BlockedVips::new()).await);
     if !leftovers.is_empty() {
         return Err(BootstrapError::Left(leftovers));
     }

@@ -39,11 +39,11 @@ pub async fn delete_exclusion_table() -> Result<(), KernelError> {
     apply_script("remove nftables table", TABLE, &render_deletion()).await
 }
 
-/// Whether the table can be read and still drops packets. Reloading a firewall often flushes all tables.
-pub async fn has_exclusion_rules() -> bool {
-    let listing =
-        run_nft("read nftables table", TABLE, &["list", "table", "inet", TABLE], "").await;
-    listing.ok().flatten().is_some_and(|it| String::from_utf8_lossy(&it.stdout).contains(" drop"))
+/// Returns the table's listing, or `None` if it does not exist or cannot be read. Reloading a firewall may remove the
+/// table, or restore one that was saved with it.
+pub async fn list_exclusion_table() -> Option<Vec<u8>> {
+    let output = run_nft("read nftables table", TABLE, &["list", "table", "inet", TABLE], "").await;
+    output.ok().flatten().filter(|it| it.status.success()).map(|it| it.stdout)
 }
 
 fn render_deletion() -> String {

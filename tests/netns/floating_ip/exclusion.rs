@@ -97,10 +97,8 @@ fn excluded_holder_serves_until_its_successor_has_the_vip() {
 #[test]
 fn rules_are_removed_by_a_stop_and_after_a_crash() {
     let mut cluster = start_cluster();
-    let marker = cluster.agents[B].data_directory().join("exclusion-table");
     let wait_until_blocked = |cluster: &Cluster| {
         cluster.lab.run_on(B, "timeout 30 sh -c 'until nft list tables | grep -q lvsmesh_exclusion; do sleep 0.1; done'");
-        assert!(marker.exists(), "the table is recorded");
         assert_eq!(probe_once(cluster.lab.node(CLIENT.0), VIP), None);
     };
     let has_no_rules = "rules=$(nft list ruleset); test -z \"$rules\"";
@@ -126,6 +124,24 @@ fn rules_are_removed_by_a_stop_and_after_a_crash() {
     let config = std::fs::read_to_string(&path).unwrap().replace("mandatory = true", "");
     std::fs::write(&path, config).unwrap();
     cluster.start(B);
+    wait_for_responder(&cluster.lab, VIP, Some(B));
+}
+
+#[test]
+fn rules_that_a_saved_firewall_restores_are_removed() {
+    let cluster = start_cluster();
+    let saved = cluster.agents[B].data_directory().join("nftables.conf");
+    cluster.lab.pin_neighbour(CLIENT.0, VIP, B);
+    cluster.set_tracked_app_health(B, false);
+    wait_for_responder(&cluster.lab, VIP, None);
+    cluster.lab.run_on(
+        B,
+        &format!("nft list ruleset | tee {} | grep -q lvsmesh_exclusion", saved.display()),
+    );
+    cluster.set_tracked_app_health(B, true);
+    wait_for_responder(&cluster.lab, VIP, Some(B));
+
+    cluster.lab.run_on(B, &format!("nft -f {}", saved.display()));
     wait_for_responder(&cluster.lab, VIP, Some(B));
 }
 
