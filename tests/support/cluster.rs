@@ -390,6 +390,8 @@ pools:
     pub fn power_on(&self, name: &str) {
         self.lab.run_on_switch(&format!("ip link set eth1-{name} up; ip link set eth2-{name} up"));
         self.lab.plug(name);
+        // A real machine would not go on with an ARP resolution that is about to fail.
+        self.lab.run_on(name, "ip neighbour flush all");
     }
 
     /// Delays each sync of a machine's Raft log until [`Self::clear_disk_delays`]. No effect on keepalived, which never
