@@ -133,15 +133,13 @@ fn rules_that_a_saved_firewall_restores_are_removed() {
     let saved = cluster.agents[B].data_directory().join("nftables.conf");
     cluster.lab.pin_neighbour(CLIENT.0, VIP, B);
     cluster.set_tracked_app_health(B, false);
-    wait_for_responder(&cluster.lab, VIP, None);
-    cluster.lab.run_on(
-        B,
-        &format!("nft list ruleset | tee {} | grep -q lvsmesh_exclusion", saved.display()),
-    );
+    let saved = saved.display();
+    let save = format!("nft list ruleset >{saved}; grep -q lvsmesh_exclusion {saved}");
+    cluster.lab.run_on(B, &format!("timeout 30 sh -c 'until {save}; do sleep 0.1; done'"));
     cluster.set_tracked_app_health(B, true);
     wait_for_responder(&cluster.lab, VIP, Some(B));
 
-    cluster.lab.run_on(B, &format!("nft -f {}", saved.display()));
+    cluster.lab.run_on(B, &format!("nft -f {saved}"));
     wait_for_responder(&cluster.lab, VIP, Some(B));
 }
 
