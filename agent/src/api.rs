@@ -31,6 +31,7 @@ mod real_server_readiness;
 mod reflection;
 mod rejoin;
 mod remove_node;
+mod removed_set_check;
 mod set_failover;
 mod simulate;
 mod tokens;

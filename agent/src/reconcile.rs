@@ -210,6 +210,11 @@ pub async fn run<K: Kernel>(
         // The lease thread may not have the newest document yet.
         unclaimable.retain(|name, _| groups.contains(name));
         latest.add_unclaimable_groups(unclaimable, groups.len());
+        for (group, fault) in
+            lease.outlook.borrow().incomplete.iter().filter(|it| groups.contains(it.0))
+        {
+            latest.incomplete.entry(group.clone()).or_insert_with(|| fault.clone());
+        }
         latest.update_unclaimable_sets(state.state.document());
         let answering = lease.outlook.borrow().answering.clone();
         let not_attached = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));

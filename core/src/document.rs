@@ -49,7 +49,7 @@ use crate::model::Document;
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
     pub use super::failover_sets::members::{
-        failover_set_faults, failover_set_warnings, sync_loop,
+        failover_set_faults, failover_set_warnings, sets_without_voter, sync_loop,
     };
 }
 

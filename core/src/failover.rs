@@ -13,6 +13,7 @@ mod handover;
 mod outage;
 mod posture;
 mod reports;
+mod senders;
 mod sets;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ mod view;
 pub mod internal {
     pub use super::controllers::Controllers;
     pub use super::outage::SetOutage;
+    pub use super::senders::{PeerSenders, SenderId};
     pub use super::sets::{SetConfig, SetReport};
 }
 

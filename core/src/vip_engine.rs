@@ -47,7 +47,9 @@ mod engine;
 mod group;
 mod heartbeat;
 mod input;
+mod leftovers;
 mod named_set;
+mod peers;
 mod schedule;
 mod set_move;
 mod settings;
@@ -64,6 +66,7 @@ pub mod internal {
     pub use super::input::{
         AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert,
     };
+    pub use super::leftovers::{Cleanup, HostAddress, MAX_ADDRESS_LIFETIME, PreviousRun};
     pub use super::named_set::SetStatus;
     pub use super::set_move::MoveError;
     pub use super::tenure::Tenure;

@@ -1,6 +1,7 @@
 //! Blocking lookup of a single interface. Unlike with getifaddrs(3), the cost does not grow with the number of other
 //! interfaces and addresses.
 
+pub(crate) mod host_addresses;
 pub(crate) mod machine_addresses;
 
 use std::collections::BTreeMap;
@@ -35,24 +36,28 @@ pub struct Interface {
 pub fn look_up(name: &str) -> io::Result<Interface> {
     let index = if_nametoindex(name)?;
     let socket = Socket::new(NETLINK_ROUTE)?;
+    let mut link = LinkMessage::default();
+    link.header.index = index;
+    let mac =
+        send_request(&socket, RouteNetlinkMessage::GetLink(link), 0)?.iter().find_map(|message| {
+            let RouteNetlinkMessage::NewLink(link) = message else { return None };
+            hardware_address(link)
+        });
+    let addresses = list_addresses(&socket, index)?.iter().filter_map(local_address).collect();
+    Ok(Interface { index, mac, addresses })
+}
+
+fn list_addresses(socket: &Socket, index: u32) -> io::Result<Vec<AddressMessage>> {
     // Before Linux 4.20 the kernel ignores the index and lists all addresses.
     let _filters = socket.set_netlink_get_strict_chk(true).is_ok();
-
-    let (mut link, mut address) = (LinkMessage::default(), AddressMessage::default());
-    (link.header.index, address.header.index) = (index, index);
-    let mut interface = Interface { index, mac: None, addresses: Vec::new() };
-    let link = send_request(&socket, RouteNetlinkMessage::GetLink(link), 0)?;
-    let addresses = send_request(&socket, RouteNetlinkMessage::GetAddress(address), NLM_F_DUMP)?;
-    for message in link.into_iter().chain(addresses) {
-        if let RouteNetlinkMessage::NewLink(link) = message {
-            interface.mac = hardware_address(&link);
-        } else if let RouteNetlinkMessage::NewAddress(address) = message
-            && address.header.index == index
-        {
-            interface.addresses.extend(local_address(&address));
-        }
-    }
-    Ok(interface)
+    let mut request = AddressMessage::default();
+    request.header.index = index;
+    let messages = send_request(socket, RouteNetlinkMessage::GetAddress(request), NLM_F_DUMP)?;
+    let addresses = messages.into_iter().filter_map(|message| {
+        let RouteNetlinkMessage::NewAddress(address) = message else { return None };
+        (address.header.index == index).then_some(address)
+    });
+    Ok(addresses.collect())
 }
 
 /// Returns the gateways on the interface that a route lookup selects for traffic from its own addresses.

@@ -1,8 +1,10 @@
 //! Items that other lvsmesh crates need. They may change in any release.
 
+pub use crate::interface::host_addresses::host_addresses;
 pub use crate::interface::machine_addresses::machine_addresses;
 pub use crate::nft::exclusion::{
     delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
 };
 pub use crate::nft::ruleset::list_firewall_rules;
+pub use crate::socket_priority::bind_with_priority;
 pub use crate::vip_probe::syn::send_syn;

@@ -42,6 +42,7 @@ mod released_paths;
 pub mod routing;
 pub mod runtime_state_file;
 pub mod socket_listing;
+mod socket_priority;
 pub mod sysctl;
 mod tunnels_and_routes;
 pub mod vip_netlink_socket;

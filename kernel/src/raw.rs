@@ -38,6 +38,7 @@ pub use shared_memory::{SharedWords, WORDS};
 use socket2::SockAddr;
 pub use syn_probe::send_syns;
 pub(crate) use syn_probe::{Flag, build_segment, parse_reply};
+pub(crate) use vrrp::TOS;
 pub use vrrp::{GROUP, Received, VrrpSocket};
 pub use vrrp_v6::{GROUP_V6, VrrpSocketV6};
 

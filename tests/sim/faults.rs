@@ -14,8 +14,10 @@ pub(crate) enum Fault {
     Spikes { permille: u64 },
     /// Threads wake up late.
     Sluggish { permille: u64 },
-    /// The agent is killed and later restarted.
-    Kill { node: usize },
+    /// The agent is killed and later restarted. A container loses its guard and its run directory too.
+    Kill { node: usize, kills_guard: bool, loses_run_directory: bool },
+    /// An operator changes the addresses and the `attach` of a VIP group.
+    GroupChange,
     /// The machine loses power and all unsynced writes. It later restarts with `offset` as its clock offset.
     PowerCut { node: usize, offset: u64 },
     /// The next disk write fails: before anything is written if `synced` is set, otherwise at the sync.
@@ -32,13 +34,17 @@ impl Fault {
     /// Returns the node under which the fault is traced, or 0 if the fault affects several nodes.
     pub(crate) fn node(&self) -> usize {
         match self {
-            Self::Kill { node }
+            Self::Kill { node, .. }
             | Self::PowerCut { node, .. }
             | Self::Disk { node, .. }
             | Self::Pause { node }
             | Self::Carrier { node }
             | Self::Move { node, .. } => *node,
-            Self::Cut { .. } | Self::Loss { .. } | Self::Spikes { .. } | Self::Sluggish { .. } => 0,
+            Self::Cut { .. }
+            | Self::GroupChange
+            | Self::Loss { .. }
+            | Self::Spikes { .. }
+            | Self::Sluggish { .. } => 0,
         }
     }
 }
@@ -66,7 +72,7 @@ fn random_fault(rng: &mut Rng) -> (Fault, Time) {
     let cut = |from, to| Fault::Cut { from, to, lease, raft };
     let group = u8::try_from(rng.in_range(1..ALL_NODES.into())).unwrap();
     let pair = node_bit | 1 << ((node + 1 + rng.index(NODE_COUNT - 1)) % NODE_COUNT);
-    match rng.in_range(0..18) {
+    match rng.in_range(0..20) {
         0 => (cut(node_bit, ALL_NODES), 1500),
         1 => (cut(ALL_NODES, node_bit), 1500),
         2 => (cut(node_bit, group), 1500),
@@ -75,7 +81,7 @@ fn random_fault(rng: &mut Rng) -> (Fault, Time) {
         5 => (Fault::Loss { permille: rng.in_range(50..400) }, 2000),
         6 => (Fault::Spikes { permille: rng.in_range(50..400) }, 2000),
         7 => (Fault::Sluggish { permille: rng.in_range(50..500) }, 1500),
-        8 | 9 => (Fault::Kill { node }, 1000),
+        8 | 9 => (random_kill(node, rng), 1000),
         10 => (Fault::PowerCut { node, offset: rng.in_range(1_000_000_000..50_000_000_000) }, 1500),
         11 => (Fault::Disk { node, synced: rng.chance_permille(500) }, 20),
         12 | 13 => (Fault::Pause { node }, 700),
@@ -83,6 +89,15 @@ fn random_fault(rng: &mut Rng) -> (Fault, Time) {
         // Two nodes cannot reach each other, but all others reach both. A promise to either node must stop its voters
         // from electing the other.
         15 | 16 => (cut(pair, pair), 1500),
+        17 | 18 => (Fault::GroupChange, 20),
         _ => (Fault::Move { node, successor: rng.index(NODE_COUNT) }, 20),
+    }
+}
+
+pub(crate) fn random_kill(node: usize, rng: &mut Rng) -> Fault {
+    Fault::Kill {
+        node,
+        kills_guard: rng.chance_permille(600),
+        loses_run_directory: rng.chance_permille(500),
     }
 }

@@ -5,14 +5,18 @@
 //! both planes. Agents are killed and paused, machines lose power, disks fail, interfaces lose carrier, clocks drift by
 //! 2 %, and threads wake up late.
 //!
-//! After every event, at most one node may emit, each term has one leader, and all nodes agree on the log and on the
-//! state after each entry. After the faults heal, planned moves of the VIPs must complete quickly. At the end, every
-//! node has the newest revision and one director holds.
+//! Agents die with or without their guard and run directory, while their kernels keep addresses and filters. VIP groups
+//! have either kind of `attach` and addresses of both families, and change while they are held.
+//!
+//! After every event, at most one node may emit, at most one would answer for each address, each term has one leader,
+//! and all nodes agree on the log and on the state after each entry. After the faults heal, planned moves of the VIPs
+//! must complete quickly. At the end, every node has the newest revision and one director serves.
 //!
 //! [`liveness`] checks lasting faults of machines, disks and two client networks under each `no_quorum` policy.
 //! [`restores`] covers pairs with clean stops and restored disks, and [`pairs`] covers every pair of faults, also with
 //! named failover sets.
 //! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
+//! [`world::holders`] covers all timing profiles, and other hosts on the segment.
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
@@ -31,9 +35,11 @@ mod check;
 mod clients;
 mod faults;
 mod fleet;
+mod kernel;
 mod long;
 mod network;
 mod node;
+mod one_holder;
 mod probes;
 mod rng;
 mod rollback_checker;

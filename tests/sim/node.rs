@@ -1,4 +1,4 @@
-//! A simulated machine: its clock, its disk, and its agent (VIP engine, Raft node and replicated state).
+//! A simulated machine: its clock, its disk, its kernel, and its agent (VIP engine, Raft node and replicated state).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,12 +11,13 @@ use lvsmesh_core::auto_rollback::Countdown;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::lease::{Faults, Input, Lease, LeaseConfig, RaftView, Standing, Timing};
-use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{Engine, Input as EngineInput};
+use lvsmesh_core::vip_engine::internal::{Engine, Input as EngineInput, Link, PreviousRun};
 use lvsmesh_proto::convert::{self, DecodeError};
 
+use crate::kernel::Kernel;
 use crate::world::{Time, Violation};
 
 /// A node's local clock, with its own offset and a rate error of up to 2 %.
@@ -47,11 +48,13 @@ pub(crate) struct Machine {
     pub(crate) disk: Disk,
     /// Local time until which the node's lease promise binds it. Survives an agent restart, but not a power cut.
     pub(crate) promise_record: Option<Mono>,
+    /// Whether that record says that VIPs may be left on the interfaces.
+    pub(crate) is_recorded_as_holding: bool,
+    pub(crate) kernel: Kernel,
     /// Incremented on every start and kill, so that events for an earlier agent process are dropped.
     pub(crate) incarnation: u64,
     pub(crate) agent: Option<Agent>,
-    /// Lease state machines of killed agents. Their addresses are still on the interfaces, so they count as emitting
-    /// until their leases expire.
+    /// Lease state machines of killed agents, which count as emitting until their leases expire.
     pub(crate) orphaned_leases: Vec<Lease>,
     pub(crate) paused: bool,
     pub(crate) has_carrier: bool,
@@ -74,6 +77,9 @@ pub(crate) enum DiskBug {
 /// In-memory state of a running agent.
 pub(crate) struct Agent {
     pub(crate) engine: Engine,
+    pub(crate) previous_run: PreviousRun,
+    /// The groups as they were last queued for the engine.
+    pub(crate) installed_groups: BTreeMap<usize, (Vip, Option<Link>)>,
     pub(crate) raft: Node<MemoryStore>,
     pub(crate) state: State,
     /// Inputs queued until the lease thread wakes up.
@@ -148,6 +154,8 @@ impl Machine {
             self.promise_record.unwrap_or_else(|| local.after(self.lease_timing.promise_max));
         self.agent = Some(Agent {
             engine: Engine::new(config, silent_until),
+            previous_run: PreviousRun::new(local, self.is_recorded_as_holding),
+            installed_groups: BTreeMap::new(),
             raft,
             state: State::default(),
             lease_inbox: VecDeque::new(),
@@ -181,8 +189,13 @@ impl Machine {
     pub(crate) fn cut_power(&mut self, offset: u64) {
         self.kill();
         self.orphaned_leases.clear();
-        self.promise_record = None;
+        self.kernel.clear();
+        self.lose_run_directory();
         self.clock.offset = offset;
+    }
+
+    pub(crate) const fn lose_run_directory(&mut self) {
+        (self.promise_record, self.is_recorded_as_holding) = (None, false);
     }
 
     /// Whether the running agent or an orphaned lease may answer for the VIP.

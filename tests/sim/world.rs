@@ -4,6 +4,9 @@ mod agent_tasks;
 mod client_requests;
 mod controllers;
 pub(crate) mod false_alarms;
+mod groups;
+pub(crate) mod holders;
+mod hosts;
 pub(crate) mod liveness;
 mod moves;
 mod operations_and_faults;
@@ -31,13 +34,16 @@ use crate::check::InvariantChecker;
 use crate::clients::Clients;
 use crate::faults::{self, Fault};
 use crate::fleet;
+use crate::kernel::Kernel;
 use crate::network::Network;
 use crate::node::{Clock, DiskBug, Machine};
 use crate::rng::Rng;
 use crate::rollback_checker::RollbackChecker;
+use crate::site::NETWORK_COUNT;
 pub(crate) use agent_tasks::DisabledRule;
 use agent_tasks::LivenessState;
 use moves::PlannedMoves;
+use segments::Segments;
 
 /// True time in nanoseconds since the simulation's start.
 pub(crate) type Time = u64;
@@ -172,6 +178,13 @@ enum Event {
         to: usize,
         datagram: Vec<u8>,
     },
+    InstallGroups {
+        node: usize,
+        incarnation: u64,
+    },
+    HostSends {
+        generation: u64,
+    },
     ProposeChange,
     Read,
     StepClient,
@@ -196,6 +209,7 @@ pub(crate) struct World {
     rng: Rng,
     pub(crate) machines: Vec<Machine>,
     network: Network,
+    segments: Segments,
     checker: InvariantChecker,
     clients: Clients,
     rollback_checker: RollbackChecker,
@@ -223,7 +237,8 @@ pub(crate) struct World {
 }
 
 /// Returns the lease timing for a seed. Every third fleet uses adaptive timing, tuned so that promises both grow and
-/// shrink within ten seconds. Its nodes also get random durations from [`Event::ChangePromiseDuration`].
+/// shrink within ten seconds. Its nodes also get random durations from [`Event::ChangePromiseDuration`]. The slower
+/// profiles need longer runs: see [`holders`].
 fn timing_for_seed(seed: u64) -> Timing {
     let limits = Adaptive {
         floor: Duration::from_millis(100),
@@ -231,10 +246,8 @@ fn timing_for_seed(seed: u64) -> Timing {
         quiet: Duration::from_millis(150),
     };
     let adaptive = Some(limits).filter(|_| seed.is_multiple_of(3));
-    // Covers both cases: with `attach: address`, which needs a release margin, and without.
-    let release_margin = if seed.is_multiple_of(2) { 10 * MS } else { 0 };
-    let release_margin = Duration::from_nanos(release_margin);
-    Timing { adaptive, release_margin, ..Profile::Default.timing() }
+    let profile = if seed % 6 == 1 { Profile::Fast } else { Profile::Default };
+    Timing { adaptive, ..profile.timing() }
 }
 
 pub(crate) fn run_simulation(config: RunConfig) -> Result<Summary, Violation> {
@@ -257,6 +270,8 @@ impl World {
                 },
                 disk: Disk::default(),
                 promise_record: Some(Mono(0)),
+                is_recorded_as_holding: false,
+                kernel: Kernel::new(node, !config.seed.is_multiple_of(4)),
                 incarnation: 0,
                 agent: None,
                 orphaned_leases: Vec::new(),
@@ -275,6 +290,7 @@ impl World {
             sequence: 0,
             machines,
             network: Network::default(),
+            segments: Segments { has_gateway: true, ..Segments::default() },
             checker: InvariantChecker::default(),
             rollback_checker: RollbackChecker::default(),
             broken_streams: [0; NODE_COUNT],
@@ -304,6 +320,8 @@ impl World {
         let disks: Vec<Disk> = self.machines.iter().map(|machine| machine.disk.clone()).collect();
         let all_joined = self.rng.chance_permille(700);
         fleet::write_initial_logs(&disks, &state, all_joined);
+        self.segments.directors = state.members().filter(|member| member.is_director()).count();
+        self.create_random_groups(NETWORK_COUNT);
         for node in 0..NODE_COUNT {
             self.start_agent(node)?;
         }
@@ -342,6 +360,7 @@ impl World {
     fn run(&mut self) -> Result<Summary, Violation> {
         self.run_until(END_AT)?;
         self.checker.check_final_state(&self.machines, END_AT)?;
+        self.check_final_holder()?;
         self.rollback_checker.check_final_state()?;
         self.clients.check_linearizability()?;
         self.summary.retries = self.clients.retry_count;
@@ -351,6 +370,26 @@ impl World {
         self.summary.entries = self.checker.entry_count();
         self.summary.answered_reads = self.checker.read_count();
         Ok(self.summary)
+    }
+
+    /// Checks that the holder serves every address, unless it may be waiting for a previous run's addresses to expire.
+    fn check_final_holder(&self) -> Result<(), Violation> {
+        let unserved = self.groups().find(|group| self.sole_holder(*group).is_none());
+        let is_waiting = |machine: &Machine| {
+            machine
+                .agent
+                .iter()
+                .flat_map(|agent| agent.installed_groups.values())
+                .any(|(_, link)| link.is_none())
+        };
+        match unserved
+            .filter(|_| !self.machines.iter().any(|it| it.may_emit(self.now) && is_waiting(it)))
+        {
+            Some(group) => {
+                Err(Violation(format!("group {group} is not served, long after all was mended")))
+            }
+            None => Ok(()),
+        }
     }
 
     fn schedule(&mut self, at: Time, event: Event) {
@@ -375,6 +414,9 @@ impl World {
         {
             let message = format!("{MARKER}: nodes {} and {} may both emit", first + 1, second + 1);
             return Err(Violation(message));
+        }
+        if !self.has_clock_stopped {
+            self.check_single_answer()?;
         }
         if self.now >= HEALED_AT && self.summary.recovery_time == 0 && !emitting.is_empty() {
             self.summary.recovery_time = self.now - HEALED_AT + 1;
@@ -436,6 +478,8 @@ impl World {
             }
             Event::TableReady { node, input, .. } => self.queue_engine_input(node, *input),
             Event::Heartbeat { to, datagram } => self.receive_heartbeat(to, &datagram),
+            Event::InstallGroups { node, .. } => self.install_groups(node),
+            Event::HostSends { generation } => self.send_from_host(generation),
             Event::ProposeChange => self.propose_random_change(),
             Event::Read => self.read_from_leaders()?,
             Event::StepClient => self.send_next_client_request(),
@@ -465,10 +509,12 @@ impl World {
             | Event::RaftWakeup { node, incarnation }
             | Event::LeaseTimer { node, incarnation, .. }
             | Event::RaftTick { node, incarnation }
+            | Event::InstallGroups { node, incarnation }
             | Event::RaftWriteCompleted { node, incarnation, .. }
             | Event::TableReady { node, incarnation, .. } => Some((*node, Some(*incarnation))),
             // Whichever agent is running by then notices the broken stream.
             Event::StreamBroken { .. }
+            | Event::HostSends { .. }
             | Event::ProposeChange
             | Event::Read
             | Event::StepClient
@@ -499,6 +545,7 @@ impl World {
         self.schedule(first_tick_at, Event::RaftTick { node, incarnation });
         self.checker.record_restart(node);
         self.start_agent_tasks(node);
+        self.configure_groups(node);
         self.handle_raft_effects(node, effects)?;
         self.initialize_sole_voter(node)?;
         let machine = &mut self.machines[node];

@@ -17,7 +17,7 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::pending_change::ChangeHandles;
-use super::{pending_change, vip_interface_check};
+use super::{pending_change, removed_set_check, vip_interface_check};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
@@ -153,7 +153,7 @@ pub(super) fn restore_hidden_keys_and_validate(
     faults.extend(document::routing_loops(document, state.members()));
     faults.extend(document::abandoned_groups(document, state.document(), state.members()));
     let (all_directors, voting) = all_and_voting_directors(state);
-    faults.extend(failover_set_faults(document, &all_directors, &voting));
+    faults.extend(failover_set_faults(document, state.document(), &all_directors, &voting));
     if !faults.is_empty() {
         return Err(CallError::Document(v1::Faults::from(&*faults)));
     }
@@ -179,6 +179,7 @@ pub(super) async fn apply_on_leader(
         let (state, mut document) = (changes.fleet.applied_state(), document.clone());
         let warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
         refuse_partial_rollback(&document, &state, &request.message, context.level)?;
+        removed_set_check::check(&changes.fleet, &document).await?;
         // Keys hidden from an older client are copied from this revision, so its change is valid only for this
         // revision.
         let pinned = request.expected_revision.is_none() && context.level < state.cluster_version();

@@ -56,6 +56,7 @@ pub(super) async fn plan_change(
         let mut document = Document::try_from(document)
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
         let mut warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
+        super::removed_set_check::check(&kernel.fleet, &document).await?;
         let need = feature_needed_by_apply(&document);
         kernel.fleet.check_member_feature_levels(&need).await?;
         warnings.extend(document_warnings(&kernel.fleet, &document).await);

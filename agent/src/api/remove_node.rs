@@ -19,6 +19,7 @@ use crate::controllers::vip_handover::Handover;
 use crate::fleet::call_error::CallError;
 use crate::fleet::fleet_view::all_set_views;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::held_sets::sets_without_voter;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::removal_detection::query_incarnation;
 use crate::raft::RaftStatus;
@@ -156,6 +157,13 @@ async fn refuse_removal_without_successor(
 ) -> Result<(), CallError> {
     let state = fleet.applied_state();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
+    let unheld = sets_without_voter(&state, None);
+    if let Some(set) =
+        sets_without_voter(&state, Some(member.id)).iter().find(|set| !unheld.contains(set))
+    {
+        let reason = format!("no other director that votes may hold failover set {set}");
+        return Err(CallError::Indispensable { name: name.to_owned(), reason });
+    }
     let may_hold_named_set = member.is_director() && state.document().named_sets().next().is_some();
     if member.id != fleet.identity.id && !may_hold_named_set {
         return Ok(());

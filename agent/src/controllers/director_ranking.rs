@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::director_ranking::Criterion;
-use lvsmesh_core::failover::internal::Controllers;
+use lvsmesh_core::failover::internal::{Controllers, PeerSenders};
 use lvsmesh_core::failover::{FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
@@ -44,6 +44,7 @@ pub(crate) async fn rank_directors(
         fitness_reports: Reports::default(),
         reassembler: Reassembler::default(),
         postures: BTreeMap::new(),
+        peer_senders: PeerSenders::new(),
         handover_tasks: JoinSet::new(),
         poll_tasks: JoinSet::new(),
         voters_polled_at: Mono(0),
@@ -59,6 +60,7 @@ struct RankingDriver {
     fitness_reports: Reports<FitnessReport>,
     reassembler: Reassembler,
     postures: BTreeMap<SetName, Posture>,
+    peer_senders: PeerSenders,
     /// The planned moves in progress. Each returns its set.
     handover_tasks: JoinSet<SetName>,
     poll_tasks: JoinSet<Option<FitnessReport>>,
@@ -94,6 +96,11 @@ impl RankingDriver {
         self.controllers.update_report(&mut node);
         let Handover { fleet, observer, tracked_results, .. } = &self.handover;
         let (own_id, view) = (fleet.identity.id, &views[&SetName::DEFAULT]);
+        let peer_senders = view.peer_senders(own_id);
+        if peer_senders != self.peer_senders {
+            fleet.lease.inputs.send_command(LeaseCommand::PeerSenders(peer_senders.clone()));
+            self.peer_senders = peer_senders;
+        }
         let (receiving, since) = observer.receiving_groups.borrow().clone();
         if !receiving.is_empty() {
             fleet.lease.inputs.send_command(LeaseCommand::Received(receiving, since));
@@ -201,6 +208,7 @@ impl RankingDriver {
             (own.hold, own.yielding) =
                 (hold_state(holding, lease_status.unleased.is_none()), lease_status.yielding);
             own.unadvertised.clone_from(&lease_status.unadvertised);
+            own.senders = Some(lease_status.senders.clone());
         }
         own
     }

@@ -78,7 +78,8 @@ async fn poll(
     let state = handover.fleet.applied_state();
     // A controller outlives its tenures, because its backoff does.
     controllers.retain(|set, controller| {
-        if !held.contains_key(set) {
+        // A whole tenure may have ended during a slow poll.
+        if std::mem::replace(&mut controller.epoch, held.get(set).copied()) != controller.epoch {
             controller.released(handover);
         }
         set.is_default()
@@ -86,14 +87,18 @@ async fn poll(
             || state.document().groups_in(set).next().is_some()
     });
     for set in held.keys().chain(manual_moves.keys()) {
-        let new = || FailbackController { set: set.clone(), ..FailbackController::default() };
+        let new = || FailbackController {
+            set: set.clone(),
+            epoch: held.get(set).copied(),
+            ..FailbackController::default()
+        };
         controllers.entry(set.clone()).or_insert_with(new).handle_manual_move(manual_moves);
     }
     let mut candidates = candidates::query(handover, &state, held.keys().cloned().collect()).await;
     let evaluations: Vec<_> = controllers
         .iter_mut()
         .filter_map(|(set, controller)| {
-            Some(controller.evaluate(handover, &state, *held.get(set)?, candidates.remove(set)?))
+            Some(controller.evaluate(handover, &state, controller.epoch?, candidates.remove(set)?))
         })
         .collect();
     join_all(evaluations).await;
@@ -103,6 +108,8 @@ async fn poll(
 #[derive(Debug, Default)]
 struct FailbackController {
     set: SetName,
+    /// The tenure at the last poll.
+    epoch: Option<u64>,
     state_machine: Machine,
     /// The time of the last manual move that the state machine knows of.
     manual_move_at: Option<Mono>,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::mem::ManuallyDrop;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,7 @@ use lvsmesh_core::plan::{Action, ServiceKey, TableAction};
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::egress_filter::Program;
+use lvsmesh_kernel::internal::bind_with_priority;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{
     ProcessHandle, VrrpSocket, VrrpSocketV6, lock_memory, set_highest_nice_priority,
@@ -488,8 +489,8 @@ fn send_relinquish(registered: &RegisteredState, page: &SharedMemory) {
     };
     let mut buffer = [0; MAX_LEN];
     let Some(length) = authenticator.write_lease_message(&message, &mut buffer) else { return };
-    let v4 = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0));
-    let v6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
+    let v4 = bind_with_priority((Ipv4Addr::UNSPECIFIED, 0).into());
+    let v6 = bind_with_priority((Ipv6Addr::UNSPECIFIED, 0).into());
     for attempt in 0..RELINQUISH_SEND_COUNT {
         if attempt > 0 {
             std::thread::sleep(RELINQUISH_INTERVAL);

@@ -6,11 +6,12 @@ mod parts;
 mod tests;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs};
+use lvsmesh_core::failover::internal::SenderId;
 use lvsmesh_core::failover::{Hold, NodeView};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, NodeId};
-use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion};
+use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion, Senders};
 
 pub(crate) use self::named_sets::{set_reports, set_state};
 pub(crate) use self::parts::{Reassembler, split};
@@ -19,6 +20,8 @@ use super::fleet_view::{hold_state, node_ids};
 /// Maximum number of VIP groups in a report. With [`MAX_REASON_LEN`], it keeps a report within the minimum IPv6 MTU.
 const MAX_GROUPS: usize = 640;
 const MAX_REASON_LEN: usize = 160;
+/// Maximum number of MAC addresses and advert sources, which fit into one part.
+const MAX_SENDERS: usize = 280;
 
 const FLAG_GROUP_UNCLAIMABLE: u8 = 1;
 const FLAG_ADDRESSES_REJECTED: u8 = 2;
@@ -103,6 +106,11 @@ pub(crate) fn encode(
             .collect(),
         part: 0,
         is_continued: false,
+        senders: node
+            .senders
+            .as_ref()
+            .filter(|it| it.len() <= MAX_SENDERS)
+            .map(|senders| Senders { hashes: senders.iter().map(|it| it.0).collect() }),
     }
 }
 
@@ -121,6 +129,10 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
         revision: report.revision,
         unreachable: node_ids(&links.uncalled),
         unheard: node_ids(&links.unheard),
+        senders: report
+            .senders
+            .as_ref()
+            .map(|it| it.hashes.iter().copied().map(SenderId).collect()),
         ..NodeView::default()
     };
     let fitness = &mut node.fitness;

@@ -7,6 +7,7 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, Member, NodeId, Vip};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
+use lvsmesh_core::{document, membership};
 
 use super::handle::FleetHandle;
 
@@ -43,6 +44,14 @@ pub(crate) fn own_sets(document: &Document, member: Option<&Member>) -> Vec<SetN
     }
     let may_hold = |set: &&SetName| member.is_some_and(|member| document.may_hold(set, member));
     document.failover_sets().into_iter().filter(may_hold).cloned().collect()
+}
+
+/// Returns the failover sets that only directors without a vote may hold, once the member `removed` is gone.
+pub(crate) fn sets_without_voter(state: &State, removed: Option<NodeId>) -> Vec<&SetName> {
+    let members: Vec<&Member> = state.members().filter(|it| Some(it.id) != removed).collect();
+    let ids = membership::voters(members.iter().copied());
+    let voters: Vec<&Member> = members.iter().copied().filter(|it| ids.contains(&it.id)).collect();
+    document::internal::sets_without_voter(state.document(), &members, &voters)
 }
 
 /// Returns the VIP group of each IPVS service that a failover set's holder forwards. Empty without named sets.

@@ -12,12 +12,13 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use lvsmesh_core::vip_engine::internal::MAX_ADDRESS_LIFETIME;
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 
 /// Lifetime of an address behind the egress filter. It must be shorter than the 30 s after which a restarted agent
 /// removes its predecessor's filters.
-const FENCED_LIFETIME: Duration = Duration::from_secs(10);
+const FENCED_LIFETIME: Duration = MAX_ADDRESS_LIFETIME;
 
 /// Number of half-second renewals that are skipped after an address has been given [`FENCED_LIFETIME`].
 const SKIPPED_FENCED_RENEWALS: u8 = 3;

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 
 use lvsmesh_core::packet::{arp, ndp};
 use lvsmesh_kernel::raw::NeighbourRequestSocket;
-use lvsmesh_kernel::{Errno, KernelError};
+use lvsmesh_kernel::{Errno, KernelError, chain};
 
 /// Receive buffer size: Ethernet and IPv6 headers, a solicitation, and its options (in practice one, of 8 bytes).
 const MAX_REQUEST_LEN: usize = 256;
@@ -49,6 +49,7 @@ impl Request {
 pub(super) struct Responder {
     arp_socket: Option<NeighbourRequestSocket>,
     ndp_socket: Option<NeighbourRequestSocket>,
+    ndp_error: Option<String>,
     /// The socket filter may also pass requests for other addresses.
     vips: BTreeSet<IpAddr>,
     is_receiving: bool,
@@ -67,7 +68,8 @@ pub(super) fn by_family(addresses: &BTreeSet<IpAddr>) -> (Vec<Ipv4Addr>, Vec<Ipv
 }
 
 impl Responder {
-    /// Opens the sockets that `vips` need, which are none if it is empty.
+    /// Opens the sockets that `vips` need, which are none if it is empty. An error of the NDP socket, as on a kernel
+    /// without IPv6, costs only the IPv6 addresses.
     pub(super) fn open(ifindex: u32, vips: BTreeSet<IpAddr>) -> Result<Self, KernelError> {
         let (v4, v6) = by_family(&vips);
         let multicast_groups = v6.iter().copied().map(ndp::solicited_node).collect();
@@ -76,10 +78,20 @@ impl Responder {
             (!v6.is_empty()).then(|| NeighbourRequestSocket::ndp(ifindex, &v6, &multicast_groups));
         Ok(Self {
             arp_socket: arp.transpose()?,
-            ndp_socket: ndp.transpose()?,
+            ndp_error: ndp.as_ref().and_then(|it| it.as_ref().err()).map(|error| chain(error)),
+            ndp_socket: ndp.and_then(Result::ok),
             vips,
             is_receiving: false,
         })
+    }
+
+    /// Returns why requests for `address` are not received, although it is one of the VIPs.
+    pub(super) fn fault(&self, address: IpAddr) -> Option<&str> {
+        self.ndp_error.as_deref().filter(|_| address.is_ipv6() && self.vips.contains(&address))
+    }
+
+    pub(super) const fn has_fault(&self) -> bool {
+        self.ndp_error.is_some()
     }
 
     fn request_sockets(&self) -> impl Iterator<Item = &NeighbourRequestSocket> {

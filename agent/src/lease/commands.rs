@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 
 use lvsmesh_core::failover::Posture;
-use lvsmesh_core::failover::internal::SetConfig;
+use lvsmesh_core::failover::internal::{PeerSenders, SetConfig};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{NodeId, Vip};
@@ -82,6 +82,8 @@ pub enum LeaseCommand {
     Revision(u64),
     /// The advert priority penalty and takeover rules from each set's failover controller.
     SetPostures(BTreeMap<SetName, Posture>),
+    /// The MAC addresses and advert sources of the other directors whose fitness reports arrive.
+    PeerSenders(PeerSenders),
     /// Hand a named failover set over to another director.
     MoveSet { set: SetName, to: NodeId, reply: MoveReply },
     /// Release the VIPs and stop the thread.

@@ -207,12 +207,16 @@ impl Segment {
             arp::Packet::decode(frame).ok().map(|packet| AddressClaim {
                 address: packet.sender.into(),
                 mac: packet.sender_mac,
+                is_request: packet.operation == arp::Operation::Request
+                    && packet.target != packet.sender,
             })
         };
         let ndp: fn(&[u8]) -> Option<AddressClaim> = |frame| {
-            ndp::Advertisement::decode(frame)
-                .ok()
-                .map(|packet| AddressClaim { address: packet.target.into(), mac: packet.mac })
+            ndp::Advertisement::decode(frame).ok().map(|packet| AddressClaim {
+                address: packet.target.into(),
+                mac: packet.mac,
+                is_request: false,
+            })
         };
         for (listener, decode) in
             [(Some(&self.arp_listener), arp), (self.ndp_listener.as_ref(), ndp)]

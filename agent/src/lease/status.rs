@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::failover::Rival;
+use lvsmesh_core::failover::internal::SenderId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::vip_engine::internal::SetStatus;
@@ -95,6 +96,10 @@ pub struct LeaseStatus {
     pub(crate) sets: BTreeMap<SetName, SetStatus>,
     /// Groups that have changed their failover set, and that their previous holder still advertises.
     pub(crate) awaiting_previous_holder: BTreeSet<String>,
+    /// Groups that this node can claim, but not with all their addresses, each with the reason.
+    pub(crate) incomplete: BTreeMap<String, String>,
+    /// The MAC addresses and advert sources of the groups' interfaces.
+    pub(crate) senders: BTreeSet<SenderId>,
 }
 
 impl LeaseStatus {

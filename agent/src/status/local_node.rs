@@ -168,6 +168,7 @@ impl LocalStatus for LocalNode {
                 unserved_warnings,
                 listener_errors,
                 lagging.then(|| LOG_LAG_WARNING.to_owned()).into_iter().collect(),
+                self.outdated_set_warnings(),
                 report.warnings,
                 tracked.warnings(),
                 unknown_sets,
@@ -256,6 +257,7 @@ impl LocalStatus for LocalNode {
                 .map(|(set, view)| (set.as_str().to_owned(), view.into()))
                 .collect(),
             sets: self.set_states().into_iter().collect(),
+            excluding_items: tracked.excluding_items(),
             unheard: missing_listeners,
             checks: checks.to_proto(),
             refused: report.refused.iter().map(ToString::to_string).collect(),

@@ -14,6 +14,7 @@ use lvsmesh_proto::v1;
 use super::routed_vips;
 use super::summary::join_names;
 use super::warnings::{Topic, Warnings};
+use crate::fleet::held_sets::sets_without_voter;
 use crate::fleet::node_status::{NodeResponses, successful_responses};
 use crate::fleet::set_holders::{external_priority, group_holder, has_group, lagging_holder};
 
@@ -132,6 +133,7 @@ pub(super) fn add_holder_warnings(
     facts: &Facts,
     statuses: &[v1::VipStatus],
 ) {
+    let without_voter = sets_without_voter(state, None);
     for (vip, status) in
         state.document().vips.iter().zip(statuses).filter(|(vip, _)| !vip.is_routed())
     {
@@ -163,6 +165,7 @@ pub(super) fn add_holder_warnings(
                 && set.is_default()
                 && successful_responses(responses).any(|(_, it)| it.hears_member);
             let detail = match () {
+                () if without_voter.contains(&set) => ", because none of its `directors` votes",
                 () if is_advertised => " among the reachable nodes, but another one advertises",
                 () if is_unknown && !set.is_default() => " among the reachable nodes",
                 () => "",

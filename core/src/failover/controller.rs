@@ -28,8 +28,8 @@ const RETURN_DELAY: Duration = Duration::from_secs(10);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A log counts as lagging if it lacks an entry that was committed this long ago.
 const MAX_LOG_LAG: Duration = Duration::from_secs(3);
-/// A director of a named set ranks lower once it has lacked another node's revision for this long.
-const MAX_REVISION_LAG: Duration = Duration::from_secs(10);
+/// A director of a named set ranks lower once it has lacked a committed entry for this long.
+const OUTDATED_LOG_LAG: Duration = Duration::from_secs(10);
 
 /// Another fleet member that sends VRRP adverts below the group's configured priority, compared with this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,29 +78,6 @@ pub struct Decision {
     pub is_outdated: bool,
 }
 
-/// Measures for how long a counter has been behind that of another node.
-#[derive(Clone, Copy, Debug)]
-struct Lag {
-    /// A value that this node has not reached, and when that value was first seen.
-    missing: Option<(u64, Mono)>,
-}
-
-impl Lag {
-    fn measure(
-        &mut self,
-        now: Mono,
-        view: &FleetView,
-        own_node: &NodeView,
-        counter: fn(&NodeView) -> u64,
-    ) -> Duration {
-        let (own, newest) =
-            (counter(own_node), view.nodes.values().map(counter).max().unwrap_or(0));
-        let still_missing = self.missing.filter(|(value, _)| own < *value);
-        self.missing = (own < newest).then(|| still_missing.unwrap_or((newest, now)));
-        self.missing.map_or(Duration::ZERO, |(_, since)| now.since(since))
-    }
-}
-
 /// The failover state machine of one voter, for one failover set.
 #[derive(Clone, Debug)]
 pub struct Controller {
@@ -116,8 +93,10 @@ pub struct Controller {
     lease_last_held_at: Option<Mono>,
     /// When this node last held the lease during a handover that goes through another voter or an election.
     indirect_move_at: Option<Mono>,
-    commit_lag: Lag,
-    revision_lag: Lag,
+    /// A commit index that this node has not reached, and when it was first seen.
+    missing_commit: Option<(u64, Mono)>,
+    /// Since when another director has reached an arbiter that this node does not reach.
+    cut_off_since: Option<Mono>,
 }
 
 impl Controller {
@@ -136,8 +115,8 @@ impl Controller {
             outranked_by_rival_at: None,
             lease_last_held_at: None,
             indirect_move_at: None,
-            commit_lag: Lag { missing: None },
-            revision_lag: Lag { missing: None },
+            missing_commit: None,
+            cut_off_since: None,
         }
     }
 
@@ -193,14 +172,51 @@ impl Controller {
         let start = self.plan_move(now, is_in_charge, better);
         posture.defers |= own_node.hold != Hold::Leased
             && self.indirect_move_at.is_some_and(|at| now.since(at) < ELECTION_TIMEOUT);
-        let commit_lag = self.commit_lag.measure(now, view, own_node, |node| node.commit);
-        let revision_lag = self.revision_lag.measure(now, view, own_node, |node| node.revision);
+        if !view.set.is_default() {
+            self.excuse_arbiters(now, view, own_node, &mut posture);
+        }
+        let lag = self.measure_log_lag(now, view, own_node.commit);
         Decision {
             start,
             posture,
-            lagging: commit_lag >= MAX_LOG_LAG,
-            is_outdated: revision_lag >= MAX_REVISION_LAG,
+            lagging: lag >= MAX_LOG_LAG,
+            is_outdated: lag >= OUTDATED_LOG_LAG,
         }
+    }
+
+    /// Returns for how long this node has lacked an entry that another has committed.
+    fn measure_log_lag(&mut self, now: Mono, view: &FleetView, own_commit: u64) -> Duration {
+        let newest = view.nodes.values().map(|node| node.commit).max().unwrap_or(0);
+        let still_missing = self.missing_commit.filter(|(index, _)| own_commit < *index);
+        self.missing_commit = (own_commit < newest).then(|| still_missing.unwrap_or((newest, now)));
+        self.missing_commit.map_or(Duration::ZERO, |(_, since)| now.since(since))
+    }
+
+    /// Lets the reports stand in for the arbiters of a named set, as a lease does in the default set. A majority's reports
+    /// let the holder stay. A takeover needs those of all directors, because a silent one may hold the set.
+    fn excuse_arbiters(
+        &mut self,
+        now: Mono,
+        view: &FleetView,
+        own_node: &NodeView,
+        posture: &mut Posture,
+    ) {
+        let reaches = |node: &NodeView, group: &String| node.fitness.connected.get(group).copied();
+        let is_cut_off = view.arbitrated.iter().any(|group| {
+            reaches(own_node, group) != Some(true)
+                && view.nodes.values().any(|node| reaches(node, group) == Some(true))
+        });
+        self.cut_off_since = is_cut_off.then(|| self.cut_off_since.unwrap_or(now));
+        // The directors notice an arbiter's failure at slightly different times.
+        posture.keeps_without_arbiter = !view.arbitrated.is_empty()
+            && view.hears_majority()
+            && self.cut_off_since.is_none_or(|since| now.since(since) < CONFIRM_DELAY + TICK);
+        let is_dead = |group: &&String| {
+            view.directors.iter().all(|id| {
+                view.nodes.get(id).is_some_and(|node| reaches(node, group) == Some(false))
+            })
+        };
+        posture.dead_arbiters = view.arbitrated.iter().filter(is_dead).cloned().collect();
     }
 
     /// Records the directors' recoveries and scores, and whether the last move has completed.

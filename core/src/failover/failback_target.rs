@@ -1,11 +1,12 @@
 //! Rates a director to which a failover set could fail back.
 
-use super::view::{FleetView, Hold, TRACK_PENDING_REASON};
+use super::outage::{Loss, Outage};
+use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
 use crate::director_ranking::Programs;
 use crate::model::NodeId;
 
 impl FleetView {
-    /// Checks that director `target` is eligible, passes its tracked items, and ranks no lower than `holder`.
+    /// Checks that director `target` is eligible, passes its tracked items, and would serve as well as `holder`.
     ///
     /// # Errors
     ///
@@ -21,7 +22,22 @@ impl FleetView {
             Programs::Pass => self.deficit(node, own).map(|it| it.reason),
         };
         let log_fault = node.fitness.log.clone().filter(|_| self.set.is_default());
-        log_fault.or_else(|| node.ineligible.clone()).or(fault).map_or(Ok(()), Err)
+        // An obstacle, such as a lagging log, only postpones the failback.
+        let node = &NodeView { obstacle: None, ..node.clone() };
+        let outage = || self.outage_with_successor(node, own, Loss::Crash).map(describe);
+        log_fault.or_else(|| node.ineligible.clone()).or(fault).or_else(outage).map_or(Ok(()), Err)
+    }
+
+    /// Returns what `target` has yet to show before `holder` fails back to it, which is what a stop needs. That does not
+    /// restart the failback delay, because each change of a group repeats its tests.
+    #[must_use]
+    pub fn missing_failback_evidence(&self, holder: NodeId, target: NodeId) -> Option<String> {
+        let (node, own) = (self.nodes.get(&target)?, self.nodes.get(&holder)?);
+        let obstacle = node.obstacle.clone().filter(|_| node.obstacle != own.obstacle);
+        let node = &NodeView { obstacle, ..node.clone() };
+        self.outage_with_successor(node, own, Loss::Stop)
+            .or_else(|| self.missing_evidence(node, own))
+            .map(describe)
     }
 
     /// Returns why `holder` cannot hand a named set to `target` right now. The view must come from the fitness reports.
@@ -40,5 +56,21 @@ impl FleetView {
         } else {
             Some("it lacks the holder's revision, or exchanges no lease datagrams with the holder")
         }
+    }
+}
+
+/// Describes an outage as a fault of the successor.
+fn describe(outage: Outage) -> String {
+    match outage {
+        Outage::Unfit(reason) => reason,
+        Outage::Unserved(group) | Outage::Untested(group) => {
+            format!("it has not shown that it can serve VIP group {group} on its network")
+        }
+        Outage::WaitingToVote => "it has just started and cannot vote yet".to_owned(),
+        Outage::NoSuccessor
+        | Outage::NoMajority
+        | Outage::SecondHolder
+        | Outage::Electing
+        | Outage::HandingOver => outage.to_string(),
     }
 }

@@ -110,9 +110,13 @@ impl FleetView {
         if self.may_be_second_holder(lost, holder) {
             return Some(Outage::SecondHolder);
         }
+        let mut view_after = self.clone();
+        view_after.nodes.remove(&lost);
+        let fenced =
+            self.arbitrated.iter().any(|group| holder.fitness.connected.get(group) == Some(&false));
         let needs_no_election = !self.set.is_default();
         if needs_no_election && lost != holder_id {
-            return None;
+            return (fenced && !view_after.hears_majority()).then_some(Outage::NoMajority);
         }
         if loss == Loss::Stop
             && !needs_no_election
@@ -122,8 +126,6 @@ impl FleetView {
         {
             return Some(Outage::Electing);
         }
-        let mut view_after = self.clone();
-        view_after.nodes.remove(&lost);
         if loss == Loss::Stop
             && self.voters.len() == 2
             && self.policy != Policy::Vrrp
@@ -131,8 +133,6 @@ impl FleetView {
         {
             view_after.voters.remove(&lost);
         }
-        let fenced =
-            self.arbitrated.iter().any(|group| holder.fitness.connected.get(group) == Some(&false));
         if lost != holder_id
             && (view_after.can_renew_lease(holder_id) || (self.policy != Policy::Strict && !fenced))
         {
@@ -163,7 +163,11 @@ impl FleetView {
 
     /// Returns what `successor` has yet to show before `holder` can stop. A test without a result is not evidence, but
     /// a network that cannot be tested needs none.
-    fn missing_evidence(&self, successor: &NodeView, holder: &NodeView) -> Option<Outage> {
+    pub(super) fn missing_evidence(
+        &self,
+        successor: &NodeView,
+        holder: &NodeView,
+    ) -> Option<Outage> {
         let is_untested = |group: &&String| {
             let awaits_result = successor.awaiting_first_probe.contains(*group)
                 || successor.awaiting_first_advert.contains(*group);
@@ -184,7 +188,7 @@ impl FleetView {
     }
 
     /// Returns the outage that clients would see if `successor` replaced `holder`, if any.
-    fn outage_with_successor(
+    pub(super) fn outage_with_successor(
         &self,
         successor: &NodeView,
         holder: &NodeView,

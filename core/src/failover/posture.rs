@@ -1,6 +1,6 @@
 //! Maps a director's fitness to its advert priority, and to rules for taking over VIPs without an election.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::director_ranking::{Fitness, Programs};
 use crate::vrrp::no_quorum_fallback::{Takeover, TakeoverPolicy};
@@ -61,6 +61,10 @@ pub struct Posture {
     pub(super) preemptive: bool,
     /// In a named failover set: how many standbys take over before this one.
     pub(crate) standby_position: Option<u8>,
+    /// In a named failover set: whether the holder stays although its arbiters do not answer.
+    pub(super) keeps_without_arbiter: bool,
+    /// In a named failover set: the VIP groups whose arbiters answer none of the directors.
+    pub(super) dead_arbiters: BTreeSet<String>,
 }
 
 impl Posture {
@@ -82,7 +86,9 @@ impl Posture {
     ) -> TakeoverPolicy {
         TakeoverPolicy {
             // A holder that receives nothing may keep advertising only if its standby can preempt it.
-            gateway_optional: self.preemptive && !has_arbiters,
+            gateway_optional: self.preemptive
+                && (!has_arbiters || self.dead_arbiters.contains(group)),
+            keeps_without_arbiter: self.keeps_without_arbiter,
             pair: voter_count == 2,
             addressless: false,
             has_failing_item: self.penalty.0 >= Penalty::FAILING_ITEM,

@@ -13,7 +13,7 @@ use crate::version::Feature;
 use crate::vrrp::no_quorum_fallback::Policy;
 
 const UNKNOWN_SET_REASON: &str = "it has not applied the revision that adds the failover set";
-const OUTDATED_REASON: &str = "it has not applied the latest revision";
+const OUTDATED_REASON: &str = "its Raft log lacks the latest changes";
 
 /// A director's self-reported state in one named set. The default is a healthy standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct SetReport {
     pub is_partial: bool,
     /// Whether the director advertises, or would advertise, a lowered priority.
     pub is_lowered: bool,
-    /// Whether the director has lacked a committed revision for so long that it ranks lower.
+    /// Whether the director has lacked a committed entry for so long that it ranks lower.
     pub is_outdated: bool,
     /// The combined result of the tracked items that count for the set.
     pub programs: Programs,
@@ -100,7 +100,7 @@ impl NodeView {
         let fitness = &mut self.fitness;
         (fitness.programs, fitness.score) = (report.programs, report.score);
         fitness.real_servers = report.real_servers;
-        // The set needs no disk, so a log counts only by the revisions that it lacks.
+        // The set needs no disk, so a log counts only by the entries that it lacks.
         fitness.log = report.is_outdated.then(|| OUTDATED_REASON.to_owned());
     }
 }

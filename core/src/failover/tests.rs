@@ -313,13 +313,13 @@ fn failing_holder_of_a_named_set_starts_one_move_and_then_reports_a_lowered_prio
     let view = named_view(TRACK_FAILING, HEALTHY);
     let (db, mut report) = (view.set.clone(), view.nodes[&HOLDER].clone());
     let (views, mut controllers) = (BTreeMap::from([(db.clone(), view)]), Controllers::default());
-    let mut targets = Vec::new();
+    let (mut targets, deaf_groups) = (Vec::new(), BTreeSet::new());
     for tick in 0..40 {
         let decisions = controllers.step(
             (at_ms(tick * 250), HOLDER, TICK),
             &views,
             Local::default(),
-            &BTreeSet::new(),
+            &deaf_groups,
         );
         targets.extend(decisions.filter_map(|(_, it)| Some(it.start.as_ref()?.to)));
     }
@@ -331,4 +331,46 @@ fn failing_holder_of_a_named_set_starts_one_move_and_then_reports_a_lowered_prio
         .step((at_ms(0), HOLDER, TICK), &BTreeMap::new(), Local::default(), &BTreeSet::new())
         .count();
     assert_eq!(remaining, 0, "the set was removed");
+}
+
+#[test]
+fn failback_needs_the_evidence_that_a_stop_needs() {
+    let unadvertised: Fault = |node| node.unadvertised = ["web".into()].into();
+    let rate = |holder: Fault, standby: Fault| {
+        let view = pair_view(holder, standby);
+        (
+            view.check_failback_target(HOLDER, STANDBY).is_ok(),
+            view.missing_failback_evidence(HOLDER, STANDBY).is_none(),
+        )
+    };
+    assert_eq!(rate(HEALTHY, HEALTHY), (true, true));
+    assert_eq!(rate(HEALTHY, unadvertised), (false, false));
+    assert_eq!(rate(GATEWAY_SILENT, GATEWAY_SILENT), (true, false));
+    let lacks_module: Fault = |node| node.obstacle = Some("no ip_vs_mh".into());
+    assert_eq!(rate(lacks_module, lacks_module), (true, true));
+    for untested in [AWAITING_PROBE, AWAITING_ADVERT, WAITING_TO_VOTE, lacks_module] {
+        assert_eq!(rate(HEALTHY, untested), (true, false), "the delay does not restart");
+    }
+}
+
+#[test]
+fn holder_of_a_named_set_stays_without_its_arbiter_unless_another_director_reaches_it() {
+    let arbitrated = |standby: Fault| FleetView {
+        arbitrated: ["web".into()].into(),
+        ..named_view(GATEWAY_SILENT, standby)
+    };
+    let releases_at_ms = |view: &FleetView| {
+        first_matching_decision_ms(view, |it| {
+            !it.posture.takeover_policy("web", 200, true, 2).keeps_without_arbiter
+        })
+    };
+    assert_eq!(
+        releases_at_ms(&arbitrated(|node| node.fitness.connected = [("web".into(), true)].into())),
+        Some(1000)
+    );
+    let mut view = arbitrated(GATEWAY_SILENT);
+    assert_eq!(releases_at_ms(&view), None);
+    assert_eq!(view.outage(STANDBY, Loss::Stop), Some(Outage::NoMajority));
+    view.nodes.remove(&STANDBY);
+    assert_eq!(releases_at_ms(&view), Some(0));
 }

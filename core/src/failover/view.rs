@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::senders::SenderId;
 use super::sets::SetReport;
 use crate::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
 use crate::model::NodeId;
@@ -54,6 +55,8 @@ pub struct NodeView {
     /// The node's state in each named failover set. The other fields describe the default set, except that those with
     /// VIP groups list the groups of all sets.
     pub sets: BTreeMap<SetName, SetReport>,
+    /// The MAC addresses and advert sources of the node's VIP interfaces. `None` if it does not report them.
+    pub senders: Option<BTreeSet<SenderId>>,
 }
 
 /// The live state of the fleet, built from the nodes' reports.

@@ -146,6 +146,16 @@ impl Engine {
                 self.update_release_margin(now, out);
             }
             Input::NoQuorumPolicy { policy, rank, other_directors } => {
+                let NodeSettings { default_set, peers, .. } = &self.settings;
+                if default_set.other_directors != other_directors {
+                    let has_lost_unknown = default_set
+                        .other_directors
+                        .difference(&other_directors)
+                        .any(|id| !peers.is_known(*id));
+                    self.groups
+                        .values_mut()
+                        .for_each(|group| group.on_directors_changed(has_lost_unknown));
+                }
                 let set = &mut self.settings.default_set;
                 (set.policy, set.rank, set.other_directors) = (policy, rank, other_directors);
                 self.apply_settings(now, out);
@@ -172,11 +182,13 @@ impl Engine {
                 self.apply_settings(now, out);
             }
             Input::MemberAddresses(addresses) => self.settings.member_addresses = addresses,
+            Input::PeerSenders(senders) => {
+                self.settings.peers.update(senders);
+                self.for_each_group(now, out, Group::forget_recognized_strangers);
+            }
             Input::LocalAddresses(addresses) => {
                 self.settings.local_addresses = addresses;
-                self.for_each_group(now, out, |group, context| {
-                    group.update_local_conflict(context.settings);
-                });
+                self.apply_settings(now, out);
             }
             Input::LocalVrrpDaemon(is_running) => {
                 self.settings.has_local_vrrp_daemon = is_running;
@@ -208,6 +220,11 @@ impl Engine {
         self.update_named_tenures(now, out);
         self.update_election_rank(now, out);
         if is_timer {
+            debug_assert!(
+                self.groups().all(Group::is_consistent),
+                "illegal state: {:#?}",
+                self.groups
+            );
             self.send_heartbeats(now, out);
             self.last_timer_at = now;
             self.cached_deadline = Some(self.compute_deadline());

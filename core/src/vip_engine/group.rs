@@ -6,6 +6,7 @@
 //! | `leased.rs`, `unleased.rs` | the decisions with and without a lease |
 //! | `named_set.rs` | handovers and contests in a named failover set, and changes of set |
 //! | `addresses.rs` | individual addresses that another host or program uses |
+//! | `strangers.rs` | hosts that use an address, but cannot be its master |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
 //! | `fence.rs` | when a standby's kernel is kept from answering |
@@ -20,6 +21,7 @@ mod named_set;
 mod routers;
 mod shared_vrid;
 mod status;
+mod strangers;
 mod unleased;
 
 use std::collections::BTreeMap;
@@ -30,11 +32,12 @@ use self::routers::Routers;
 pub use self::routers::UnrelatedRouter;
 use self::shared_vrid::VridUse;
 pub use self::status::GroupState;
+use self::strangers::Strangers;
 use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
 use super::settings::NodeSettings;
-use crate::model::{Vip, Vrrp};
+use crate::model::{Coexist as CoexistPolicy, Vip, Vrrp};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 use crate::vrrp::{Coexist, Fallback, foreign_master_coexistence};
@@ -50,6 +53,7 @@ pub struct Group {
     fallback: Fallback,
     addresses: Addresses,
     routers: Routers,
+    strangers: Strangers,
     vrid_use: VridUse,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
@@ -91,6 +95,7 @@ impl Group {
             coexist,
             fallback,
             addresses: Addresses::default(),
+            strangers: Strangers::default(),
             leased_since: None,
             leased_priority,
             is_down,
@@ -146,6 +151,13 @@ impl Group {
             }
             self.addresses.conflicts = old.addresses.conflicts;
             self.routers.learned_member_sources = old.routers.learned_member_sources;
+            self.routers.unreported_sources = old.routers.unreported_sources;
+            self.strangers = old.strangers;
+            let is_yielded = (old.vip.vrrp.coexist, self.vip.vrrp.coexist)
+                == (CoexistPolicy::Contest, CoexistPolicy::Yield);
+            self.strangers
+                .served
+                .retain(|address| !is_yielded && self.vip.addresses.contains(address));
         }
         if self.has_changed_set {
             self.coexist.require_probes();
@@ -196,6 +208,7 @@ impl Group {
             self.address_probe_deadline(),
             self.fence_deadline(),
             self.vrid_deadline(),
+            self.survey_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -215,5 +228,6 @@ impl Group {
         self.step_fallback(FallbackInput::Timer, context);
         self.probe_doubtful_addresses(context);
         self.send_due(last_announced_at, context);
+        self.survey_if_due(context);
     }
 }

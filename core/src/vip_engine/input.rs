@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::heartbeat::Heartbeat;
 use crate::failover::Posture;
-use crate::failover::internal::SetConfig;
+use crate::failover::internal::{PeerSenders, SetConfig};
 use crate::lease;
 use crate::model::internal::SetName;
 use crate::model::{NodeId, Vip};
@@ -69,6 +69,8 @@ pub enum Input {
     DownGroups(BTreeSet<String>),
     /// All IP addresses of all members.
     MemberAddresses(BTreeSet<IpAddr>),
+    /// The senders of the other directors whose fitness reports arrive.
+    PeerSenders(PeerSenders),
     /// The VIPs that other programs have configured on the groups' interfaces.
     LocalAddresses(LocalAddresses),
     /// Whether another VRRP daemon runs on this machine.
@@ -117,9 +119,12 @@ pub struct ReceivedAdvert {
     pub decoded: Result<Received, DecodeError>,
 }
 
-/// Another host's announcement of a VIP.
+/// Another host's use of a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AddressClaim {
     pub address: IpAddr,
     pub mac: Mac,
+    /// Whether the packet is only an ARP request for another address. Linux sends those from any local address, even
+    /// from one that it does not answer for.
+    pub is_request: bool,
 }

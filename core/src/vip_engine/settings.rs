@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::input::{Link, LocalAddresses};
-use crate::failover::Posture;
+use super::peers::Peers;
+use crate::failover::{Penalty, Posture};
 use crate::model::internal::SetName;
 use crate::model::{NodeId, Vip};
 use crate::vrrp::no_quorum_fallback::{
@@ -65,6 +66,7 @@ pub(super) struct NodeSettings {
     /// Groups that this node cannot serve even if it is eligible.
     pub(super) down_groups: BTreeSet<String>,
     pub(super) member_addresses: BTreeSet<IpAddr>,
+    pub(super) peers: Peers,
     /// The VIPs that other programs on this machine have.
     pub(super) local_addresses: LocalAddresses,
     pub(super) has_local_vrrp_daemon: bool,
@@ -82,6 +84,7 @@ impl NodeSettings {
             is_stopping: false,
             down_groups: BTreeSet::new(),
             member_addresses: BTreeSet::new(),
+            peers: Peers::default(),
             local_addresses: LocalAddresses::new(),
             has_local_vrrp_daemon: false,
         }
@@ -102,6 +105,20 @@ impl NodeSettings {
     /// Returns the settings of the group's failover set.
     pub(super) fn of(&self, vip: &Vip) -> &SetSettings {
         self.of_set(&vip.failover_set)
+    }
+
+    /// Returns the other directors that may hold the group, or may have held it in another set.
+    pub(super) fn possible_holders(&self, vip: &Vip) -> impl Iterator<Item = NodeId> {
+        let directors = self.default_set.other_directors.union(&self.of(vip).other_directors);
+        directors.filter(|id| self.voters.contains(id)).copied()
+    }
+
+    /// Whether only a director with a fault advertises `priority`. With a very low `vrrp.priority`, the priorities of
+    /// healthy directors overlap the lowered ones.
+    pub(super) fn is_unfit_priority(&self, vip: &Vip, advertised: u8) -> bool {
+        let last_rank = u8::try_from(self.of(vip).other_directors.len()).unwrap_or(u8::MAX);
+        advertised <= Penalty::ceiling(vip.vrrp.priority)
+            && advertised < priority(vip.vrrp.priority, last_rank)
     }
 
     /// Returns how long the holder of a named set may be silent. Its timing profile may be slower than this node's.
@@ -148,7 +165,7 @@ impl NodeSettings {
         }
         TakeoverPolicy {
             addressless: vip.probed().is_empty(),
-            gateway_optional: !has_arbiters,
+            gateway_optional: !has_arbiters || policy.gateway_optional,
             standby_position: Some(set.standby_position()),
             ..policy
         }

@@ -6,7 +6,7 @@ use super::effect::Effect;
 use super::engine::Engine;
 use super::group::{Group, GroupState};
 use super::input::Input;
-use crate::lease::{self, Loss, Message, Phase, Span, Standing};
+use crate::lease::{self, Loss, Message, Phase, Profile, Span, Standing, Timing};
 use crate::model::internal::SetName;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
@@ -16,6 +16,9 @@ use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 /// Otherwise two nodes that return together would elect one of themselves and move the VIPs needlessly. The delay is
 /// finite because the holder's log may be behind.
 const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
+
+/// Time within which three expiries of the lease show that its timing does not suit the network or the machines.
+const EXPIRY_WINDOW: Duration = Duration::from_secs(300);
 
 /// Whether this node holds a failover set, with or without a lease. `epoch` identifies the tenure to the reconciler.
 /// In the default set, it is the Raft term.
@@ -50,6 +53,8 @@ pub(super) struct TenureState {
     is_holding: bool,
     /// The eligibility and rank last passed to the lease state machine.
     standing: Standing,
+    /// The last three expiries of a lease under which this node held, the oldest first.
+    expired_at: [Option<Mono>; 3],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +73,10 @@ impl TenureState {
 
     pub(super) fn is_unleased_table_ready(&self) -> bool {
         self.unleased.is_some_and(|tenure| tenure.is_table_ready)
+    }
+
+    fn record_expiry(&mut self, now: Mono) {
+        self.expired_at = [self.expired_at[1], self.expired_at[2], Some(now)];
     }
 
     fn set_holding(&mut self, is_holding: bool, out: &mut Vec<Effect>) {
@@ -99,6 +108,24 @@ impl Engine {
     #[must_use]
     pub const fn has_lease(&self) -> bool {
         self.tenure.has_lease
+    }
+
+    /// Returns a warning if the lease of VIPs keeps expiring. `timing` is this node's.
+    #[must_use]
+    pub fn expiry_warning(&self, now: Mono, timing: &Timing) -> Option<String> {
+        self.tenure.expired_at[0].filter(|at| now.since(*at) < EXPIRY_WINDOW)?;
+        self.default_groups().next()?;
+        let is_longest = timing.longest().promise >= Profile::Wan.span().promise;
+        let advice = match timing.adaptive {
+            None if is_longest => "no `beat.profile` tolerates longer delays",
+            None => "set `beat.profile = \"adaptive\"` in agent.toml on the directors",
+            Some(_) => {
+                "if that continues, set `beat.profile = \"wan\"` in agent.toml on the directors"
+            }
+        };
+        Some(format!(
+            "its lease has expired three times in five minutes, as it does under congestion or overload; {advice}"
+        ))
     }
 
     /// Steps the lease state machine, and lets the groups follow its effects.
@@ -140,10 +167,16 @@ impl Engine {
                     self.tenure.renewed_at = None;
                     self.for_each_default_group(now, out, |group, _| group.on_lease_lapsed(now));
                 }
-                lease::Effect::Resume { .. } => self.tenure.renewed_at = Some(now),
+                lease::Effect::Resume { .. } => {
+                    self.tenure.renewed_at = Some(now);
+                    self.tenure.record_expiry(now);
+                }
                 lease::Effect::Release { why, .. } => {
                     self.tenure.renewed_at = None;
                     if std::mem::take(&mut self.tenure.has_lease) {
+                        if why == Loss::Expired {
+                            self.tenure.record_expiry(now);
+                        }
                         let end = self.classify_lease_end(now, why, previous);
                         self.tenure.withholds_votes_until = now.after(self.reelection_period());
                         self.for_each_default_group(now, out, |group, context| {

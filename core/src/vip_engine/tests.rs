@@ -181,7 +181,11 @@ impl Director {
     fn receive_claim(&mut self, address: IpAddr) {
         self.send(Input::Packet(
             ID,
-            Packet::AddressClaim(AddressClaim { address, mac: [2, 0, 0, 0, 0, 9] }),
+            Packet::AddressClaim(AddressClaim {
+                address,
+                mac: [2, 0, 0, 0, 0, 9],
+                is_request: false,
+            }),
         ));
     }
 

@@ -31,6 +31,8 @@ const OCCUPIED_RETRY_DELAY: Duration = Duration::from_millis(200);
 const MEMBER_OWNERSHIP_TTL: Duration = Duration::from_secs(10);
 /// Minimum time between replies to another machine's announcements, because that machine may reply too.
 const MIN_DEFEND_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay before a master that did not yield is contested again, because its configuration may have been corrected.
+const CONTEST_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// An event for [`Coexist::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -135,8 +137,8 @@ pub struct Coexist {
     addresses_occupied: bool,
     /// Whether a member may hold without a lease. If so, a claim requires an advert and then unanswered probes.
     unleased_holder_possible: bool,
-    /// A lower-ranked master that did not yield in a contest.
-    unyielding_master: Option<IpAddr>,
+    /// A lower-ranked master that did not yield in a contest, and when to contest it again.
+    unyielding_master: Option<(IpAddr, Mono)>,
     /// When this node last replied to another machine's announcement.
     address_defended_at: Option<Mono>,
     contest: Contest,
@@ -277,7 +279,7 @@ impl Coexist {
     /// Returns the lower-ranked foreign master that did not yield in a contest, and so must be dropping our adverts.
     #[must_use]
     pub fn unyielding_master(&self) -> Option<IpAddr> {
-        self.unyielding_master
+        self.unyielding_master.map(|(source, _)| source)
     }
 
     /// Returns when the next [`Input::Timer`] is due.
@@ -381,7 +383,7 @@ impl Coexist {
                     self.contested_master = None;
                     self.enter_state(State::Yielding);
                 } else if self.is_contest_timed_out(now, sender) {
-                    self.abandon_contest(sender);
+                    self.abandon_contest(now, sender);
                 }
                 None
             }
@@ -395,7 +397,7 @@ impl Coexist {
                 self.contested_master = Some((foreign.source, now));
             }
             if self.is_contest_timed_out(now, foreign) {
-                self.abandon_contest(foreign);
+                self.abandon_contest(now, foreign);
                 return None;
             }
             // Probe a foreign master before the first advert. If it yielded without ever answering a probe, only its
@@ -414,8 +416,8 @@ impl Coexist {
         self.contested_master.is_some_and(|(_, since)| now >= since.after(timeout))
     }
 
-    fn abandon_contest(&mut self, foreign: Foreign) {
-        self.unyielding_master = Some(foreign.source);
+    fn abandon_contest(&mut self, now: Mono, foreign: Foreign) {
+        self.unyielding_master = Some((foreign.source, now.after(CONTEST_RETRY_DELAY)));
         self.contested_master = None;
         self.enter_state(State::Yielding);
     }
@@ -424,7 +426,10 @@ impl Coexist {
         match self.coexist_policy {
             Policy::Yield if !foreign.member => false,
             Policy::Yield | Policy::Contest => {
-                !self.outranked(now) && self.unyielding_master != Some(foreign.source)
+                !self.outranked(now)
+                    && self.unyielding_master.is_none_or(|(source, retry_at)| {
+                        source != foreign.source || now >= retry_at
+                    })
             }
         }
     }
@@ -461,7 +466,7 @@ impl Coexist {
     }
 
     fn claim(&mut self) -> Option<Effect> {
-        self.contested_master = None;
+        (self.contested_master, self.unyielding_master) = (None, None);
         self.unleased_holder_possible = false;
         self.enter_state(State::Active);
         Some(Effect::Claim)

@@ -526,7 +526,10 @@ impl Fallback {
         match self.phase {
             Phase::Idle => self.begin_takeover(now, self.next_takeover_attempt().1),
             Phase::Probing(attempt) => self.continue_takeover(now, attempt),
-            Phase::Master(master) if now >= master.arbiter_replied_at.after(ARBITER_TIMEOUT) => {
+            Phase::Master(master)
+                if now >= master.arbiter_replied_at.after(ARBITER_TIMEOUT)
+                    && !self.takeover_policy.keeps_without_arbiter =>
+            {
                 self.become_idle(now)
             }
             Phase::Master(master) => {

@@ -21,7 +21,7 @@ pub(super) const PROTOCOL: i32 = 112;
 /// The TTL that receivers require (RFC 9568 §5.1.1.3). A routed packet has a lower one.
 pub(super) const TTL: u32 = 255;
 /// Internetwork control, as keepalived sends it.
-pub(super) const TOS: u32 = 0xc0;
+pub(crate) const TOS: u32 = 0xc0;
 /// Mask of the ECN bits in the TOS byte (RFC 3168 §5). VRRP routers never set them, and switches change them only if
 /// they are set.
 pub(super) const ECN_MASK: u8 = 0x03;

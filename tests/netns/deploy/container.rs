@@ -1,8 +1,11 @@
 //! The image under podman and Docker, with the commands of its guide.
 
 use std::process::Command;
+use std::time::Duration;
 
+use lvsmesh_tests::document::{CLIENT, VIP};
 use lvsmesh_tests::machine::package_path;
+use lvsmesh_tests::probe::ArpProber;
 use lvsmesh_tests::site::Site;
 
 use super::{
@@ -149,6 +152,7 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
     // The capture fails the test if two machines answer one request.
     let _capture = site.lab.start_capture();
     let traffic = Traffic::start(&site);
+    let _prober = ArpProber::start(site.lab.node(CLIENT.0), VIP, Duration::from_millis(20));
     let restore = || {
         b.retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
         traffic.wait_until_served_by(A);
@@ -164,6 +168,12 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
         ),
         // systemd restarts the container.
         ("podman kill lvsmesh", "curl -f 127.0.0.1:7402/healthz"),
+        // As after an OOM kill, nothing cleans up, and only the egress filter silences the address.
+        (
+            "pkill -STOP -f '^[^ ]*lvs-agent (run|guard)'; podman kill lvsmesh
+             ip address | grep 192.168.3.100; tc filter show dev eth0 egress | grep lvsmesh_gate",
+            "curl -f 127.0.0.1:7402/healthz; ! ip address | grep 192.168.3.100",
+        ),
         // The guard kills the agent first.
         ("pkill -STOP -f '^lvs-agent run'", "! ip route | grep 203.0.113"),
     ] {

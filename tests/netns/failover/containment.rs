@@ -4,9 +4,11 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Topology};
+use lvsmesh_tests::ctl::Status;
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, VIP};
 use lvsmesh_tests::peers::{Instance, Keepalived};
+use lvsmesh_tests::probe::probe_once;
 use lvsmesh_tests::{link, timing};
 
 use super::partial_faults::{
@@ -33,12 +35,18 @@ fn an_unrelated_router_with_the_same_vrid_is_only_a_warning() {
 
 fn assert_conflict_affects_one_address(attach: &'static str, topology: Topology) {
     let (mut cluster, clients) = start_serving_fleet("auto", topology);
+    // The fleet has never served the address, so that host is no stranger.
+    cluster.lab.run_on(RS_2.0, &format!("ip address add {OTHER_VIP}/32 dev eth0"));
     apply(
         &cluster,
         &Document { attach, addresses: format!("{VIP}, {OTHER_VIP}"), ..cluster.document() },
     );
-    cluster.converge_on_first_director();
-    cluster.lab.run_on(RS_2.0, &format!("ip address add {OTHER_VIP}/32 dev eth0"));
+    cluster.wait_for_status(HOLDER, "the holder leaves the address alone", |status| {
+        status.all_warnings().contains("another host answers ARP or NDP")
+    });
+    cluster.wait_for_status(STANDBY, "the standby has the address", |status| {
+        status.node(STANDBY).is_some_and(|node| node.converged && node.revision == status.revision)
+    });
     cluster.power_off(HOLDER);
     clients.wait_until_served_by(STANDBY);
     let warning = format!("another host answers ARP or NDP for {OTHER_VIP}");
@@ -149,4 +157,68 @@ fn a_slow_netlink_call_neither_stalls_the_lease_nor_expires_the_address() {
     clients.wait_until_served_by(HOLDER);
     // Only the renewal thread sets a lifetime of more than two seconds.
     cluster.lab.run_on(HOLDER, "ip address show dev eth0 | grep -Eq 'valid_lft ([3-9]|10)sec'");
+}
+
+#[test]
+fn real_server_that_answers_for_the_vip_is_a_warning_and_does_not_block_a_takeover() {
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
+    let warns = |status: &Status| {
+        status.all_warnings().contains(&format!("(02:00:00:00:09:09) uses {VIP}"))
+    };
+    cluster.lab.run_on(
+        RS_2.0,
+        &format!("ip link set eth0 address 02:00:00:00:09:09; ip address add {VIP}/32 dev lo"),
+    );
+    cluster.wait_for_status(HOLDER, "the warning names the MAC address", warns);
+
+    cluster.power_off(HOLDER);
+    cluster.wait_for_status(STANDBY, "the standby holds", |status| {
+        status.vips.iter().all(|vip| vip.holder == STANDBY) && warns(status)
+    });
+    cluster.lab.pin_neighbour(CLIENT.0, VIP, STANDBY);
+    assert_eq!(probe_once(cluster.lab.node(CLIENT.0), VIP).as_deref(), Some(STANDBY));
+    cluster.lab.run_on(RS_2.0, &format!("ip address del {VIP}/32 dev lo"));
+    NewClients::start(cluster.lab.node(CLIENT.0), VIP).wait_until_served_by(STANDBY);
+    cluster.wait_for_status(STANDBY, "the warning ends", |status| !warns(status));
+}
+
+#[test]
+fn forgotten_address_on_the_standby_costs_only_that_address() {
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
+    apply(
+        &cluster,
+        &Document {
+            attach: "address",
+            addresses: format!("{VIP}, {OTHER_VIP}"),
+            ..cluster.document()
+        },
+    );
+    cluster.converge_on_first_director();
+    cluster.lab.run_on(STANDBY, &format!("ip address add {OTHER_VIP}/24 dev eth0"));
+    cluster.wait_for_status(HOLDER, "it warns", |status| {
+        status.all_warnings().contains("will not serve that address")
+    });
+    cluster.power_off(HOLDER);
+    clients.wait_until_served_by(STANDBY);
+    cluster.lab.run_on(STANDBY, &format!("ip address del {OTHER_VIP}/24 dev eth0"));
+    NewClients::start(cluster.lab.node(CLIENT.0), OTHER_VIP).wait_until_served_by(STANDBY);
+}
+
+/// Linux removes IPv6 from an interface whose MTU is below 1280, so that the NDP socket cannot be opened.
+#[test]
+fn interface_without_ipv6_costs_only_the_ipv6_address() {
+    let (mut cluster, clients) = start_serving_fleet("auto", Topology::Pair);
+    let warning = "cannot answer NDP for fd00::100";
+    DIRECTORS.iter().for_each(|name| cluster.lab.run_on(name, "ip link set eth0 mtu 1200"));
+    apply(&cluster, &Document { addresses: format!("{VIP}, \"fd00::100\""), ..cluster.document() });
+    cluster.wait_for_status(HOLDER, warning, |status| status.all_warnings().contains(warning));
+    assert_vip_stays_on(&clients, HOLDER);
+    cluster.stop(STANDBY);
+    cluster.start(STANDBY);
+    cluster.power_off(HOLDER);
+    clients.wait_until_served_by(STANDBY);
+    cluster.lab.run_on(STANDBY, "ip link set eth0 mtu 1500");
+    cluster.wait_for_status(STANDBY, "the warning ends", |status| {
+        !status.all_warnings().contains(warning)
+    });
 }

@@ -140,3 +140,34 @@ fn survivor_serves_both_vips_and_each_fails_back_when_its_director_returns() {
         pair.wait_until_redundant();
     }
 }
+
+#[test]
+fn removing_a_set_is_refused_while_its_mandatory_item_would_take_the_other_set_down() {
+    let mut pair = Pair::start("never");
+    for name in DIRECTORS {
+        let (config, item) =
+            (pair.cluster.agents[name].config_path(), pair.cluster.lab.directory(name).join("db"));
+        std::fs::write(&item, "1").unwrap();
+        let text = std::fs::read_to_string(&config).unwrap();
+        std::fs::write(
+            &config,
+            format!(
+                "{text}[track.file.mysqld]\npath = {item:?}\nmandatory = true\nsets = [\"db\"]\n"
+            ),
+        )
+        .unwrap();
+        pair.cluster.stop(name);
+        pair.cluster.start(name);
+        pair.cluster.wait_for_status(name, "the item fails", |status| {
+            status.node(name).is_some_and(|node| {
+                node.warnings.concat().contains("a mandatory tracked file fails")
+            })
+        });
+    }
+    let without_db = Document { extra_vip_groups: String::new(), ..pair.cluster.document() };
+    let refused = pair.cluster.ctl(A).apply(&without_db.to_yaml(), &[]);
+    assert!(
+        refused.err.contains("would take VIP group web down") && refused.err.contains("mysqld"),
+        "{refused:?}"
+    );
+}

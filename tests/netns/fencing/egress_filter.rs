@@ -110,6 +110,33 @@ fn egress_filter_is_attached_only_where_vips_may_be_held() {
 }
 
 #[test]
+fn agent_without_its_run_directory_removes_the_previous_holders_address_and_no_other() {
+    let mut fleet = Fleet::start();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_for_status("lvs-1 holds behind the filter", Duration::from_secs(20), |status| {
+        status.vips.iter().all(|vip| vip.holder == LVS_1.0 && vip.gated)
+    });
+    let has_long_lifetime = format!("ip -o address | grep -E '{VIP}/.*valid_lft (9|10)sec'");
+    fleet.lab.run_on(
+        LVS_1.0,
+        &format!("timeout 30 sh -c \"until {has_long_lifetime}; do sleep 0.1; done\""),
+    );
+    fleet.lab.run_on(LVS_1.0, "ip address add 192.168.3.177/32 dev eth0");
+    let _prober = ArpProber::start(fleet.client(), VIP, Duration::from_millis(20));
+    // The capture fails the test if two machines answer one request.
+    let _capture = fleet.lab.start_capture();
+
+    kill_with_guard(&mut fleet, LVS_1.0);
+    std::fs::remove_file(fleet.lab.run_directory(LVS_1.0).join("promise")).unwrap();
+    fleet.agent_mut(LVS_1.0).start();
+    eventually("only the successor has the VIP", Duration::from_secs(30), || {
+        (fleet.nodes_with_address(VIP) == [LVS_2.0]).then_some(())
+    });
+    fleet.wait_until_converged();
+    assert_eq!(fleet.nodes_with_address([192, 168, 3, 177]), [LVS_1.0]);
+}
+
+#[test]
 fn leaving_the_fleet_removes_the_egress_filter() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());

@@ -11,8 +11,8 @@ use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 
 use super::controllers::FailoverState;
-use super::segments::{Interface, Transition};
-use super::sets::{GROUP_COUNT, SetTasks};
+use super::segments::Transition;
+use super::sets::SetTasks;
 use super::{Event, MS, Time, World};
 use crate::fleet::CHECKED_REAL_SERVER;
 use crate::site::{DiskFault, NETWORK_COUNT, Site};
@@ -53,9 +53,8 @@ pub(super) struct LivenessState {
     pub(super) transitions: Vec<(usize, Transition)>,
 }
 
-/// Controller and kernel state of one running agent.
+/// Controller state of one running agent.
 pub(super) struct AgentTasks {
-    pub(super) interfaces: [Interface; GROUP_COUNT],
     pub(super) failover: FailoverState,
     pub(super) sets: BTreeMap<SetName, SetTasks>,
     pub(super) next_step_at: Time,
@@ -106,7 +105,6 @@ impl World {
     pub(super) fn start_agent_tasks(&mut self, node: usize) {
         let Some(liveness_state) = &mut self.liveness_state else { return };
         liveness_state.agents[node] = Some(AgentTasks {
-            interfaces: Default::default(),
             failover: FailoverState::new(self.now),
             sets: BTreeMap::new(),
             next_step_at: self.now + self.rng.in_range(0..CONTROLLER_INTERVAL),
@@ -115,7 +113,6 @@ impl World {
             forwards_to_real_server: true,
             blocked_write: None,
         });
-        self.configure_groups(node);
     }
 
     pub(super) fn wake_failover_controller(&mut self, node: usize) {

@@ -8,7 +8,7 @@ use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
-use lvsmesh_core::failover::internal::Controllers;
+use lvsmesh_core::failover::internal::{Controllers, PeerSenders, SenderId};
 use lvsmesh_core::failover::{
     DISK_TEST_INTERVAL, Decision, FleetView, Handover, Hold, Local, NodeView, Posture, Progress,
     Reports, Step,
@@ -17,12 +17,14 @@ use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::nanos;
-use lvsmesh_core::vip_engine::internal::{Group, GroupState, Input as EngineInput};
+use lvsmesh_core::vip_engine::internal::{Group, GroupId, GroupState, Input as EngineInput};
 use raft::Storage as _;
 
 use super::sets::{MoveCause, NamedSets, network_of};
 use super::{DisabledRule, MS, NODE_COUNT, Time, World, node_index};
+use crate::fleet;
 use crate::network::Plane;
+use crate::node::Machine;
 use crate::site::{Accident, DiskFault, NETWORK_COUNT};
 
 /// Times for an agent to detect an unresponsive gateway, an interface that receives nothing, and a blocked port.
@@ -38,6 +40,7 @@ pub(super) struct FailoverState {
     reports: Reports<Report>,
     /// The failover controllers' latest directives for the lease thread.
     postures: BTreeMap<SetName, Posture>,
+    peer_senders: PeerSenders,
     /// The node's response to a status request.
     status: NodeView,
     handover: Option<PendingHandover>,
@@ -62,6 +65,7 @@ impl FailoverState {
             controllers: Controllers::default(),
             reports: Reports::default(),
             postures: BTreeMap::new(),
+            peer_senders: PeerSenders::new(),
             status: NodeView::default(),
             handover: None,
             gateway_answered_at: [now; NETWORK_COUNT],
@@ -135,8 +139,20 @@ impl World {
         };
         let yielding = engine.default_groups().any(|group| group.state() == GroupState::Yielding);
         let rival = engine.default_groups().filter_map(|group| group.rival(local)).max();
-        let failover = &mut self.tasks_mut(node).failover;
         let mut fitness = Fitness { log: log_error, ..Fitness::default() };
+        let Machine { agent, kernel, .. } = &self.machines[node];
+        for (group, (_, link)) in
+            agent.iter().flat_map(|it| it.installed_groups.range(..NETWORK_COUNT))
+        {
+            if link.is_none() || engine.group(GroupId(*group)).is_some_and(Group::is_vetoed_locally)
+            {
+                fitness.unclaimable.insert(group.to_string(), String::new());
+            }
+        }
+        let senders =
+            [SenderId::of_mac(kernel.mac), SenderId::of_source(fleet::node_address(node))];
+        let has_gateway = self.segments.has_gateway;
+        let failover = &mut self.tasks_mut(node).failover;
         for network in 0..NETWORK_COUNT {
             if site.reaches_gateway(node, network) {
                 failover.gateway_answered_at[network] = now;
@@ -144,10 +160,8 @@ impl World {
             if site.can_receive(node, network) {
                 failover.last_received_at[network] = now;
             }
-            fitness.connected.insert(
-                network.to_string(),
-                now < failover.gateway_answered_at[network] + GATEWAY_DETECTION_TIME,
-            );
+            let is_connected = now < failover.gateway_answered_at[network] + GATEWAY_DETECTION_TIME;
+            fitness.connected.extend(has_gateway.then(|| (network.to_string(), is_connected)));
             fitness.unclaimable.extend(
                 (!site.has_carrier(node, network)).then(|| (network.to_string(), String::new())),
             );
@@ -171,6 +185,7 @@ impl World {
             unheard: failover.reports.unheard(id, &voters),
             fitness,
             commit,
+            senders: Some(senders.into()),
             ..NodeView::default()
         };
         (own_view, Local { leader, rival, deaf: false })
@@ -205,6 +220,12 @@ impl World {
         let views: BTreeMap<SetName, FleetView> =
             views.map(|view| (view.set.clone(), view)).collect();
         self.step_controllers(node, &views, local);
+        let senders = views[&SetName::DEFAULT].peer_senders(id);
+        if std::mem::replace(&mut self.tasks_mut(node).failover.peer_senders, senders.clone())
+            != senders
+        {
+            self.queue_engine_input(node, EngineInput::PeerSenders(senders));
+        }
         self.report_networks_to_engine(node, &own_view);
         self.set_carrier(node, eligible);
         // Holding without a lease raises Raft's priority.

@@ -1,9 +1,11 @@
 //! Runs with lasting accidents. After each step, the fleet must reach the best possible service within a time limit,
 //! and then stop moving the VIPs.
 
-use lvsmesh_core::lease::Profile;
+use lvsmesh_core::lease::{Profile, Timing};
 
 use super::agent_tasks::{DisabledRule, LivenessState};
+use super::groups::vip_group;
+use super::sets::GROUP_COUNT;
 use super::{Event, MS, NODE_COUNT, RunConfig, Time, Violation, World};
 use crate::faults::Fault;
 use crate::fleet;
@@ -57,14 +59,32 @@ impl World {
         site: Site,
         disabled_rule: Option<DisabledRule>,
     ) -> Result<(), Violation> {
+        self.segments.vips = (0..self.group_count()).map(vip_group).collect();
+        self.start_site(site, Profile::Default.timing(), disabled_rule)
+    }
+
+    pub(super) fn group_count(&self) -> usize {
+        if self.named_sets.is_some() { GROUP_COUNT } else { NETWORK_COUNT }
+    }
+
+    /// Starts the agents of a site whose VIP groups exist.
+    pub(super) fn start_site(
+        &mut self,
+        site: Site,
+        timing: Timing,
+        disabled_rule: Option<DisabledRule>,
+    ) -> Result<(), Violation> {
+        (self.segments.directors, self.segments.policy) = (site.directors, site.policy);
         let state = fleet::state_with_fixed_document(&mut self.rng, site.directors, site.voters);
         let disks: Vec<_> = self.machines[..site.voters].iter().map(|it| it.disk.clone()).collect();
         fleet::write_initial_logs(&disks, &state, true);
         let voters = site.voters;
-        self.named_sets.iter_mut().for_each(|sets| sets.configure(state.clone(), site.directors));
+        if let Some(sets) = &mut self.named_sets {
+            sets.configure(state, site.directors, &mut self.segments.vips);
+        }
         self.liveness_state = Some(LivenessState::new(site, disabled_rule));
         for node in 0..voters {
-            self.machines[node].lease_timing = Profile::Default.timing();
+            self.machines[node].lease_timing = timing;
             self.start_agent(node)?;
         }
         self.schedule(100 * MS, Event::StepMembership);

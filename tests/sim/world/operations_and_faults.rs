@@ -96,7 +96,16 @@ impl World {
             Fault::Loss { permille } => self.network.loss_permille += permille,
             Fault::Spikes { permille } => self.network.spike_permille += permille,
             Fault::Sluggish { permille } => self.late_wakeup_permille += permille,
-            Fault::Kill { node } => self.kill_agent(node),
+            Fault::Kill { node, kills_guard, loses_run_directory } => {
+                if !kills_guard {
+                    self.run_guard(node);
+                }
+                self.kill_agent(node);
+                if loses_run_directory {
+                    self.machines[node].lose_run_directory();
+                }
+            }
+            Fault::GroupChange => self.change_random_group(),
             Fault::PowerCut { node, offset } => {
                 self.kill_agent(node);
                 self.machines[node].cut_power(offset);
@@ -121,14 +130,14 @@ impl World {
             Fault::Loss { permille } => self.network.loss_permille -= permille,
             Fault::Spikes { permille } => self.network.spike_permille -= permille,
             Fault::Sluggish { permille } => self.late_wakeup_permille -= permille,
-            Fault::Kill { node } | Fault::PowerCut { node, .. } => {
+            Fault::Kill { node, .. } | Fault::PowerCut { node, .. } => {
                 if self.machines[node].agent.is_none() {
                     self.start_agent(node)?;
                 }
             }
             Fault::Pause { node } => self.resume_agent(node),
             Fault::Carrier { node } => self.set_carrier(node, true),
-            Fault::Disk { .. } | Fault::Move { .. } => {}
+            Fault::Disk { .. } | Fault::GroupChange | Fault::Move { .. } => {}
         }
         Ok(())
     }

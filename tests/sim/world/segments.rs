@@ -1,26 +1,41 @@
-//! The client networks and the directors' kernels. Performs the VIP engine's effects, and delivers its packets.
+//! The client networks. Performs the VIP engine's effects, delivers its packets, and checks who would answer.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
-use lvsmesh_core::model::{Attach, Checksum, NodeId, Vip};
+use lvsmesh_core::model::{Attach, Checksum, Vip};
+use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::{
-    AddressClaim, AdvertKind, Engine, GroupEffect, GroupId, Input, Link, Packet, ReceivedAdvert,
+    AddressClaim, AdvertKind, Engine, GroupEffect, GroupId, GroupState, Input, Packet,
+    ReceivedAdvert,
 };
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_core::vrrp::packet::Received;
 use lvsmesh_core::vrrp::{Advert, GROUP, TTL};
+use lvsmesh_tests::split_brain::MARKER;
 
-use super::World;
+use super::groups::possible_addresses;
+use super::hosts::{HOST_MAC, Host};
 use super::sets::network_of;
+use super::{Violation, World};
 use crate::fleet;
 use crate::site::{Accident, NETWORK_COUNT};
 
-/// The kernel state of one VIP group on a director.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Interface {
-    has_vip: bool,
-    /// The deadline of the egress filter, after which the kernel's ARP replies are dropped.
-    filter_open_until: Mono,
+/// The VIP groups of a run, and what is on their networks besides the directors.
+#[derive(Default)]
+pub(super) struct Segments {
+    /// The groups in the newest document. The first [`NETWORK_COUNT`] are the default set's.
+    pub(super) vips: Vec<Vip>,
+    /// The number of directors, which have the lowest node indices.
+    pub(super) directors: usize,
+    pub(super) policy: Policy,
+    pub(super) has_gateway: bool,
+    pub(super) host: Option<Host>,
+    pub(super) host_generation: u64,
+    /// A proxy that puts its own MAC address into the directors' ARP packets.
+    pub(super) arp_proxy: Option<Mac>,
+    /// Whether the default set must have one holder even without `strict`.
+    pub(super) expects_one_holder: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,14 +44,9 @@ pub(super) enum Transition {
     Released,
 }
 
-/// Returns a VIP group, as a member of the default failover set.
-pub(super) fn vip_group(group: usize) -> Vip {
-    let (network, index) = (network_of(group), u8::try_from(group / NETWORK_COUNT).unwrap());
-    let address = Ipv4Addr::new(10, 1, u8::try_from(network).unwrap(), 100 + index);
-    Vip {
-        attach: Attach::Address,
-        ..Vip::new(&group.to_string(), &format!("eth{network}"), 51 + index, vec![address.into()])
-    }
+pub(super) fn advert_packet(source: IpAddr, marked: bool, advert: &Advert) -> Packet {
+    let decoded = Ok(Received { advert: advert.clone(), checksum: Checksum::Plain, hmac: false });
+    Packet::Advert(ReceivedAdvert { source, destination: GROUP.into(), ttl: TTL, marked, decoded })
 }
 
 impl World {
@@ -48,44 +58,57 @@ impl World {
         &self.machines[node].agent.as_ref().expect("it runs").engine
     }
 
-    /// Configures the engine of an agent that has just started.
-    pub(super) fn configure_groups(&mut self, node: usize) {
-        let site = self.liveness_state().site.clone();
-        let other_directors =
-            (0..site.directors).filter(|it| *it != node).map(|it| NodeId(it as u64 + 1)).collect();
-        let rank = u8::try_from(node).unwrap();
-        self.queue_engine_input(
-            node,
-            Input::MemberAddresses((0..site.voters).map(fleet::node_address).collect()),
-        );
-        self.queue_engine_input(
-            node,
-            Input::NoQuorumPolicy { policy: site.policy, rank, other_directors },
-        );
-        self.configure_named_sets(node);
-        for group in self.groups().filter(|_| node < site.directors) {
-            let link = Link {
-                ifindex: u32::try_from(network_of(group)).unwrap(),
-                advert_source: fleet::node_address(node),
-                is_numbered: true,
-                has_arbiters: true,
-            };
-            let vip = self.named_sets.as_ref().map_or_else(
-                || vip_group(group),
-                |sets| sets.state().document().vips[group].clone(),
-            );
-            let (id, vip) = (GroupId(group), Box::new(vip));
-            self.queue_engine_input(node, Input::SetGroup { id, vip, link: Some(link) });
-        }
+    /// Whether the node would answer a request for `address`: its kernel for an agent's address, or its responder.
+    pub(super) fn answers_for(&self, node: usize, group: usize, address: IpAddr) -> bool {
+        let (machine, local, id) = (&self.machines[node], self.local_time(node), GroupId(group));
+        let responds = |engine: &Engine| {
+            engine.group(id).is_some_and(|it| {
+                let is_served = it.vip().attach == Attach::Responder
+                    && it.vip().addresses.contains(&address)
+                    && it.answers_for(address);
+                // A request wakes the thread, and its poll renews the permission of a holder without a lease.
+                is_served
+                    && (engine.may_emit_until(id, local).is_some()
+                        || it.state() == GroupState::HoldingWithoutLease)
+            })
+        };
+        machine.kernel.answers_for(address, self.now, local)
+            || machine
+                .agent
+                .as_ref()
+                .is_some_and(|agent| !machine.paused && responds(&agent.engine))
     }
 
-    /// Whether the node's kernel answers for the group's VIP.
+    /// Whether the node answers for the group's first address.
     pub(super) fn claims_group(&self, node: usize, group: usize) -> bool {
-        let tasks = self.liveness_state().agents[node]
-            .as_ref()
-            .filter(|_| self.machines[node].agent.is_some());
-        let interface = tasks.map(|tasks| tasks.interfaces[group]).unwrap_or_default();
-        interface.has_vip && self.local_time(node) < interface.filter_open_until
+        self.answers_for(node, group, possible_addresses(group)[0])
+    }
+
+    /// Checks that no two directors would answer for one address of the default set, if the run requires that.
+    pub(super) fn check_single_answer(&self) -> Result<(), Violation> {
+        let Segments { directors, policy, expects_one_holder, .. } = self.segments;
+        let has_vips = |node: &usize| {
+            let machine = &self.machines[*node];
+            !machine.kernel.addresses.is_empty()
+                || machine.agent.as_ref().is_some_and(|it| it.engine.is_holding())
+        };
+        let suspects = || (0..directors).filter(has_vips);
+        if !(policy == Policy::Strict || expects_one_holder) || suspects().count() < 2 {
+            return Ok(());
+        }
+        for group in 0..NETWORK_COUNT {
+            for address in possible_addresses(group) {
+                let mut answering = suspects()
+                    .filter(|node| self.answers_for(*node, group, address))
+                    .map(|node| node + 1);
+                if let Some((first, second)) = answering.next().zip(answering.next()) {
+                    return Err(Violation(format!(
+                        "{MARKER}: nodes {first} and {second} both answer for {address}"
+                    )));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether a client with an ARP cache is served on every network. The egress filter does not affect it.
@@ -94,22 +117,34 @@ impl World {
         state.cached_holders.iter().enumerate().all(|(network, cached)| {
             cached.is_some_and(|node| {
                 state.site.reaches_clients(node, network)
-                    && state.agents[node]
-                        .as_ref()
-                        .is_some_and(|tasks| tasks.interfaces[network].has_vip)
+                    && self.machines[node]
+                        .kernel
+                        .get(possible_addresses(network)[0], self.now)
+                        .is_some()
             })
         })
     }
 
     /// Moves the egress filter's deadlines to the end of the permission to emit.
     pub(super) fn extend_filter_deadlines(&mut self, node: usize) {
-        for group in self.groups() {
-            if let Some(until) =
-                self.engine(node).may_emit_until(GroupId(group), self.local_time(node))
-            {
-                self.tasks_mut(node).interfaces[group].filter_open_until = until;
-            }
+        let (local, machine) = (self.local_time(node), &mut self.machines[node]);
+        let engine = &machine.agent.as_ref().expect("it runs").engine;
+        for (group, deadline) in &mut machine.kernel.filter {
+            *deadline = engine.may_emit_until(GroupId(*group), local).unwrap_or(*deadline);
         }
+    }
+
+    /// Does what the guard does once the agent is dead, apart from RELINQUISH, which `lease_exhaustive` covers.
+    pub(super) fn run_guard(&mut self, node: usize) {
+        let Some(agent) = &self.machines[node].agent else { return };
+        let claimed = agent.engine.groups().enumerate().filter(|(_, group)| group.is_claimed());
+        let goodbyes: Vec<_> = claimed.map(|(group, it)| (group, it.advert().goodbye())).collect();
+        let kernel = &mut self.machines[node].kernel;
+        for (group, _) in &goodbyes {
+            kernel.remove_group(*group);
+            kernel.filter.remove(group);
+        }
+        goodbyes.iter().for_each(|(group, advert)| self.send_advert(node, *group, advert));
     }
 
     pub(super) fn handle_group_effect(&mut self, node: usize, group: usize, effect: GroupEffect) {
@@ -119,40 +154,36 @@ impl World {
             self.trace_event(node, || format!("group {group}: {effect:?}"));
         }
         self.named_sets.iter_mut().for_each(|sets| sets.record_effect(node, group, &effect));
-        let is_in_default_set = group < NETWORK_COUNT;
+        let kernel = &mut self.machines[node].kernel;
         match effect {
-            GroupEffect::Claim
-            | GroupEffect::UpdateFence
+            GroupEffect::UpdateFence
             | GroupEffect::UpdateAdvertDestinations
             | GroupEffect::Report(_) => {}
-            GroupEffect::Mute => {
-                self.tasks_mut(node).interfaces[group].filter_open_until = Mono(0);
-            }
-            GroupEffect::AddAddress(_) | GroupEffect::RenewAddress(_) => {
-                if may_emit
-                    && !std::mem::replace(&mut self.tasks_mut(node).interfaces[group].has_vip, true)
-                    && is_in_default_set
-                {
-                    self.liveness_state_mut().transitions.push((node, Transition::Claimed));
+            GroupEffect::Claim | GroupEffect::Mute if kernel.has_egress_filter => {
+                let deadline = kernel.filter.entry(group).or_default();
+                if effect == GroupEffect::Mute {
+                    *deadline = Mono(0);
                 }
             }
-            GroupEffect::Release | GroupEffect::RemoveAddress(_) => {
-                self.tasks_mut(node).interfaces[group] = Interface::default();
-                if is_in_default_set {
-                    self.liveness_state_mut().transitions.push((node, Transition::Released));
+            GroupEffect::Claim => {}
+            GroupEffect::Mute => kernel.remove_group(group),
+            GroupEffect::AddAddress(address) | GroupEffect::RenewAddress(address) => {
+                if may_emit && kernel.add(group, address, self.now) {
+                    self.record_transition(node, group, Transition::Claimed);
                 }
+            }
+            GroupEffect::RemoveAddress(address) => {
+                kernel.addresses.remove(&address);
+                self.record_transition(node, group, Transition::Released);
+            }
+            GroupEffect::Release => {
+                kernel.remove_group(group);
+                kernel.filter.remove(&group);
+                self.record_transition(node, group, Transition::Released);
             }
             GroupEffect::Announce(address) => {
-                if may_emit
-                    && is_in_default_set
-                    && self.liveness_state().site.can_send(node, network_of(group))
-                {
-                    self.liveness_state_mut().cached_holders[group] = Some(node);
-                }
-                for other in
-                    self.directors_receiving_from(node, group).into_iter().filter(|_| may_emit)
-                {
-                    self.deliver_address_claim((node, other), group, address);
+                if may_emit && self.can_send(node, group) {
+                    self.announce(node, group, address);
                 }
             }
             GroupEffect::Advertise(advert, kind) => {
@@ -166,57 +197,99 @@ impl World {
                 }
             }
             GroupEffect::Probe(address) => {
-                for other in self.directors_receiving_from(node, group) {
-                    if self.claims_group(other, group)
-                        && self.directors_receiving_from(other, group).contains(&node)
-                    {
-                        self.deliver_address_claim((other, node), group, address);
-                    }
+                if self.can_send(node, group) {
+                    self.probe(node, group, address);
                 }
             }
             GroupEffect::ProbeArbiters => {
-                if self.liveness_state().site.reaches_gateway(node, network_of(group)) {
-                    self.queue_engine_input(
-                        node,
-                        Input::Packet(GroupId(group), Packet::FromArbiter),
-                    );
+                let is_down =
+                    self.has_accident(Accident::GatewayDown { network: network_of(group) });
+                if self.segments.has_gateway && !is_down && self.can_send(node, group) {
+                    self.deliver(node, group, Packet::FromArbiter);
                 }
             }
         }
     }
 
-    fn directors_receiving_from(&self, node: usize, group: usize) -> Vec<usize> {
-        let site = &self.liveness_state().site;
-        (0..site.directors)
-            .filter(|it| {
-                *it != node
-                    && site.can_send(node, network_of(group))
-                    && site.can_receive(*it, network_of(group))
-            })
-            .collect()
+    fn record_transition(&mut self, node: usize, group: usize, transition: Transition) {
+        if let Some(state) = self.liveness_state.as_mut().filter(|_| group < NETWORK_COUNT) {
+            state.transitions.push((node, transition));
+        }
     }
 
-    fn deliver_address_claim(&mut self, (from, to): (usize, usize), group: usize, address: IpAddr) {
-        let claim = AddressClaim { address, mac: [2, 0, 0, 0, 0, u8::try_from(from).unwrap()] };
-        self.queue_engine_input(to, Input::Packet(GroupId(group), Packet::AddressClaim(claim)));
+    fn has_accident(&self, accident: Accident) -> bool {
+        self.liveness_state.as_ref().is_some_and(|state| state.site.has_accident(accident))
+    }
+
+    fn can_send(&self, node: usize, group: usize) -> bool {
+        let site = self.liveness_state.as_ref().map(|state| &state.site);
+        site.map_or(self.machines[node].has_carrier, |site| site.can_send(node, network_of(group)))
+    }
+
+    fn can_receive(&self, node: usize, group: usize) -> bool {
+        let site = self.liveness_state.as_ref().map(|state| &state.site);
+        site.map_or(self.machines[node].has_carrier, |site| {
+            site.can_receive(node, network_of(group))
+        })
+    }
+
+    fn other_directors(&self, node: usize) -> impl Iterator<Item = usize> + use<> {
+        (0..self.segments.directors).filter(move |other| *other != node)
+    }
+
+    /// Passes a packet to a director's engine, unless it is lost on the way.
+    pub(super) fn deliver(&mut self, node: usize, group: usize, packet: Packet) {
+        let is_blocked = matches!(packet, Packet::Advert(_))
+            && self.has_accident(Accident::AdvertsBlocked { node });
+        if self.can_receive(node, group) && !is_blocked {
+            self.queue_engine_input(node, Input::Packet(GroupId(group), packet));
+        }
+    }
+
+    fn claim_from(&self, node: usize, group: usize, address: IpAddr) -> Packet {
+        let mac = self
+            .segments
+            .arp_proxy
+            .or(self.segments.vips[group].virtual_mac())
+            .unwrap_or(self.machines[node].kernel.mac);
+        Packet::AddressClaim(AddressClaim { address, mac, is_request: false })
+    }
+
+    fn announce(&mut self, node: usize, group: usize, address: IpAddr) {
+        if let Some(state) = self.liveness_state.as_mut().filter(|_| group < NETWORK_COUNT) {
+            state.cached_holders[group] = Some(node);
+        }
+        for other in self.other_directors(node) {
+            self.deliver(other, group, self.claim_from(node, group, address));
+        }
+    }
+
+    fn probe(&mut self, node: usize, group: usize, address: IpAddr) {
+        for other in self.other_directors(node) {
+            let answers = self.answers_for(other, group, address)
+                || self.machines[other].kernel.permanent_addresses.contains(&address);
+            if answers && self.can_receive(other, group) && self.can_send(other, group) {
+                self.deliver(node, group, self.claim_from(other, group, address));
+            }
+        }
+        if self.host_answers_for(address) {
+            self.deliver(
+                node,
+                group,
+                Packet::AddressClaim(AddressClaim { address, mac: HOST_MAC, is_request: false }),
+            );
+        }
     }
 
     fn send_advert(&mut self, sender: usize, group: usize, advert: &Advert) {
-        let packet = Packet::Advert(ReceivedAdvert {
-            source: fleet::node_address(sender),
-            destination: GROUP.into(),
-            ttl: TTL,
-            marked: true,
-            decoded: Ok(Received {
-                advert: advert.clone(),
-                checksum: Checksum::Plain,
-                hmac: false,
-            }),
-        });
-        for node in self.directors_receiving_from(sender, group) {
-            if !self.liveness_state().site.has_accident(Accident::AdvertsBlocked { node }) {
-                self.queue_engine_input(node, Input::Packet(GroupId(group), packet.clone()));
-            }
+        if !self.can_send(sender, group) {
+            return;
+        }
+        for node in self.other_directors(sender) {
+            self.deliver(node, group, advert_packet(fleet::node_address(sender), true, advert));
+        }
+        if group == 0 {
+            self.pass_advert_to_host(advert);
         }
     }
 }

@@ -18,10 +18,9 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Failback, NodeId, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vip_engine::internal::{
-    GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure,
+    Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure,
 };
 
-use super::segments::vip_group;
 use super::{Event, Violation, World, node_index};
 use crate::fleet;
 use crate::network::Plane;
@@ -69,7 +68,7 @@ pub(super) enum MoveCause {
 }
 
 impl NamedSets {
-    pub(super) fn configure(&mut self, state: State, directors: usize) {
+    pub(super) fn configure(&mut self, state: State, directors: usize, vips: &mut [Vip]) {
         let wide = (1..directors).chain([0]).collect();
         let narrow = if directors == 2 { vec![0, 1] } else { vec![directors - 1, 0] };
         self.layouts = vec![
@@ -86,7 +85,6 @@ impl NamedSets {
                 has_own_program: false,
             },
         ];
-        let mut vips: Vec<Vip> = (0..GROUP_COUNT).map(vip_group).collect();
         for layout in &self.layouts {
             let names: Vec<String> =
                 layout.directors.iter().map(|node| format!("node-{}", node + 1)).collect();
@@ -95,7 +93,7 @@ impl NamedSets {
                     (layout.name.clone(), names.clone(), names.clone());
             }
         }
-        self.state = Some(fleet::state_with_groups(state, vips));
+        self.state = Some(fleet::state_with_groups(state, vips.to_vec()));
         assert_eq!(self.state().document().named_sets().count(), 2, "the document was refused");
     }
 
@@ -121,10 +119,6 @@ impl NamedSets {
 
 /// The agent's side.
 impl World {
-    pub(super) fn groups(&self) -> Range<usize> {
-        0..if self.named_sets.is_some() { GROUP_COUNT } else { NETWORK_COUNT }
-    }
-
     fn layouts(&self) -> &[Layout] {
         self.named_sets.as_ref().map_or(&[], |sets| &sets.layouts)
     }
@@ -169,11 +163,15 @@ impl World {
             for group in layout.groups.clone() {
                 let (name, network, fitness) =
                     (group.to_string(), network_of(group).to_string(), &mut view.fitness);
-                fitness.connected.insert(name.clone(), fitness.connected[&network]);
+                let connected = fitness.connected.get(&network).map(|it| (name.clone(), *it));
+                fitness.connected.extend(connected);
                 if fitness.unclaimable.contains_key(&network) {
                     fitness.unclaimable.insert(name.clone(), String::new());
                 }
                 let engine_group = self.engine(node).group(GroupId(group));
+                if engine_group.is_some_and(Group::awaits_first_advert) {
+                    view.awaiting_first_advert.insert(name.clone());
+                }
                 if engine_group.is_some_and(|it| it.is_missing_adverts(self.local_time(node))) {
                     view.unadvertised.insert(name);
                 }
@@ -239,6 +237,7 @@ impl World {
         if let Verdict::Move(to) =
             failback.decide(now, Failback::Immediate, epoch, &observations, false)
             && view.handover_obstacle(own_id, to).is_none()
+            && view.missing_failback_evidence(own_id, to).is_none()
         {
             self.begin_set_move(node, &view.set, to, MoveCause::Failback);
         }
@@ -273,7 +272,7 @@ impl World {
         let tasks = self.set_tasks(node, set);
         match (tasks.current_move.take(), result) {
             (Some(MoveCause::Controller), _) => {
-                self.tasks_mut(node).failover.controllers.move_ended(set)
+                self.tasks_mut(node).failover.controllers.move_ended(set);
             }
             (Some(MoveCause::Failback), Ok(())) => tasks.failback.record_move(to, now),
             (Some(MoveCause::Failback), Err(_)) => tasks.failback.record_failure(to, now),
@@ -355,14 +354,22 @@ impl World {
         })
     }
 
-    /// Starts to watch the named sets that `fault` must not disturb: all if it hits only Raft, and those that a
-    /// director does not hold if it dies.
+    /// Starts to watch the named sets that `fault` must not disturb: those that a director does not hold if it
+    /// dies, and those whose holder can still follow the log if it hits only Raft.
     pub(super) fn watch_unaffected_sets(&mut self, fault: Accident) {
         let is_unaffected = |layout: &&Layout| {
             if let Accident::Off { node } = fault {
                 !layout.groups.clone().any(|group| self.claims_group(node, group))
             } else {
+                let mut site = self.liveness_state().site.clone();
+                site.accidents.insert(fault);
+                let follows_log = |node: usize| {
+                    site.can_write(node) && site.is_on_management_network(node) && !site.accidents.iter().any(|accident| {
+ *accident == Accident::TcpBlocked { node } || matches!(*accident, Accident::Apart { node: one, other } if one == node || other == node)
+})
+                };
                 matches!(fault, Accident::Disk { .. } | Accident::TcpBlocked { .. })
+                    && self.answering_nodes(layout.groups.start).into_iter().all(follows_log)
             }
         };
         let unaffected =

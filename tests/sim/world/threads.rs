@@ -52,6 +52,9 @@ impl World {
         agent.lease_wakeup_scheduled = false;
         let inputs = std::mem::take(&mut agent.lease_inbox);
         for input in inputs.into_iter().chain([EngineInput::Timer { polled_at: local }]) {
+            if let EngineInput::SetGroup { id, vip, link: Some(_) } = &input {
+                self.remove_unwanted_addresses(node, id.0, vip);
+            }
             let machine = &mut self.machines[node];
             let agent = machine.agent.as_mut().expect("only events kill");
             if let EngineInput::Lease(Input::Standing(standing)) = &input {
@@ -63,6 +66,8 @@ impl World {
             self.summary.promise_increases += u64::from(new_promise > old_promise);
             self.summary.promise_decreases += u64::from(new_promise < old_promise);
             machine.promise_record = Some(agent.engine.lease().bound_until());
+            machine.is_recorded_as_holding =
+                agent.engine.is_holding() || agent.previous_run.counts_as_holding(local);
             for effect in effects {
                 match effect {
                     EngineEffect::Lease(effect) => self.handle_lease_effect(node, effect)?,

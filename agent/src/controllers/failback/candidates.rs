@@ -81,8 +81,11 @@ fn rate(
         .is_some_and(|status| status.converged && status.revision >= revision);
     let kernel_lag =
         || (!is_converged).then(|| format!("it has not applied revision {revision} to its kernel"));
-    let lag_reason =
-        reported.handover_obstacle(holder, member.id).map(str::to_owned).or_else(kernel_lag);
+    let lag_reason = reported
+        .handover_obstacle(holder, member.id)
+        .map(str::to_owned)
+        .or_else(kernel_lag)
+        .or_else(|| queried.missing_failback_evidence(holder, member.id));
     let observation =
         Observation { node: member.id, run: response.map_or(0, |it| it.incarnation), fit };
     Candidate { member: member.clone(), observation, lag_reason }

@@ -1,4 +1,4 @@
-//! Splits a fitness report with many failover sets into datagrams, and reassembles it.
+//! Splits a fitness report with many failover sets or interfaces into datagrams, and reassembles it.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use prost::Message as _;
 
 /// With the UDP header and the HMAC, a part of this size fits the minimum IPv6 MTU.
 pub(super) const MAX_PART_LEN: usize = 1200;
-/// Room for the tag and length of a set's entry, and for the part's `is_continued`.
+/// Room for the tag and length of an entry, and for the part's `is_continued`.
 const FRAMING_LEN: usize = 8;
 
 /// Returns the parts of `report`, each for one datagram.
 pub(crate) fn split(mut report: FitnessReport) -> Vec<FitnessReport> {
-    let mut parts = Vec::new();
-    for set in std::mem::take(&mut report.sets) {
-        if report.encoded_len() + set.encoded_len() + FRAMING_LEN > MAX_PART_LEN {
+    let (mut parts, senders) = (Vec::new(), report.senders.take());
+    let mut make_room = |report: &mut FitnessReport, length: usize| {
+        if report.encoded_len() + length + FRAMING_LEN > MAX_PART_LEN {
             let next = FitnessReport {
                 node: report.node,
                 sequence: report.sequence,
@@ -23,9 +23,16 @@ pub(crate) fn split(mut report: FitnessReport) -> Vec<FitnessReport> {
                 ..FitnessReport::default()
             };
             report.is_continued = true;
-            parts.push(std::mem::replace(&mut report, next));
+            parts.push(std::mem::replace(report, next));
         }
+    };
+    for set in std::mem::take(&mut report.sets) {
+        make_room(&mut report, set.encoded_len());
         report.sets.push(set);
+    }
+    if let Some(senders) = senders {
+        make_room(&mut report, senders.encoded_len());
+        report.senders = Some(senders);
     }
     parts.push(report);
     parts
@@ -49,6 +56,7 @@ impl Reassembler {
             let mut report = self.incomplete.remove(&key)?;
             (report.part, report.is_continued) = (part.part, part.is_continued);
             report.sets.extend(part.sets);
+            report.senders = part.senders;
             report
         } else {
             part

@@ -119,7 +119,9 @@ fn largest_report_fits_minimum_ipv6_mtu() {
     assert!(length < MAX_PART_LEN - 20, "{length}");
 
     node.sets = (0..64).map(|number| (set_name(number), failing_set(&"ü".repeat(900)))).collect();
+    node.senders = Some((0..).map(SenderId).take(MAX_SENDERS).collect());
     let report = encode_largest(&node);
+    assert_eq!(decode(&report, &document(9000, 64), &Fitness::default()).senders, node.senders);
     let mut reassembler = Reassembler::default();
     let received = split(report.clone()).into_iter().filter_map(|part| {
         assert!(part.encoded_len() <= MAX_PART_LEN, "{}", part.encoded_len());

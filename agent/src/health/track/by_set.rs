@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::model::Document;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_proto::internal::v1::ExcludingItem;
 
 use super::results::{Reading, TrackedResults};
 use crate::config::Track;
@@ -27,6 +28,20 @@ impl TrackedResults {
         let sets: BTreeSet<&SetName> = self.1.values().flatten().collect();
         sets.into_iter()
             .filter_map(|set| Some((set.clone(), self.of_set(set).ineligible_reason()?)))
+            .collect()
+    }
+
+    /// Returns the mandatory items that exclude this director from only some sets.
+    pub(crate) fn excluding_items(&self) -> Vec<ExcludingItem> {
+        let excluding = self
+            .1
+            .iter()
+            .filter(|(name, _)| matches!(self.0.get(*name), Some(Reading::Excludes(_))));
+        excluding
+            .map(|(name, sets)| ExcludingItem {
+                name: name.clone(),
+                sets: sets.iter().map(ToString::to_string).collect(),
+            })
             .collect()
     }
 

@@ -208,6 +208,7 @@ impl LeaseThread {
         let sets = self.engine.named_sets().map(|(set, status)| (set.clone(), status)).collect();
         let mut new_status = LeaseStatus { is_waiting_to_vote, sets, ..LeaseStatus::default() };
         self.for_each_group(|group, context| group.add_to_status(now, context, &mut new_status));
+        new_status.faults.extend(self.engine.expiry_warning(now, &self.timing));
         self.outputs.status_tx.send_if_modified(|status| {
             let changed = *status != new_status;
             *status = new_status;

@@ -82,6 +82,7 @@ impl LeaseThread {
                 self.timers.next_periodic_check_at = self.clock.now();
                 self.step(Input::AddressRemoved);
             }
+            LeaseCommand::PeerSenders(senders) => self.step(Input::PeerSenders(senders)),
             LeaseCommand::NamedSets(configs) => self.step(Input::NamedSets(configs)),
             LeaseCommand::Revision(revision) => self.named_sets.pending_revision = Some(revision),
             LeaseCommand::SetPostures(postures) => {

@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use lvsmesh_core::lease::{LeaseConfig, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_core::vip_engine::internal::{Engine, GroupId, LocalAddresses};
+use lvsmesh_core::vip_engine::internal::{Engine, GroupId, LocalAddresses, PreviousRun};
+use lvsmesh_kernel::internal::bind_with_priority;
 use tokio::sync::watch;
 
 use super::interface_poller::InterfacePoller;
@@ -57,8 +58,7 @@ pub(super) struct LeaseThread {
     pub(super) kernel: KernelHandles,
     pub(super) fleet: FleetView,
     pub(super) named_sets: NamedSets,
-    /// Whether an earlier run may have left VIPs on their interfaces.
-    pub(super) may_have_leftover_vips: bool,
+    pub(super) previous_run: PreviousRun,
     pub(super) outputs: Outputs,
     pub(super) timers: LoopTimers,
 }
@@ -126,7 +126,7 @@ impl LeaseThread {
     ) -> Result<Self, LeaseStartError> {
         let system_error = |what| move |source: io::Error| LeaseStartError::System { what, source };
         let bind_error = |source| LeaseStartError::Bind { address: config.listen, source };
-        let socket = UdpSocket::bind(config.listen).map_err(bind_error)?;
+        let socket = bind_with_priority(config.listen).map_err(bind_error)?;
         socket.set_nonblocking(true).map_err(bind_error)?;
         let (promise_record, previous_run) =
             PromiseRecord::open(&config.run_dir).map_err(|source| LeaseStartError::Promise {
@@ -182,7 +182,10 @@ impl LeaseThread {
                 local_conflicts: LocalAddresses::new(),
             },
             named_sets: NamedSets::default(),
-            may_have_leftover_vips: previous_run.is_some_and(|state| state.may_hold_vips),
+            previous_run: PreviousRun::new(
+                clock.now(),
+                previous_run.is_some_and(|state| state.may_hold_vips),
+            ),
             outputs: Outputs {
                 directive_sink,
                 tenure_tx,
@@ -273,7 +276,7 @@ impl LeaseThread {
         let bound_until = self.engine.lease().bound_until().max(at_least);
         match self.promise_record.store(PromiseState {
             bound_until,
-            may_hold_vips: holding || self.may_have_leftover_vips,
+            may_hold_vips: holding || self.previous_run.counts_as_holding(self.clock.now()),
         }) {
             Ok(()) => true,
             Err(error) => {

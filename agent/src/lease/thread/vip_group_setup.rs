@@ -1,10 +1,13 @@
 //! Keeps the VIP groups in sync with the applied state and the network interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{GroupId, Input, LocalAddresses};
+use lvsmesh_core::vip_engine::internal::{Cleanup, GroupId, Input, LocalAddresses};
+use lvsmesh_kernel::internal::host_addresses;
+use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
 use super::interface_poller::local_addresses;
 use super::receive::Dispatch;
@@ -32,6 +35,11 @@ impl LeaseThread {
             self.sync_filter_interfaces();
             // VIPs left by an earlier run expire within 11 s, so their filters can be removed by now.
             self.kernel.egress_filter.detach_stale_filters_once();
+            if self.segments.values().any(|it| it.responder.has_fault())
+                && !self.socket_opener.is_pending()
+            {
+                self.set_up_groups(self.vips());
+            }
         }
         self.outputs.counters.stopped.set(self.kernel.egress_filter.dropped_packets());
         self.outputs.is_status_outdated = true;
@@ -89,8 +97,12 @@ impl LeaseThread {
 
     /// Sets up the groups: immediately on a standby, and on a holder once the new sockets are open.
     fn set_up_groups(&mut self, vips: Vec<Vip>) {
-        let open_segments =
-            self.segments.iter().map(|(key, segment)| (*key, segment.spec.clone())).collect();
+        let open_segments = self
+            .segments
+            .iter()
+            .filter(|(_, segment)| !segment.responder.has_fault())
+            .map(|(key, segment)| (*key, segment.spec.clone()))
+            .collect();
         let request = SetupRequest { vips, open_segments };
         if self.engine.is_holding() {
             let Err(error) = self.socket_opener.start(request.clone()) else { return };
@@ -105,7 +117,50 @@ impl LeaseThread {
         }
     }
 
-    fn install(&mut self, setup: Setup) {
+    /// Removes the previous run's VIPs from the interfaces that no group uses yet. An interface that may still have one
+    /// becomes unusable, so that it keeps that run's egress filter until the poller tries again.
+    fn clean_up_after_previous_run(&mut self, setup: &mut Setup) {
+        if !self.previous_run.may_have_left_vips(self.clock.now()) {
+            return;
+        }
+        let vips: Vec<IpAddr> =
+            setup.groups.iter().flat_map(|(vip, _)| vip.addresses.clone()).collect();
+        let mut outcomes: BTreeMap<u32, Result<(), String>> =
+            self.groups.values().filter_map(|group| Some((group.ifindex()?, Ok(())))).collect();
+        for (vip, found) in &mut setup.groups {
+            let Ok(Interface { index, .. }) = *found else { continue };
+            if let Err(reason) =
+                outcomes.entry(index).or_insert_with(|| self.remove_leftovers(index, &vips))
+            {
+                *found = Err(ResolveError::Unusable(format!(
+                    "vips/{}: {} cannot be used yet: {reason}",
+                    vip.name, vip.interface
+                )));
+            }
+        }
+    }
+
+    fn remove_leftovers(&mut self, ifindex: u32, vips: &[IpAddr]) -> Result<(), String> {
+        let found = host_addresses(ifindex)
+            .map_err(|error| format!("cannot list its addresses: {error}"))?;
+        let Cleanup { remove, wait_for } = self.previous_run.cleanup(&found, vips);
+        for address in remove {
+            let mut request = PreparedAddress::new(ifindex, address, Duration::ZERO);
+            self.kernel
+                .address_manager
+                .release(&mut request)
+                .map_err(|error| format!("cannot remove {address}: {error}"))?;
+            tracing::warn!(vip = %address, "removed a VIP that the previous agent left behind");
+        }
+        wait_for.map_or(Ok(()), |address| {
+            Err(format!(
+                "the previous agent may have left {address} there, which expires within 12 s"
+            ))
+        })
+    }
+
+    fn install(&mut self, mut setup: Setup) {
+        self.clean_up_after_previous_run(&mut setup);
         // Release removed groups first, because one of their addresses may now belong to another group.
         let names: BTreeSet<&String> = setup.groups.iter().map(|(vip, _)| &vip.name).collect();
         let removed: Vec<GroupId> = self
@@ -147,8 +202,6 @@ impl LeaseThread {
         changed.into_iter().for_each(|id| self.pass_group_to_engine(id));
         self.update_responders();
         self.sync_filter_interfaces();
-        self.may_have_leftover_vips = false;
-        self.persist_promise_record(Mono(0), self.engine.is_holding());
         self.outputs.is_status_outdated = true;
     }
 
@@ -192,10 +245,6 @@ impl LeaseThread {
         }
         let id = GroupId(self.groups.last_key_value().map_or(0, |(last, _)| last.0 + 1));
         self.groups.insert(id, VipGroup::new(id, vip, interface));
-        // Remove an earlier run's VIPs before its egress filter, which still fences them, is replaced.
-        if self.may_have_leftover_vips {
-            self.with_group(id, VipGroup::remove_addresses_of_earlier_run);
-        }
         Some(id)
     }
 

@@ -61,19 +61,6 @@ impl VipGroup {
         }
     }
 
-    /// Removes the group's addresses from its interface, where an earlier run of the agent may have left them.
-    pub(in crate::lease) fn remove_addresses_of_earlier_run(
-        &mut self,
-        context: &mut GroupContext<'_>,
-    ) {
-        let Some(ifindex) = self.ifindex() else { return };
-        let prepare = |address: &IpAddr| {
-            ((ifindex, *address), PreparedAddress::new(ifindex, *address, ADDRESS_LIFETIME))
-        };
-        self.added_addresses.extend(self.vip.addresses.iter().map(prepare));
-        self.clean_up(context);
-    }
-
     /// Removes the addresses that the current configuration does not put on the current interface.
     pub(super) fn remove_unwanted_addresses(&mut self, context: &mut GroupContext<'_>) {
         let ifindex = self.ifindex().filter(|_| self.vip.attach != Attach::Responder);

@@ -91,7 +91,7 @@ impl VipGroup {
                 }
             }
             Event::AddressClaimed => counters.sightings.add(),
-            Event::AddressDefended(AddressClaim { address, mac }) => {
+            Event::AddressDefended(AddressClaim { address, mac, .. }) => {
                 tracing::warn!(%vip, %address, mac = %DisplayMac(mac), "another machine announced a VIP; announcing it again");
             }
         }

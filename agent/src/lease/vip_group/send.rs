@@ -128,7 +128,7 @@ impl VipGroup {
             return;
         };
         let mac = self.vip.virtual_mac().unwrap_or_else(|| segment.current_mac());
-        if self.may_emit(context) {
+        if segment.responder.fault(address).is_none() && self.may_emit(context) {
             match segment.send_announcement(address, mac, interface.is_router) {
                 Ok(()) => context.counters.garps_sent.add(),
                 Err(error) => self.record_error(

@@ -1,8 +1,10 @@
 //! Builds a group's status and warnings for operators.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use lvsmesh_core::doctor::network::vip_conflict_message;
+use lvsmesh_core::failover::internal::SenderId;
 use lvsmesh_core::model::{Attach, Peers};
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::packet::arp::Mac;
@@ -16,8 +18,22 @@ use crate::lease::status::{FilterFault, Foreign, LeaseStatus, Unleased};
 
 impl VipGroup {
     pub(in crate::lease) fn unclaimable_reason(&self, group: &Group) -> Option<String> {
-        let local_conflict = || self.local_conflict_warning(group).filter(|_| !group.is_claimed());
+        let local_conflict =
+            || self.local_conflict_warning(group).filter(|_| group.is_vetoed_locally());
         self.interface.as_ref().err().cloned().or_else(local_conflict)
+    }
+
+    /// Returns why this node does not or would not serve one of the addresses, although it can claim the group.
+    fn address_fault(&self, group: &Group, context: &GroupContext<'_>) -> Option<String> {
+        let responder = &self.segment(context)?.responder;
+        let local = group
+            .local_conflict()
+            .filter(|it| !group.is_vetoed_locally() && !group.answers_for(*it));
+        local.map(|address| vip_conflict_message(address, &self.vip.interface)).or_else(|| {
+            self.vip.addresses.iter().find_map(|it| {
+                Some(format!("cannot answer NDP for {it}: {}", responder.fault(*it)?))
+            })
+        })
     }
 
     pub(in crate::lease) fn add_to_status(
@@ -53,11 +69,28 @@ impl VipGroup {
         status
             .faults
             .extend(warnings.iter().map(|warning| format!("vips/{}: {warning}", self.vip.name)));
-        self.add_claim_to_status(group, status);
+        self.add_claim_to_status(group, context, status);
+        if let Some(fault) = self.address_fault(group, context) {
+            let line = format!("vips/{}: {fault}", self.vip.name);
+            status.faults.extend(group.local_conflict().is_none().then(|| line.clone()));
+            status.incomplete.insert(name(), line);
+            status.unserved_addresses.extend(group.is_claimed().then(|| (name(), fault)));
+        }
+        if let Ok(interface) = &self.interface {
+            status.senders.extend([
+                SenderId::of_mac(interface.mac),
+                SenderId::of_source(interface.advert_source),
+            ]);
+        }
         self.add_routers_to_status(group, now, status);
     }
 
-    fn add_claim_to_status(&self, group: &Group, status: &mut LeaseStatus) {
+    fn add_claim_to_status(
+        &self,
+        group: &Group,
+        context: &GroupContext<'_>,
+        status: &mut LeaseStatus,
+    ) {
         let claim = match (group.is_claimed(), group.is_about_to_claim()) {
             (true, _) => Claim::Held(group.claim_number()),
             (false, true) => Claim::Pending,
@@ -80,7 +113,10 @@ impl VipGroup {
             }));
         }
         if self.vip.attach == Attach::Responder {
-            status.answering.extend(group.served_addresses());
+            let is_heard = |address: &IpAddr| {
+                self.segment(context).is_some_and(|it| it.responder.fault(*address).is_none())
+            };
+            status.answering.extend(group.served_addresses().filter(is_heard));
         } else {
             status
                 .attached
@@ -120,11 +156,14 @@ impl VipGroup {
 
     /// Returns a warning if another program on this machine has one of the VIPs.
     fn local_conflict_warning(&self, group: &Group) -> Option<String> {
-        let conflict = vip_conflict_message(group.local_conflict()?, &self.vip.interface);
-        let advice = if group.is_claimed() {
+        let address = group.local_conflict()?;
+        let conflict = vip_conflict_message(address, &self.vip.interface);
+        let advice = if group.answers_for(address) {
             "stop that program: it cannot receive the agent's VRRP adverts because both run on the same machine"
-        } else {
+        } else if group.is_vetoed_locally() {
             "this node will not take over this group's VIPs until that address is removed"
+        } else {
+            "this node will not serve that address until it is removed"
         };
         Some(format!("vips/{}: {conflict}; {advice}", self.vip.name))
     }
@@ -150,6 +189,12 @@ impl VipGroup {
             );
         }
         lines.extend(shared_vrid_warning(group));
+        lines.extend(group.strangers(now).map(|(mac, address)| {
+ format!(
+                "another host ({}) uses {address} in ARP or NDP, and may draw clients to itself; remove the address \
+                 there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server",
+  DisplayMac(mac))
+}));
         if let Some(claim) = group.last_address_claim().filter(|_| coexist.is_occupied()) {
             let claim = describe_claim(claim);
             lines.push(format!(
@@ -205,7 +250,7 @@ fn shared_vrid_warning(group: &Group) -> Option<String> {
     ))
 }
 
-fn describe_claim(AddressClaim { address, mac }: AddressClaim) -> String {
+fn describe_claim(AddressClaim { address, mac, .. }: AddressClaim) -> String {
     format!("{} answers ARP or NDP for {address}", DisplayMac(mac))
 }
 

@@ -54,6 +54,21 @@ impl LocalNode {
         reports
     }
 
+    /// Returns a warning for each named set that this node holds with an outdated state.
+    pub(super) fn outdated_set_warnings(&self) -> Vec<String> {
+        let warning = |set: SetName| {
+            format!(
+                "it holds failover set {set}, but its Raft log lacks the latest changes, so drains and discovery \
+                 results do not take effect there"
+            )
+        };
+        self.named_set_reports()
+            .into_iter()
+            .filter(|(_, it)| it.is_holding && it.is_outdated)
+            .map(|(set, _)| warning(set))
+            .collect()
+    }
+
     /// Returns the entries of `SelfResponse.sets`.
     pub(super) fn set_states(&self) -> Vec<(String, SetState)> {
         let state = Arc::clone(&self.raft.state.borrow().state);

@@ -43,30 +43,48 @@ pub fn sync_loop(document: &Document, name: &str, addresses: &[IpAddr]) -> Optio
     })
 }
 
-/// Returns the faults of `document` in a fleet with these `directors`, of which `voting` have a vote.
+/// Returns the sets that some of the fleet's `members` may hold, but none of its `voters`. Only voters hold sets.
+#[must_use]
+pub fn sets_without_voter<'a>(
+    document: &'a Document,
+    members: &[&Member],
+    voters: &[&Member],
+) -> Vec<&'a SetName> {
+    let may_hold =
+        |set: &SetName, members: &[&Member]| members.iter().any(|it| document.may_hold(set, it));
+    document
+        .failover_sets()
+        .into_iter()
+        .filter(|set| may_hold(set, members) && !may_hold(set, voters))
+        .collect()
+}
+
+/// Returns the faults of a change from `current` to `document`, in a fleet with these `directors`, of which `voting`
+/// have a vote.
 #[must_use]
 pub fn failover_set_faults(
     document: &Document,
+    current: &Document,
     directors: &[&Member],
     voting: &[&Member],
 ) -> Vec<Fault> {
     let loops = directors.iter().filter_map(|it| sync_loop(document, &it.name, &it.addresses));
     let mut faults = Faults(loops.collect());
-    let default_set = SetName::DEFAULT;
-    let has_holder =
-        |members: &[&Member]| members.iter().any(|it| document.may_hold(&default_set, it));
-    let restricted = held_groups(document)
-        .find(|(_, vip)| vip.failover_set.is_default() && !vip.directors.is_empty());
-    if let Some((index, _)) = restricted.filter(|_| has_holder(directors) && !has_holder(voting)) {
-        let names: Vec<&str> = voting.iter().map(|it| it.name.as_str()).collect();
-        faults.hint(
-            &format!("vips[{index}].directors"),
-            format!(
-                "the default failover set needs a director that votes: expected at least one of {}",
-                names.join(", ")
-            ),
-            "list one of them, or give the group a `failover_set`",
-        );
+    let unheld_before = sets_without_voter(current, directors, voting);
+    let names: Vec<&str> = voting.iter().map(|it| it.name.as_str()).collect();
+    for set in sets_without_voter(document, directors, voting) {
+        let restricted = held_groups(document)
+            .find(|(_, vip)| vip.failover_set == *set && !vip.directors.is_empty());
+        if let Some((index, _)) = restricted.filter(|_| !unheld_before.contains(&set)) {
+            faults.hint(
+                &format!("vips[{index}].directors"),
+                format!(
+                    "failover set `{set}` needs a director that votes: expected at least one of {}",
+                    names.join(", ")
+                ),
+                "at most five directors vote, and only those hold VIPs",
+            );
+        }
     }
     faults.0
 }
@@ -105,6 +123,9 @@ pub fn failover_set_warnings(
             ));
         }
     }
+    let is_listed = |name: &String| document.held().any(|vip| vip.directors.contains(name));
+    let nonvoting = directors.iter().filter(|it| !voting.contains(it) && is_listed(&it.name));
+    lines.extend(truncate_warnings(nonvoting.map(|it| format!("vips[].directors: {} holds no VIPs while it does not vote; at most five directors vote", it.name))));
     lines
 }
 

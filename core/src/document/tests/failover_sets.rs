@@ -262,7 +262,7 @@ fn sync_is_rejected_only_with_named_sets_and_a_director_that_gets_packets_for_a_
     let members = [1, 3].map(director);
     let all: Vec<&Member> = members.iter().collect();
     let paths = |changes: &[(&str, Value)]| -> Vec<String> {
-        let faults = failover_set_faults(&two_sets(changes), &all, &all);
+        let faults = failover_set_faults(&two_sets(changes), &two_sets(&[]), &all, &all);
         faults.into_iter().map(|fault| fault.path).collect()
     };
     let sync = || ("fleet.ipvs.sync", tree!({ interface: "eth0" }));
@@ -274,12 +274,19 @@ fn sync_is_rejected_only_with_named_sets_and_a_director_that_gets_packets_for_a_
 }
 
 #[test]
-fn only_the_default_set_needs_a_director_that_votes() {
-    let members = [1, 2].map(director);
+fn change_must_not_leave_a_set_without_a_director_that_votes() {
+    let (members, current) = ([1, 2].map(director), two_sets(&[]));
     let all: Vec<&Member> = members.iter().collect();
-    for (path, fault_count) in [("vips.0.directors", 1), ("vips.1.directors", 0)] {
+    for path in ["vips.0.directors", "vips.1.directors"] {
         let document = two_sets(&[(path, tree!(["lvs-2"]))]);
-        assert_eq!(failover_set_faults(&document, &all, &all[..1]).len(), fault_count, "{path}");
-        assert!(failover_set_faults(&document, &all, &all).is_empty(), "{path}");
+        assert_eq!(failover_set_faults(&document, &current, &all, &all[..1]).len(), 1, "{path}");
+        assert!(failover_set_faults(&document, &current, &all, &all).is_empty(), "{path}");
+        assert!(
+            failover_set_faults(&document, &document, &all, &all[..1]).is_empty(),
+            "{path} is stored already"
+        );
+        let document = two_sets(&[(path, tree!(["lvs-1", "lvs-2"]))]);
+        let warnings = failover_set_warnings(&document, &current, &all, &all[..1]).concat();
+        assert!(warnings.contains("lvs-2 holds no VIPs while it does not vote"), "{warnings}");
     }
 }

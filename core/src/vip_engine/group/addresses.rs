@@ -27,12 +27,14 @@ const ADDED_ADDRESS_PROBES: (u8, Duration) = (3, Duration::from_millis(10));
 pub(super) struct Addresses {
     pub(super) conflicts: AddressConflicts,
     next_conflict_probe_at: Mono,
-    /// Addresses that were added to the group, and that this node has not found free yet.
+    /// Addresses that this node has not found free yet: they were added to the group, or were in use on this machine.
     added: BTreeMap<IpAddr, AddedAddress>,
     /// The most recent claim by another host that affected the whole group.
     pub(super) last_claim: Option<AddressClaim>,
-    /// A VIP that another program on this machine has on the group's interface.
-    pub(super) local_conflict: Option<IpAddr>,
+    /// The VIPs that another program on this machine has on the group's interface.
+    pub(super) local: Vec<IpAddr>,
+    /// Whether that program may hold the whole group: it has all the VIPs, or is a VRRP daemon.
+    is_local_master: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,14 +54,14 @@ impl Addresses {
         includes_new: bool,
     ) {
         let state = |address: &IpAddr| {
-            let is_new = includes_new && !old_vip.addresses.contains(address);
+            let is_new = includes_new && vip.probe && !old_vip.addresses.contains(address);
             old.added
                 .get(address)
                 .copied()
                 .or(is_new.then(AddedAddress::default))
                 .map(|state| (*address, state))
         };
-        self.added = vip.addresses.iter().filter(|_| vip.probe).filter_map(state).collect();
+        self.added = vip.addresses.iter().filter_map(state).collect();
     }
 }
 
@@ -97,19 +99,29 @@ impl Group {
         })
     }
 
-    pub(in crate::vip_engine) fn update_local_conflict(&mut self, settings: &NodeSettings) {
-        self.addresses.local_conflict = self
-            .vip
-            .addresses
-            .iter()
-            .copied()
-            .find(|address| settings.is_used_locally(&self.vip, *address));
+    pub(super) fn update_local_conflict(&mut self, settings: &NodeSettings) {
+        let mut local = self.vip.addresses.clone();
+        local.retain(|address| settings.is_used_locally(&self.vip, *address));
+        self.addresses.is_local_master = !local.is_empty()
+            && (local.len() == self.vip.addresses.len() || settings.has_local_vrrp_daemon);
+        self.addresses.local = local;
+    }
+
+    /// Leaves the addresses that are in use on this machine out of a new claim.
+    pub(super) fn exclude_local_addresses(&mut self) {
+        let Addresses { added, local, .. } = &mut self.addresses;
+        added.extend(local.iter().map(|address| (*address, AddedAddress::default())));
+    }
+
+    /// Whether another program on this machine rules out a new claim of the whole group.
+    #[must_use]
+    pub const fn is_vetoed_locally(&self) -> bool {
+        self.addresses.is_local_master && !self.is_claimed()
     }
 
     /// Whether something that no probe can reveal rules out a new claim.
     pub(super) fn is_claim_vetoed(&self) -> bool {
-        (self.addresses.local_conflict.is_some() || self.is_virtual_mac_unavailable())
-            && !self.is_claimed()
+        self.is_vetoed_locally() || (self.is_virtual_mac_unavailable() && !self.is_claimed())
     }
 
     pub(super) fn count_added_addresses(&self) -> usize {
@@ -122,6 +134,9 @@ impl Group {
         }
         if !self.fallback.is_testing(context.now) {
             context.report(Event::AddressClaimed);
+        }
+        if self.dismiss_claim(claim, context) {
+            return;
         }
         let is_claimed = self.is_claimed();
         if let Some(added) = self.addresses.added.get_mut(&claim.address).filter(|_| is_claimed) {

@@ -3,10 +3,12 @@
 //! Another program on a member's machine sends from the same address as the agent, so agents mark their adverts.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use super::Group;
 use super::routers::UnrelatedRouter;
 use super::unleased::Sender;
+use crate::failover::internal::SenderId;
 use crate::model::{Checksum, Peers, VrrpVersion};
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
@@ -19,6 +21,8 @@ use crate::vrrp::{Advert, Mismatch, PRIORITY_GOODBYE, TTL};
 
 /// Limit on learned member addresses, so that forged adverts cannot fill the memory.
 const MAX_LEARNED_SOURCES: usize = 32;
+/// Time within which a director's reports have the source address of its adverts.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
 
 impl Group {
     pub(super) fn receive_advert(&mut self, packet: ReceivedAdvert, context: &mut Context<'_>) {
@@ -47,13 +51,15 @@ impl Group {
         if advert.is_some() && packet.destination.is_multicast() {
             self.establish_vrid(context);
         }
+        let is_outsider = packet.marked && self.is_outsider(source, context);
         if packet.marked
             && !is_listed_member
             && advert.is_some_and(|advert| self.is_from_unleased_holder(advert))
         {
             self.learn_source(source);
         }
-        if (is_listed_member || self.is_learned_source(source))
+        if !is_outsider
+            && (is_listed_member || self.is_learned_source(source))
             && self.receive_member_advert(&packet, context)
         {
             return;
@@ -72,7 +78,8 @@ impl Group {
         }
         match packet.decoded {
             Ok(Received { advert, .. })
-                if (packet.marked || source.is_ipv6())
+                if !is_outsider
+                    && (packet.marked || source.is_ipv6())
                     && self.recognize_member(source, &advert) =>
             {
                 self.coexist.require_probes();
@@ -107,6 +114,7 @@ impl Group {
             });
         }
         context.report(Event::ForeignAdvert { source, priority: advert.priority });
+        self.strangers.record_foreign_master(context.now);
         self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
         self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
     }
@@ -186,6 +194,23 @@ impl Group {
         self.fallback.config().policy != Policy::Strict
             && advert.priority < self.vip.vrrp.priority
             && self.matches_own(advert)
+    }
+
+    /// Whether the agent at `source` is no longer a member: all directors have long reported other addresses. A removed
+    /// node that has not learned of its removal goes on holding.
+    fn is_outsider(&mut self, source: IpAddr, context: &Context<'_>) -> bool {
+        let (now, settings, unreported) =
+            (context.now, context.settings, &mut self.routers.unreported_sources);
+        if settings.member_addresses.contains(&source)
+            || settings.peers.is_in_use(SenderId::of_source(source))
+        {
+            unreported.remove(&source);
+        } else if unreported.len() < MAX_LEARNED_SOURCES
+            && settings.possible_holders(&self.vip).all(|node| settings.peers.is_reporting(node))
+        {
+            unreported.entry(source).or_insert(now);
+        }
+        unreported.get(&source).is_some_and(|since| now.since(*since) >= REPORT_DELAY)
     }
 
     fn is_learned_source(&self, source: IpAddr) -> bool {

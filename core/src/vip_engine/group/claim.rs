@@ -104,6 +104,9 @@ impl Group {
     /// Starts to serve, or registers and announces a claimed group again.
     pub(super) fn serve(&mut self, now: Mono) {
         if self.link.is_some() {
+            if !self.is_claimed() {
+                self.exclude_local_addresses();
+            }
             self.claim = Claim::Starting { since: now, is_renewal: self.is_claimed() };
             self.has_changed_set = false;
         }
@@ -201,6 +204,7 @@ impl Group {
             Claim::Serving(sending) => sending,
             Claim::Starting { .. } => {
                 context.emit(GroupEffect::Claim);
+                self.strangers.survey_timer_started_at = now;
                 let needs_refresh = self.vip.attach != Attach::Responder;
                 let schedule =
                     Schedule::new(now, self.vip.vrrp.advert_interval, self.vip.garp, needs_refresh);
@@ -221,6 +225,9 @@ impl Group {
             context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Holder));
         }
         if due.send_announcement {
+            if self.foreign_master(now).is_none() {
+                self.strangers.record_served(Vec::from_iter(self.served_addresses()));
+            }
             sending.announcement = Some(Announcement { next_address_index: 0, due_at: now });
         }
         if let Some(rest) = sending.announcement.filter(|rest| rest.due_at <= now) {

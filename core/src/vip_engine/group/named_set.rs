@@ -37,7 +37,10 @@ impl Group {
     }
 
     pub(in crate::vip_engine) fn on_set_heartbeat(&mut self, context: &mut Context<'_>) {
-        self.advertise_if_split_has_healed(context.now);
+        if self.advertise_if_split_has_healed(context.now) {
+            // No election follows, so only an address conflict can decide if adverts are blocked.
+            self.reannounce(context.now);
+        }
         let effect = self.fallback.on_set_heartbeat(context.now);
         self.perform_fallback_effect(effect, "another director holds the failover set", context);
     }

@@ -1,6 +1,6 @@
 //! What a group's adverts have shown of other routers on the segment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub(super) struct Routers {
     pub(super) last_member_advert: Option<(Mono, (u8, IpAddr))>,
     /// Source addresses of members' adverts that the configuration does not list.
     pub(super) learned_member_sources: BTreeSet<IpAddr>,
+    /// Since when an agent has advertised from each address that no director reports.
+    pub(super) unreported_sources: BTreeMap<IpAddr, Mono>,
     pub(super) unrelated: Option<UnrelatedRouter>,
     pub(super) other_masters: OtherMasters,
 }
@@ -54,6 +56,7 @@ impl Routers {
             up_since: now,
             last_member_advert: None,
             learned_member_sources: BTreeSet::new(),
+            unreported_sources: BTreeMap::new(),
             unrelated: None,
             other_masters: OtherMasters::default(),
         }

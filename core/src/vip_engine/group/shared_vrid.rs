@@ -15,6 +15,8 @@ use crate::vip_engine::effect::GroupEffect;
 
 /// VRRP's default, which an unrelated master is likely to use.
 const DEFAULT_ADVERT_INTERVAL: Duration = Duration::from_secs(1);
+/// Silence after which an unrelated master has left the VRID. Until then, its backup may take over or it may restart.
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the group may use its VRID on the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,10 +80,9 @@ impl Group {
     pub(super) fn vrid_deadline(&self) -> Option<Mono> {
         match self.vrid_use {
             VridUse::Listening { until } => Some(until),
-            VridUse::Taken => self
-                .routers
-                .unrelated
-                .map(|router| router.last_advert_at.after(self.advert_timeout())),
+            VridUse::Taken => self.routers.unrelated.map(|router| {
+                router.last_advert_at.after(self.advert_timeout().max(NEIGHBOUR_TIMEOUT))
+            }),
             VridUse::Established => None,
         }
     }

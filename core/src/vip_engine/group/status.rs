@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::Group;
-use super::claim::Claim;
+use super::claim::{Awaiting, Claim};
 use crate::failover::Rival;
 use crate::model::Vip;
 use crate::time::Mono;
@@ -46,6 +46,7 @@ struct Summary {
     conflicting_address: Option<IpAddr>,
     added_address_count: usize,
     local_conflict: Option<IpAddr>,
+    stranger_count: usize,
 }
 
 impl Group {
@@ -128,8 +129,8 @@ impl Group {
 
     /// Returns a VIP that another program on this machine has on the group's interface.
     #[must_use]
-    pub const fn local_conflict(&self) -> Option<IpAddr> {
-        self.addresses.local_conflict
+    pub fn local_conflict(&self) -> Option<IpAddr> {
+        self.addresses.local.first().copied()
     }
 
     /// Runs `action`, updates the fence, and emits [`Effect::StatusChanged`] if it has changed what is reported.
@@ -148,6 +149,30 @@ impl Group {
         }
     }
 
+    /// Whether the claim and the two state machines agree. Within a step, one may follow the other late.
+    pub(in crate::vip_engine) fn is_consistent(&self) -> bool {
+        let (leased, is_master) = (self.coexist.state(), self.fallback.is_master());
+        let has_lease = self.leased_since.is_some();
+        let agrees_with_claim = match self.claim {
+            // A group without a link cannot follow a decision to claim.
+            Claim::Released => self.link.is_none() || (leased != LeasedState::Active && !is_master),
+            Claim::Starting { .. } | Claim::Serving(_) => matches!(
+                (leased, is_master),
+                (LeasedState::Active, false) | (LeasedState::NoLease, true)
+            ),
+            Claim::Silent(Awaiting::LeasedClaim) => has_lease && leased != LeasedState::Active,
+            Claim::Silent(Awaiting::Poll { .. }) => is_master && !has_lease,
+            Claim::Silent(Awaiting::Reclaim) => self.fallback.is_reclaiming() && !has_lease,
+            Claim::Silent(Awaiting::Successor) => !is_master && !self.is_in_default_set(),
+        };
+        // A named set has no lease, and uses that state machine only to contest.
+        agrees_with_claim
+            && match self.is_in_default_set() {
+                true => has_lease || leased == LeasedState::NoLease,
+                false => !has_lease && leased != LeasedState::Active,
+            }
+    }
+
     fn summary(&self, now: Mono) -> Summary {
         Summary {
             state: self.state(),
@@ -163,7 +188,8 @@ impl Group {
             last_address_claim: self.addresses.last_claim,
             conflicting_address: self.conflicting_address().map(|(address, _)| address),
             added_address_count: self.count_added_addresses(),
-            local_conflict: self.addresses.local_conflict,
+            local_conflict: self.local_conflict(),
+            stranger_count: self.strangers(now).count(),
         }
     }
 }

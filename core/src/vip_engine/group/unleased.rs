@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::Group;
 use super::claim::{Awaiting, Claim};
-use crate::failover::Penalty;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, Event, GroupEffect};
@@ -58,10 +57,9 @@ impl Group {
     }
 
     /// Call it on contact with another holder. The next regular advert could leave two holders for a whole interval.
-    pub(super) fn advertise_if_split_has_healed(&mut self, now: Mono) {
-        if self.fallback.is_master() && self.fallback.is_quorum_lost(now) {
-            self.advertise_now(now);
-        }
+    /// Returns whether it advertises.
+    pub(super) fn advertise_if_split_has_healed(&mut self, now: Mono) -> bool {
+        self.fallback.is_master() && self.fallback.is_quorum_lost(now) && self.advertise_now(now)
     }
 
     /// `reason` is reported if the effect releases the group.
@@ -216,7 +214,7 @@ impl Group {
             // The address claims recorded so far came from that master, so they are not conflicts.
             self.addresses.conflicts = AddressConflicts::default();
         }
-        let may_be_preempted = priority <= Penalty::ceiling(self.vip.vrrp.priority)
+        let may_be_preempted = context.settings.is_unfit_priority(&self.vip, priority)
             || (context.settings.of(&self.vip).gathers_groups
                 && !self.is_claimed()
                 && !self.has_changed_set);
@@ -233,6 +231,7 @@ impl Group {
     /// Applies the node's settings, including its advert priority and eligibility.
     pub(in crate::vip_engine) fn apply_settings(&mut self, context: &mut Context<'_>) {
         let (now, settings, old_priority) = (context.now, context.settings, self.advert_priority());
+        self.update_local_conflict(settings);
         self.leased_priority = settings.leased_priority(&self.vip);
         self.coexist.set_priority(self.leased_priority);
         self.step_fallback(Input::Stance(settings.takeover_policy(&self.vip)), context);

@@ -61,3 +61,34 @@ fn successor_that_claims_without_probes_still_probes_an_added_address() {
     let effects = director.take_effects();
     assert!(effects.contains(&GroupEffect::Probe(ADDED)) && !uses_added_address(&effects));
 }
+
+#[test]
+fn starting_agent_removes_only_expiring_addresses_that_it_knows_to_be_its_own() {
+    let cleanup = |was_holding: bool, address: IpAddr, seconds: u32, is_marked: bool| {
+        let found =
+            HostAddress { address, lifetime: Duration::from_secs(seconds.into()), is_marked };
+        let Cleanup { remove, wait_for } =
+            PreviousRun::new(Mono(0), was_holding).cleanup(&[found], &[VIP]);
+        (remove == [address], wait_for == Some(address))
+    };
+    let (removes, waits, ignores) = ((true, false), (false, true), (false, false));
+    assert_eq!(cleanup(false, ip(7), 9, true), removes, "it may have left the document");
+    assert_eq!(cleanup(true, VIP, 9, false), removes);
+    assert_eq!(cleanup(false, VIP, 9, false), waits);
+    assert_eq!(cleanup(true, ip(7), 9, false), waits);
+    assert_eq!(cleanup(true, VIP, u32::MAX, false), ignores, "keepalived's");
+    assert_eq!(cleanup(true, VIP, u32::MAX, true), ignores, "a real server's");
+}
+
+#[test]
+fn local_vrrp_daemon_with_one_address_vetoes_the_whole_group() {
+    for has_daemon in [false, true] {
+        let mut director =
+            Director::standby(Policy::Strict, Vip { addresses: vec![VIP, ip(7)], ..web() });
+        director.send(Input::LocalAddresses([("eth0".to_owned(), ip(7))].into()));
+        director.send(Input::LocalVrrpDaemon(has_daemon));
+        director.elect();
+        director.run(3000);
+        assert_eq!([VIP, ip(7)].map(|it| director.group().answers_for(it)), [!has_daemon, false]);
+    }
+}

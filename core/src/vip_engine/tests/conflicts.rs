@@ -78,3 +78,34 @@ fn claim_behind_a_blocked_port_is_announced_when_an_arbiter_first_answers() {
         assert_eq!(director.take_effects().contains(&GroupEffect::Announce(VIP)), was_blocked);
     }
 }
+
+#[test]
+fn only_a_director_that_never_reported_its_mac_leaves_a_doubt_after_its_removal() {
+    for has_reported in [false, true] {
+        let mut holder = Director::holder(Policy::Vrrp, web());
+        holder.send(Input::PeerSenders(
+            has_reported.then(|| (PEER, [].into())).into_iter().collect(),
+        ));
+        holder.send(Input::NoQuorumPolicy {
+            policy: Policy::Vrrp,
+            rank: 0,
+            other_directors: [].into(),
+        });
+        holder.receive_claim(VIP);
+        assert_eq!(holder.group().strangers(holder.now).count(), usize::from(has_reported));
+    }
+}
+
+#[test]
+fn stranger_stays_one_after_a_foreign_masters_advert() {
+    let mut holder = Director::holder(Policy::Vrrp, web());
+    holder.send(Input::PeerSenders([(PEER, [].into())].into()));
+    holder.receive_claim(VIP);
+    holder.run(2000);
+    holder.receive_advert(FOREIGN_ADDRESS, advert(100));
+    holder.receive_claim(VIP);
+    holder.run(15_000);
+    assert_eq!(holder.group().strangers(holder.now).count(), 0);
+    holder.receive_claim(VIP);
+    assert_eq!(holder.group().strangers(holder.now).count(), 1);
+}

@@ -1,6 +1,7 @@
 //! Routers outside the fleet that use the group's VRID.
 
 use super::*;
+use crate::failover::internal::SenderId;
 
 fn unrelated_advert() -> Advert {
     Advert { addresses: vec![ip(200)], ..advert(100) }
@@ -23,7 +24,9 @@ fn new_group_is_served_but_does_not_multicast_while_an_unrelated_master_has_its_
         (GroupState::HoldingWithLease, false)
     );
     assert_eq!(director.group().vrid_owner().map(|router| router.source), Some(FOREIGN_ADDRESS));
-    director.run(3100);
+    director.run(59_000);
+    assert!(!director.group().may_multicast(), "its backup may still take over");
+    director.run(1100);
     assert!(director.group().may_multicast());
     assert!(director.take_effects().contains(&GroupEffect::UpdateAdvertDestinations));
 }
@@ -36,7 +39,7 @@ fn new_group_with_a_virtual_mac_is_not_claimed_while_an_unrelated_master_has_its
     director.elect();
     run_beside_unrelated_master(&mut director);
     assert!(!director.take_effects().contains(&GroupEffect::Claim));
-    director.run(3500);
+    director.run(60_500);
     assert_eq!(director.state(), GroupState::HoldingWithLease);
 }
 
@@ -101,5 +104,36 @@ fn advert_from_a_configured_source_is_a_members_only_if_an_agent_sent_it() {
             .iter()
             .any(|effect| matches!(effect, GroupEffect::Report(Event::ForeignAdvert { .. })));
         assert_eq!(is_foreign, !marked, "marked: {marked}, priority {priority}");
+    }
+}
+
+#[test]
+fn agent_that_no_director_reports_becomes_a_foreign_master() {
+    let removed = ip(103);
+    for (reported, is_foreign) in
+        [(None, false), (Some(removed), false), (Some(PEER_ADDRESS), true)]
+    {
+        let mut director = Director::standby(Policy::Vrrp, web());
+        let senders = reported.map(|source| (PEER, [SenderId::of_source(source)].into()));
+        director.send(Input::PeerSenders(senders.into_iter().collect()));
+        for second in 0..5 {
+            let decoded =
+                Ok(Received { advert: advert(198), checksum: Checksum::Pseudo, hmac: false });
+            let packet = ReceivedAdvert {
+                source: removed,
+                destination: GROUP.into(),
+                ttl: TTL,
+                marked: true,
+                decoded,
+            };
+            director.send(Input::Packet(ID, Packet::Advert(packet)));
+            let master = director.group().foreign_master(director.now);
+            assert_eq!(
+                master.is_some(),
+                is_foreign && second >= 3,
+                "{reported:?} after {second} s"
+            );
+            director.run(1000);
+        }
     }
 }

@@ -20,7 +20,7 @@ fn late_holder_is_silent_until_its_probes_go_unanswered_and_keeps_its_claim() {
     let is_handover = |it: &Effect| {
         matches!(
             it,
-            Effect::Tenure(SetName::DEFAULT, Tenure::None)
+            Effect::Tenure(_, Tenure::None)
                 | Effect::Lease(lease::Effect::Send { message: Message::Relinquish { .. }, .. })
         )
     };
@@ -126,4 +126,26 @@ fn holder_that_keeps_waking_late_still_completes_its_probes() {
         director.send(Input::Lease(lease::Input::Timer));
     }
     assert_eq!(director.state(), GroupState::HoldingWithoutLease);
+}
+
+#[test]
+fn repeated_lease_expiries_cause_a_warning_that_names_a_profile_and_ends() {
+    let mut director = Director::holder(Policy::Strict, Vip { attach: Attach::Responder, ..web() });
+    let warning = |it: &Director| it.engine.expiry_warning(it.now, &Profile::Default.timing());
+    for term in 2..5 {
+        assert_eq!(warning(&director), None);
+        director.is_peer_up = false;
+        director.run(2000);
+        director.is_peer_up = true;
+        director.send(Input::Lease(lease::Input::Raft(RaftView {
+            term,
+            leader: Some(NodeId(1)),
+            settled: true,
+        })));
+        director.run(1000);
+        assert_eq!(director.state(), GroupState::HoldingWithLease);
+    }
+    assert!(warning(&director).unwrap().contains("`beat.profile = \"adaptive\"`"));
+    director.pause(300_000);
+    assert_eq!(warning(&director), None);
 }

@@ -15,8 +15,10 @@ pub enum Takeover {
 /// Conditions under which a director may take over a group without a lease. The default is the most restrictive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TakeoverPolicy {
-    /// Whether the only arbiter is the default gateway, so that holding and taking over do not require its replies.
+    /// Whether holding and taking over need no reply from an arbiter: it is only the default gateway, or is down.
     pub gateway_optional: bool,
+    /// Whether a holder stays although its arbiters have timed out. It goes on probing them.
+    pub keeps_without_arbiter: bool,
     /// There are two voters, so no election follows the holder's death.
     pub pair: bool,
     /// The group has no address to probe, so only missing adverts show that the holder is gone.

@@ -119,7 +119,7 @@ impl Fallback {
             2 * interval
         };
         let mut next =
-            (quorum_lost_at.max(seen_at.after(silence + stagger)), TakeoverReason::NoQuorum);
+            (quorum_lost_at.max(seen_at.after(silence)).after(stagger), TakeoverReason::NoQuorum);
         let early_reason = if self.holder.has_resigned {
             Some(TakeoverReason::PriorityZero)
         } else {

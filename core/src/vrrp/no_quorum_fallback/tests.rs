@@ -364,6 +364,7 @@ fn pair_standby(arbiters: bool, takeover: Takeover) -> Fallback {
         ..sample_config(Policy::Vrrp)
     });
     let takeover_policy = TakeoverPolicy {
+        keeps_without_arbiter: false,
         gateway_optional: true,
         pair: true,
         addressless: false,

@@ -141,7 +141,8 @@ impl Fleet {
             }
         }
         self.send(node, Input::Revision(self.state.revision()));
-        self.nodes[node].report.revision = self.state.revision();
+        let report = &mut self.nodes[node].report;
+        (report.revision, report.commit) = (self.state.revision(), self.state.applied());
     }
 
     pub(super) fn send(&mut self, node: usize, input: Input) {
@@ -281,7 +282,7 @@ impl Fleet {
 
     fn transmit(&mut self, node: usize, id: GroupId, effect: &GroupEffect) {
         let claim = |address: &IpAddr| {
-            Packet::AddressClaim(AddressClaim { address: *address, mac: [2; 6] })
+            Packet::AddressClaim(AddressClaim { address: *address, mac: [2; 6], is_request: false })
         };
         if let GroupEffect::Probe(address) = effect {
             if self.holders(id.0).iter().any(|other| *other != node)
