@@ -7,6 +7,7 @@ pub(crate) mod cluster_version;
 mod demote_on_shutdown;
 pub(crate) mod director_heartbeat;
 pub(crate) mod drains_and_overrides;
+pub(crate) mod evidence;
 pub mod failback_handle;
 pub mod failover_readiness;
 pub mod failure_impact;

@@ -1,12 +1,14 @@
 //! Runs the health checks of real servers on the leader, or on the holder if there is no leader.
 //!
-//! Proposes [`Command::Health`] for real servers that went up or down, and [`Command::Ratings`] for dynamic weights.
-//! [`lvsmesh_core::health_probes`] schedules the probes and evaluates their results. `health/probe.rs` implements each
-//! kind of probe.
+//! Proposes [`Command::Health`] for real servers that went up or down, [`Command::Suspect`] for suspect ones, and
+//! [`Command::Ratings`] for dynamic weights. [`lvsmesh_core::health_probes`] schedules the probes and evaluates their
+//! results. `health/probe.rs` implements each kind of probe.
 
 mod checks;
 mod command;
 mod connect;
+mod hinted_probes;
+pub(crate) mod hints;
 mod pending_results;
 mod probe;
 pub mod probe_server;
@@ -25,7 +27,7 @@ pub mod track;
 
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, DynamicWeight};
+use lvsmesh_core::command::{Command, DynamicWeight, HealthChange};
 use lvsmesh_core::health_probes::{Change, ProbeScheduler};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -39,6 +41,7 @@ use crate::raft::Applied;
 pub use checks::CheckResources;
 use checks::Checks;
 pub use command::AllowedPrograms;
+use hinted_probes::HintedProbes;
 use pending_results::Progress;
 use running_probes::InFlight;
 
@@ -92,6 +95,7 @@ async fn run_checks<P: Proposer>(
     max_in_flight: usize,
 ) {
     let mut probes = InFlight::new(max_in_flight);
+    let mut hinted = HintedProbes::new(&checks);
     let mut proposals = JoinSet::new();
     let (mut flush_at, mut publish_at) = (Instant::now(), Instant::now());
     state.mark_changed();
@@ -112,27 +116,18 @@ async fn run_checks<P: Proposer>(
                 Ok(Err((error, sent))) => {
                     tracing::debug!(%error, "cannot commit health check results, retrying");
                     checks.scheduler.requeue_changes(sent);
+                    checks.suspects.update(&checks.scheduler);
                     flush_at = Instant::now() + RETRY_DELAY;
                 }
                 Err(error) => tracing::error!(%error, "a Raft proposal task panicked"),
             },
             () = sleep_until(flush_at), if can_flush => {
+                let weights = std::mem::take(&mut checks.pending_weights).into_values().collect();
+                let suspects = checks.suspects.take_changes(&checks.scheduler);
                 let changes = checks.scheduler.take_pending_changes();
-                let weight_changes: Vec<DynamicWeight> = std::mem::take(&mut checks.pending_weights).into_values().collect();
-                let proposer = proposer.clone();
-                proposals.spawn(async move {
-                    // Propose weights first, so that a real server recovers with its new weight. If this fails, the
-                    // next probe reports the weight again.
-                    if !weight_changes.is_empty() && let Err(error) = proposer.propose(Command::Ratings(weight_changes)).await {
-                        return Err((error, changes));
-                    }
-                    if changes.is_empty() {
-                        return Ok(());
-                    }
-                    let sent = changes.clone();
-                    proposer.propose(Command::Health(changes)).await.map_err(|error| (error, sent))
-                });
+                proposals.spawn(propose_results(proposer.clone(), weights, changes, suspects));
             }
+            event = hinted.next_event(checks.suspects_due_at()) => hinted.handle(event, &mut checks),
             () = sleep_until(publish_at), if checks.progress.is_stale() => {
                 checks.progress.publish(&checks.scheduler);
                 publish_at = Instant::now() + PROGRESS_INTERVAL;
@@ -150,6 +145,42 @@ async fn run_checks<P: Proposer>(
             }
         }
     }
+}
+
+/// Proposes each kind of result that is not empty. An error has the health changes that must be proposed again.
+async fn propose_results<P: Proposer>(
+    proposer: P,
+    weights: Vec<DynamicWeight>,
+    changes: Vec<HealthChange>,
+    suspects: Vec<HealthChange>,
+) -> Result<(), (String, Vec<HealthChange>)> {
+    // Propose weights first, so that a real server recovers with its new weight. If this fails, the next probe reports
+    // the weight again.
+    if !weights.is_empty() {
+        proposer
+            .propose(Command::Ratings(weights))
+            .await
+            .map_err(|error| (error, changes.clone()))?;
+    }
+    if !changes.is_empty() {
+        proposer
+            .propose(Command::Health(changes.clone()))
+            .await
+            .map_err(|error| (error, changes))?;
+    }
+    if !suspects.is_empty() {
+        proposer
+            .propose(Command::Suspect(suspects.clone()))
+            .await
+            .map_err(|error| (error, Vec::new()))?;
+    }
+    for HealthChange { pool, real_server, fault } in suspects {
+        match fault {
+            None => tracing::info!(pool, %real_server, "real server is no longer suspect"),
+            Some(cause) => tracing::warn!(pool, %real_server, %cause, "real server is suspect"),
+        }
+    }
+    Ok(())
 }
 
 pub use crate::released_paths::aliases::health::*;

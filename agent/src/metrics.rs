@@ -36,7 +36,7 @@ use crate::tls::credentials::Credentials;
 
 use fleet_state::{
     discovery_failure_samples, node_ready_samples, real_server_up_samples, service_verdict_samples,
-    sorry_pool_samples,
+    sorry_pool_samples, suspect_samples,
 };
 pub use sample::Sample;
 use sample::{bool_sample, count_sample, labelled_sample, value_sample};
@@ -207,6 +207,7 @@ const METRICS: &[Measure] = &[
     gauge("real_server.inactive", "Inactive connections and UDP flows to the real server", |s| s.traffic.real_server_samples(|it| it.inactive_connections)),
     gauge("real_server.weight", "Weight that the real server has in this director's kernel", |s| s.traffic.real_server_samples(|it| it.weight)),
     gauge("real_server.up", "0 if health checks report the real server as down, else 1", |s| real_server_up_samples(&s.served.borrow().state)),
+    gauge("real_server.suspect", "1 while the real server is suspect; absent otherwise", |s| suspect_samples(&s.served.borrow().state)),
     gauge("service.sorry", "1 while a sorry pool serves instead of the service's own pool", |s| sorry_pool_samples(&s.served.borrow().state)),
     gauge("service.verdict",
         "1 for the service's current health: serving, degraded, down or unknown; exported only by holders and the \

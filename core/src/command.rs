@@ -146,6 +146,8 @@ pub enum Command {
     SetFleetId(FleetId),
     /// Apply the changes that a holder made locally without a quorum, except those superseded since.
     Merge(Merge),
+    /// Record which real servers are suspect. A change without a fault clears the suspicion.
+    Suspect(Vec<HealthChange>),
 }
 
 impl Command {
@@ -196,6 +198,7 @@ impl Command {
             Self::Routes { .. } | Self::DrainDirector { .. } => Feature::RoutedVips.level(),
             Self::Finalize { level } => *level,
             Self::SetFleetId(_) => Feature::FleetId.level(),
+            Self::Suspect(_) => Feature::Suspects.level(),
             Self::Merge(merge) => merge
                 .changes
                 .iter()

@@ -23,6 +23,9 @@ pub struct Fitness {
     pub unclaimable: BTreeMap<String, String>,
     /// For each VIP group, whether the gateway or one of the `arbiters` answers on its interface. Absent if unknown.
     pub connected: BTreeMap<String, bool>,
+    /// For each VIP group without a gateway or `arbiters`, whether another member answers on its interface. Absent if
+    /// the segment has fewer than two other members. Counts only for the ranking.
+    pub reaches_members: BTreeMap<String, bool>,
     /// The combined result of the tracked items.
     pub programs: Programs,
     /// The number of failing tracked items, and the sum of their weights.
@@ -226,7 +229,20 @@ impl Fitness {
         let cut_off = cut_off.map(|(group, _)| (group.as_str(), disconnected(group)));
         let unclaimable =
             self.unclaimable.iter().map(|(group, reason)| (group.as_str(), reason.clone()));
-        cut_off.chain(unclaimable).collect()
+        self.groups_cut_off_from_members(other).chain(cut_off).chain(unclaimable).collect()
+    }
+
+    /// Returns the VIP groups on whose segments the members answer `other` but not this director, each with the reason.
+    pub fn groups_cut_off_from_members<'a>(
+        &'a self,
+        other: &Self,
+    ) -> impl Iterator<Item = (&'a str, String)> {
+        let cut_off = self.reaches_members.iter().filter(|(group, reaches)| {
+            !**reaches && other.reaches_members.get(*group) == Some(&true)
+        });
+        cut_off.map(|(group, _)| {
+            (group.as_str(), format!("vips/{group}: no other member answers on its interface"))
+        })
     }
 
     /// Returns `Less` if this director is cut off from the real servers, and `Greater` if it finds that the leader is.

@@ -120,11 +120,18 @@ pub enum Kind {
     PathRecovered,
     /// A joining machine replaced the member of the same name.
     NodeReplaced,
+    /// A health check that a hint started has failed, so the real server gets no new connections.
+    RealServerSuspect,
+    /// A suspect real server passes its health checks again.
+    RealServerCleared,
 }
 
 impl Kind {
     /// The kinds of feature level 6.
     pub(crate) const LEVEL_6: [Self; 1] = [Self::NodeReplaced];
+
+    /// The kinds of feature level 7.
+    const LEVEL_7: [Self; 2] = [Self::RealServerSuspect, Self::RealServerCleared];
 
     /// The kinds up to feature level 5. The length is part of the released interface.
     pub const ALL: [Self; 34] = [
@@ -203,13 +210,25 @@ impl Kind {
             Self::PathFailed => "path-failed",
             Self::PathRecovered => "path-recovered",
             Self::NodeReplaced => "node-replaced",
+            Self::RealServerSuspect => "real-server-suspect",
+            Self::RealServerCleared => "real-server-cleared",
         }
     }
 
     /// Returns the kind with the given [`Self::name`].
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain(Self::LEVEL_6).find(|kind| kind.name() == name)
+        Self::ALL
+            .into_iter()
+            .chain(Self::LEVEL_6)
+            .chain(Self::LEVEL_7)
+            .find(|kind| kind.name() == name)
+    }
+
+    /// Whether the kind is about a suspect real server. No notification is sent for such an event.
+    #[must_use]
+    pub const fn is_about_suspect(self) -> bool {
+        matches!(self, Self::RealServerSuspect | Self::RealServerCleared)
     }
 }
 
@@ -260,6 +279,12 @@ impl fmt::Display for Event {
                 format!("real server {real_server} of pool {pool} is down{reason_suffix}")
             }
             Kind::RealServerUp => format!("real server {real_server} of pool {pool} is up"),
+            Kind::RealServerSuspect => {
+                format!("real server {real_server} of pool {pool} is suspect{reason_suffix}")
+            }
+            Kind::RealServerCleared => {
+                format!("real server {real_server} of pool {pool} is no longer suspect")
+            }
             Kind::Drained => format!("real server {real_server}{service_suffix} is {reason}"),
             Kind::Undrained => {
                 format!("real server {real_server}{service_suffix} is no longer drained")

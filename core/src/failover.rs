@@ -10,6 +10,8 @@ mod controller;
 mod controllers;
 mod failback_target;
 mod handover;
+mod inquiry;
+mod item_inquiries;
 mod outage;
 mod posture;
 mod reports;
@@ -17,14 +19,18 @@ mod senders;
 mod sets;
 #[cfg(test)]
 mod tests;
+mod uplink;
 mod view;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
     pub use super::controllers::Controllers;
+    pub use super::inquiry::{Inquiries, Inquiry, Question, Subject};
+    pub use super::item_inquiries::{ItemInquiries, ItemRecord};
     pub use super::outage::SetOutage;
     pub use super::senders::{PeerSenders, SenderId};
     pub use super::sets::{SetConfig, SetReport};
+    pub use super::uplink::{Neighbours, PROBE_INTERVAL, Uplink};
 }
 
 pub use controller::{Controller, DISK_TEST_INTERVAL, Decision, Local, Rival, TICK};

@@ -11,8 +11,15 @@ mod scheduler;
 mod second_opinion;
 mod slow_start;
 mod standby_results;
+mod suspects;
 #[cfg(test)]
 mod tests;
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::probe_spec::passes_on_timeout;
+    pub use super::suspects::{Hint, HintedProbe, Suspects, watched_ports};
+}
 
 pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;

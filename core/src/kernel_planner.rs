@@ -24,6 +24,7 @@ mod listen_addresses;
 mod lookup_cache;
 mod real_server_setup;
 mod sorry_pools;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod weight_explanation;

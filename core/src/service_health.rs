@@ -114,6 +114,12 @@ pub enum Reason {
     SeveralHolders,
     /// No director holds the group's named failover set, because another VRRP router is master.
     ForeignMaster,
+    /// Real servers are suspect.
+    RealServersSuspect {
+        suspect: usize,
+        /// Whether every real server that gets new connections is one of them.
+        all: bool,
+    },
 }
 
 impl Reason {
@@ -144,6 +150,7 @@ impl Reason {
             Self::Path(_) => "path-suspect",
             Self::FamilyNotAnnounced(_) => "family-not-announced",
             Self::SeveralHolders => "several-holders",
+            Self::RealServersSuspect { .. } => "real-servers-suspect",
         }
     }
 
@@ -169,12 +176,14 @@ impl Reason {
             | Self::FamilyNotAnnounced(_)
             | Self::SeveralHolders
             | Self::ForeignMaster
+            | Self::RealServersSuspect { all: true, .. }
             | Self::Unchecked { all: true, .. } => Level::Unknown,
             Self::Unleased
             | Self::DirectorsNotReady { .. }
             | Self::BelowQuorum(_)
             | Self::RealServersDown { .. }
             | Self::Path(_)
+            | Self::RealServersSuspect { all: false, .. }
             | Self::Unchecked { all: false, .. } => Level::Degraded,
         }
     }
@@ -261,6 +270,13 @@ impl fmt::Display for Reason {
             }
             Self::RealServersDown { down, total } => {
                 write!(f, "{down} of {total} real servers are down")
+            }
+            Self::RealServersSuspect { all: true, .. } => {
+                f.write_str("every real server that gets traffic is suspect")
+            }
+            Self::RealServersSuspect { suspect: 1, .. } => f.write_str("1 real server is suspect"),
+            Self::RealServersSuspect { suspect, .. } => {
+                write!(f, "{suspect} real servers are suspect")
             }
             Self::Unchecked { why: cause, .. } => write!(f, "a health check cannot run: {cause}"),
         }
@@ -537,6 +553,7 @@ impl Facts {
             reasons.push(Reason::NotInKernel);
         }
         reasons.extend(pool_problem(view));
+        reasons.extend(suspect_problem(view));
         reasons.extend(self.paths.get(&view.name).cloned().map(Reason::Path));
         if let Some((count, reason_text)) = self.unchecked.get(&view.pool) {
             reasons
@@ -545,6 +562,13 @@ impl Facts {
         reasons.sort_by_key(|reason| std::cmp::Reverse(reason.level()));
         Verdict(reasons)
     }
+}
+
+fn suspect_problem(view: &ServiceView) -> Option<Reason> {
+    let serving = view.active_sorry_pool().map_or(&view.real_servers, |sorry| &sorry.real_servers);
+    let suspect = serving.iter().filter(|it| it.suspect).count();
+    let all = serving.iter().all(|it| it.suspect || !it.is_ready());
+    (suspect > 0).then_some(Reason::RealServersSuspect { suspect, all })
 }
 
 fn pool_problem(view: &ServiceView) -> Option<Reason> {

@@ -126,7 +126,9 @@ fn health_from_verdict(verdict: &Verdict) -> Health {
     verdict
         .0
         .iter()
-        .find(|it| !is_minor(it) && !matches!(it, Reason::Path(_)))
+        .find(|it| {
+            !is_minor(it) && !matches!(it, Reason::Path(_) | Reason::RealServersSuspect { .. })
+        })
         .map_or(Health::Passing, |it| Health::Warning(it.to_string()))
 }
 

@@ -8,6 +8,7 @@ mod audit_log;
 mod change_confirmation;
 mod derive_events;
 mod discovery_reported_health;
+mod discovery_results;
 mod document_diff;
 mod drains_and_overrides;
 mod dynamic_weights;
@@ -31,6 +32,7 @@ mod slow_start;
 mod snapshot;
 mod snapshot_contents;
 mod snapshot_error;
+mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -59,12 +61,12 @@ pub use snapshot_error::Inconsistent;
 
 use crate::command::{
     Amend, Apply, Candidate, Discovered, DynamicWeight, HealthChange, Outcome, Place, Readiness,
-    Rejection, RevisionSummary, SourceStatus,
+    Rejection, RevisionSummary,
 };
 use crate::events::{Event, Kind};
 use crate::fleet_id::FleetId;
 use crate::health::{LocalFailures, Unhealthy};
-use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer};
+use crate::model::{Document, Member, NodeId, Pool, PoolSource, RealServer};
 use crate::pki::ca_rotation::Authorities;
 use crate::pki::join_tokens::JoinTokens;
 use crate::pki::lease_keys::LeaseKeys;
@@ -93,6 +95,8 @@ pub struct State {
     readiness: ReadinessReports,
     /// Health check failures by pool and real server. Only for current real servers of pools with a health check.
     health_faults: BTreeMap<(String, SocketAddr), Unhealthy>,
+    /// Why each suspect real server is suspect. Never has a key of `health_faults`.
+    suspects: BTreeMap<(String, SocketAddr), String>,
     /// Slow start progress of real servers that are up.
     slow_starts: SlowStarts,
     /// Weights reported by `dynamic` health checks.
@@ -143,6 +147,7 @@ impl Default for State {
             next_node_id: 1,
             readiness: ReadinessReports::default(),
             health_faults: BTreeMap::new(),
+            suspects: BTreeMap::new(),
             slow_starts: SlowStarts::default(),
             dynamic_weights: DynamicWeights::default(),
             discovered: BTreeMap::new(),
@@ -381,7 +386,10 @@ impl State {
             let key = (pool, real_server);
             let was_inactive = self.is_inactive_in_slow_start_pool(&key);
             let previous = match &fault {
-                Some(fault) => self.health_faults.insert(key.clone(), fault.clone()),
+                Some(fault) => {
+                    self.suspects.remove(&key);
+                    self.health_faults.insert(key.clone(), fault.clone())
+                }
                 None => self.health_faults.remove(&key),
             };
             if let Some(was_inactive) = was_inactive {
@@ -411,98 +419,6 @@ impl State {
         })
     }
 
-    /// Stores a discovery result. Emits an event and updates the slow start of each real server whose health changed.
-    fn store_discovery_result(&mut self, next: Discovered) {
-        let pool = next.pool.clone();
-        let mut changed = self
-            .discovered(&pool)
-            .map(|last| discovery_reported_health::servers_with_changed_health(last, &next))
-            .unwrap_or_default();
-        changed.retain(|address| self.health_fault(&pool, *address).is_none());
-        let was_inactive: Vec<_> = changed
-            .iter()
-            .map(|address| self.is_inactive_in_slow_start_pool(&(pool.clone(), *address)))
-            .collect();
-        self.discovered.insert(pool.clone(), next);
-        for (address, was_inactive) in changed.into_iter().zip(was_inactive) {
-            let key = (pool.clone(), address);
-            if let Some(was_inactive) = was_inactive {
-                let is_inactive = self.is_inactive_in_slow_start_pool(&key);
-                self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
-            }
-            let reason = self.fault(&pool, address).map(ToString::to_string);
-            let kind = if reason.is_some() { Kind::RealServerDown } else { Kind::RealServerUp };
-            let (pool, real_server, reason) =
-                (pool.clone(), address.to_string(), reason.unwrap_or_default());
-            self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
-        }
-    }
-
-    fn record_discovery_result(&mut self, discovered: Discovered) -> Outcome {
-        if self
-            .document()
-            .pool(&discovered.pool)
-            .is_some_and(|pool| discovery_source(pool).is_some())
-        {
-            self.store_discovery_result(discovered);
-            self.prune_health();
-            self.prune_removed_addresses();
-        }
-        Outcome::Noted
-    }
-
-    /// Drops the discovery results of pools that no longer have a source. If a pool's query has changed, the old result
-    /// is kept and marked stale until a new one arrives, so that a typo in the source does not empty a serving pool.
-    fn prune_discovery_results(&mut self, before: &Document) {
-        let document = Arc::clone(self.document());
-        self.discovered.retain(|name, discovered| {
-            let Some(discovery) = document.pool(name).and_then(discovery_source) else {
-                return false;
-            };
-            let same_query = before
-                .pool(name)
-                .and_then(discovery_source)
-                .is_some_and(|old| old.has_same_query(discovery));
-            if !same_query && !discovered.real_servers.is_empty() {
-                let reason = "the discovery source has changed and has not responded yet";
-                discovered.status = SourceStatus::Stale(reason.to_owned());
-            }
-            same_query || !discovered.real_servers.is_empty()
-        });
-    }
-
-    /// Keeps the listed real servers of a pool that switches to discovery, until the source responds. Older cluster
-    /// versions empty the pool instead, because all members must behave identically.
-    fn seed_discovery_from_static_servers(&mut self, before: &Document) {
-        if self.recorded_cluster_version < Feature::Level3Keys.level() {
-            return;
-        }
-        let document = Arc::clone(self.document());
-        for pool in document.pools.iter().filter(|pool| discovery_source(pool).is_some()) {
-            if !self.discovered.contains_key(&pool.name)
-                && let Some(PoolSource::Listed(listed)) =
-                    before.pool(&pool.name).map(|old| &old.source)
-                && !listed.is_empty()
-            {
-                // Log entries and snapshots store only the address, port and weight of a discovered real server.
-                let found = listed.iter().map(|it| RealServer::new(it.address, it.port, it.weight));
-                let mut real_servers: Vec<RealServer> = found.collect();
-                real_servers.sort_unstable_by_key(RealServer::socket_addr);
-                let status = SourceStatus::Stale(
-                    "the discovery source is new and has not responded yet".to_owned(),
-                );
-                let kept = Discovered {
-                    pool: pool.name.clone(),
-                    status,
-                    real_servers,
-                    unhealthy: BTreeSet::new(),
-                    unlisted: BTreeSet::new(),
-                };
-                self.discovered.insert(pool.name.clone(), kept);
-            }
-        }
-    }
-
     /// Forgets removed nodes' addresses that are no longer in any pool or that belong to a member again.
     fn prune_removed_addresses(&mut self) {
         let document = Arc::clone(self.document());
@@ -517,7 +433,7 @@ impl State {
             .prune(pools.map(|real_server| real_server.address), self.members.values());
     }
 
-    /// Drops health results, slow starts and dynamic weights that no longer apply to any real server.
+    /// Drops health results, suspects, slow starts and dynamic weights that no longer apply to any real server.
     fn prune_health(&mut self) {
         let mut health = std::mem::take(&mut self.health_faults);
         let pools_with_faults: BTreeSet<&str> =
@@ -536,6 +452,7 @@ impl State {
             .collect();
         health.retain(|key, _| probed.contains(key));
         self.health_faults = health;
+        self.prune_suspects();
         self.prune_slow_starts();
         self.record_dynamic_weights(Vec::new());
     }
@@ -682,13 +599,6 @@ impl State {
             return false;
         };
         self.real_servers(pool).iter().any(|listed| listed.socket_addr() == real_server)
-    }
-}
-
-const fn discovery_source(pool: &Pool) -> Option<&Discovery> {
-    match &pool.source {
-        PoolSource::Listed(_) => None,
-        PoolSource::Discovery(discovery) => Some(discovery),
     }
 }
 

@@ -79,6 +79,10 @@ pub enum Feature {
     NodeReplacement,
     /// Named failover sets, their heartbeats and events, and `directors` of VIP groups that have a holder.
     FailoverSets,
+    /// Hints about real servers, suspect real servers, and their events.
+    Suspects,
+    /// Directors confirm the holder's faults, and probe each other on the VIPs' segments.
+    Confirmations,
 }
 
 impl Feature {
@@ -137,6 +141,7 @@ impl Feature {
             | Self::FitnessReports
             | Self::PathReports => 5,
             Self::ConnectionExpiry | Self::NodeReplacement | Self::FailoverSets => 6,
+            Self::Suspects | Self::Confirmations => 7,
         }
     }
 
@@ -172,6 +177,8 @@ impl Feature {
             Self::FailoverSets => {
                 "VIP groups that fail over independently (failover_set, directors)"
             }
+            Self::Suspects => "a crashed real server gets no new connections within a second",
+            Self::Confirmations => "faster failover after a failed tracked item or a cut network",
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

@@ -3,7 +3,7 @@
 //! Only root with all capabilities can identify the owners. For other users, and for the agent in its systemd unit,
 //! they are unknown.
 
-mod tcp_diag;
+mod sock_diag;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ struct SocketEntry {
 /// The addresses of all listening TCP sockets or unconnected UDP sockets; `None` if a table cannot be read.
 #[must_use]
 pub fn listening(tcp: bool) -> Option<Vec<SocketAddr>> {
-    tcp.then(tcp_diag::listening).flatten().or_else(|| listening_from_proc(tcp))
+    sock_diag::listening(tcp).or_else(|| listening_from_proc(tcp))
 }
 
 fn listening_from_proc(tcp: bool) -> Option<Vec<SocketAddr>> {

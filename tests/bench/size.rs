@@ -7,6 +7,9 @@
 //!
 //! Two nodes are directors and one is a witness. Changes are timed from `lvsctl apply` until every real server is
 //! ready; the VIP change is the median of three. Idle figures are measured over 20 s.
+//!
+//! `size --lose-half 103` instead cuts off half of the nodes without a vote at once, with the `relaxed` profile and a
+//! checked pool, and counts the elections.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
@@ -18,6 +21,7 @@ use clap::Parser;
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::{Lvsctl, Status};
 use lvsmesh_tests::lab::Node;
+use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::process::cpu_time;
 use lvsmesh_tests::{Lab, eventually};
@@ -34,6 +38,9 @@ struct Arguments {
     /// Numbers of machines, at least 4.
     #[arg(required = true, value_parser = clap::value_parser!(u8).range(4..=250))]
     machines: Vec<u8>,
+    /// Count the elections after half of the nodes without a vote are cut off.
+    #[arg(long)]
+    lose_half: bool,
 }
 
 /// Snapshot of the fleet's resource usage.
@@ -54,12 +61,16 @@ struct Fleet {
 }
 
 fn main() {
+    let arguments = Arguments::parse();
+    if arguments.lose_half {
+        return arguments.machines.into_iter().for_each(lose_half);
+    }
     println!(
         "| nodes | first document | VIP change | log entries | elections: first document, later | idle CPU: all | per real server | its RSS | packets/s | leader's descriptors |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|");
-    for machines in Arguments::parse().machines {
-        let fleet = Fleet::start(machines);
+    for machines in arguments.machines {
+        let fleet = Fleet::start(machines, "wan");
         fleet.add_empty_service();
         let initial_term = fleet.metric("lvsmesh_raft_term");
         let (first_rollout, _) = fleet.measure_rollout(machines, 1);
@@ -90,6 +101,31 @@ fn main() {
     }
 }
 
+fn lose_half(machines: u8) {
+    let fleet = Fleet::start(machines, "relaxed");
+    let _servers: Vec<_> =
+        (3..=machines).map(|it| WebServer::start(fleet.lab.node(&node_name(it)), 80)).collect();
+    // Without the service, the directors hold a lease also on a kernel without IPVS.
+    let document = document_with_vips(machines, 1);
+    let pool = document.split("services:").next().unwrap_or_default();
+    let _applied = fleet
+        .ctl
+        .apply(&format!("{pool}    check: {{ kind: tcp }}\n"), &["--yes"])
+        .expect_success();
+    std::thread::sleep(IDLE_MEASUREMENT_TIME);
+    let (term, lost) = (fleet.metric("lvsmesh_raft_term"), (machines - 3) / 2);
+    let ports =
+        (machines - lost + 1..=machines).map(|it| format!("link set port{} nomaster\n", it - 1));
+    fleet.lab.run_on_switch(&format!("echo '{}' | ip -batch -", ports.collect::<String>()));
+    std::thread::sleep(SETTLE_TIME);
+    let events = fleet.ctl.run(&["events"]).expect_success();
+    let [suspect, down] = ["is suspect", "is down"].map(|text| events.matches(text).count());
+    let elections = fleet.metric("lvsmesh_raft_term") - term;
+    println!(
+        "{lost} of {machines} nodes lost: {suspect} became suspect, {down} down; {elections} elections"
+    );
+}
+
 fn node_address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(192, 168, 3, number)
 }
@@ -100,7 +136,7 @@ fn node_name(number: u8) -> String {
 }
 
 impl Fleet {
-    fn start(machines: u8) -> Self {
+    fn start(machines: u8, profile: &str) -> Self {
         let names: Vec<(String, Ipv4Addr)> =
             (1..=machines).map(|number| (node_name(number), node_address(number))).collect();
         let lab_machines: Vec<(&str, Ipv4Addr)> =
@@ -122,7 +158,7 @@ impl Fleet {
             let settings = Settings {
                 roles: vec![if number < 2 { "director" } else { "realserver" }],
                 tls: Some(authority.issue_node(&lab.directory(name), name)),
-                timing_profile: "wan".to_owned(),
+                timing_profile: profile.to_owned(),
                 realtime: false,
                 egress_filter: false,
                 otlp_endpoint: None,

@@ -27,6 +27,7 @@ mod ipvs_readme;
 mod ipvs_reboot;
 mod ipvs_repair;
 mod ipvs_routed;
+mod ipvs_suspects;
 mod ipvs_table;
 mod ipvs_views;
 mod ipvs_walkthrough;

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod added_addresses;
+mod confirmations;
 mod containment;
 mod degraded;
 mod failback;

@@ -3,3 +3,4 @@
 mod checks;
 mod silence;
 mod storm;
+mod suspects;

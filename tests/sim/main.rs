@@ -17,6 +17,7 @@
 //! named failover sets.
 //! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
 //! [`world::holders`] covers all timing profiles, and other hosts on the segment.
+//! [`confirmations`] covers the faults that the successor confirms, and those that it must not.
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
@@ -57,8 +58,8 @@ use node::DiskBug;
 use site::{Accident, DiskFault, Site};
 use world::restores::Scenario;
 use world::{
-    DisabledRule, MS, RunConfig, Summary, Violation, false_alarms, liveness, pairs, restores,
-    run_simulation,
+    DisabledRule, MS, RunConfig, Summary, Violation, confirmations, false_alarms, liveness, pairs,
+    restores, run_simulation,
 };
 
 const DEFAULT_SEEDS: Range<u64> = 0..5000;
@@ -467,4 +468,29 @@ fn false_alarms_with_a_witness_end_where_they_began() {
 #[test]
 fn false_alarms_with_three_directors_end_where_they_began() {
     assert_false_alarms_end_where_they_began(3, 3, Policy::Vrrp);
+}
+
+/// Runs every fault on each site once for each 10 seeds, at most ten times. Every second round loses fitness reports.
+#[test]
+fn confirmed_faults_move_the_vips_at_once_and_shared_ones_do_not() {
+    let ((seeds, _), traced_case) = (selected_seeds(), std::env::var("LVSMESH_CASE").ok());
+    let sites = [(2, 2, Policy::Vrrp), (2, 3, Policy::Strict), (3, 3, Policy::Strict)].map(
+        |(directors, voters, policy)| Site { directors, voters, policy, accidents: [].into() },
+    );
+    let rounds = 0..(seeds.clone().count() / 10).clamp(2, 10);
+    let cases = rounds.flat_map(|round| {
+        sites
+            .iter()
+            .flat_map(move |site| confirmations::FAULTS.map(|fault| (site, fault, round % 2 == 1)))
+    });
+    let failures: Vec<String> = (seeds.start..)
+        .zip(cases)
+        .filter(|(seed, _)| traced_case.iter().all(|it| *it == seed.to_string()))
+        .filter_map(|(seed, case @ (site, fault, loses_reports))| {
+            let config = RunConfig { trace: traced_case.is_some(), ..default_config(seed) };
+            let violation = confirmations::run(config, site, fault, loses_reports).err()?;
+            Some(format!("LVSMESH_CASE={seed}: {case:?}: {violation}"))
+        })
+        .collect();
+    assert!(failures.is_empty(), "LVSMESH_SEEDS={seeds:?}\n{}", failures.join("\n"));
 }

@@ -1,13 +1,18 @@
 //! Simulation of a fleet's health checks. Real servers flap or all fail at once, directors lose connectivity to them or
 //! are starved of CPU, and the leader changes. The IPVS table must always have a destination for new connections, and
 //! all directors must agree on the health results once the faults end.
+//!
+//! The real servers' agents send hints, some of which are lost or false. A suspect must stay in the table, must leave
+//! half of the pool serving, and must not flood the event log.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::command::{Apply, Candidate, Command};
+use lvsmesh_core::command::{Apply, Candidate, Command, Readiness};
+use lvsmesh_core::events::Kind;
+use lvsmesh_core::health_probes::internal::{Hint, Suspects};
 use lvsmesh_core::health_probes::{HealthViewTracker, ProbeScheduler};
 use lvsmesh_core::kernel_planner::desired_service_table;
 use lvsmesh_core::model::{
@@ -42,6 +47,9 @@ struct HealthSimulation {
     now: Mono,
     directors: Vec<Director>,
     leader: usize,
+    suspects: Suspects,
+    /// Number of times that a director has become the leader.
+    terms: u64,
     /// Last address octets of the real servers that are down.
     down: BTreeSet<u8>,
 }
@@ -51,6 +59,10 @@ fn last_octet(ip: IpAddr) -> u8 {
         IpAddr::V4(address) => address.octets()[3],
         IpAddr::V6(_) => panic!("{ip} is nobody's"),
     }
+}
+
+fn node_of(octet: u8) -> NodeId {
+    NodeId(u64::from(octet) + 1)
 }
 
 fn document(min_healthy: u32) -> Document {
@@ -94,6 +106,17 @@ impl HealthSimulation {
             }),
         );
         assert_eq!(outcome, lvsmesh_core::command::Outcome::Applied { revision: 1 });
+        for octet in MAIN_POOL_OCTETS {
+            let grpc = SocketAddr::new([10, 0, 0, octet].into(), 7400);
+            let (name, roles) = (format!("rs-{octet}"), [Role::RealServer].into());
+            let candidate =
+                Candidate { name, roles, addresses: vec![grpc.ip()], grpc, lease: grpc };
+            for command in
+                [Command::Admit(candidate), Command::Ready(Readiness::adopted(node_of(octet)))]
+            {
+                let _outcome = state.apply(state.applied() + 1, command);
+            }
+        }
         let director = |_| Director {
             scheduler: ProbeScheduler::for_standby(usize::MAX),
             health_view: HealthViewTracker::default(),
@@ -105,6 +128,8 @@ impl HealthSimulation {
             now: Mono(1_000_000_000),
             directors: (0..DIRECTORS).map(director).collect(),
             leader: 0,
+            suspects: Suspects::default(),
+            terms: 0,
             down: BTreeSet::new(),
         };
         simulation.set_leader(0);
@@ -116,6 +141,7 @@ impl HealthSimulation {
         self.directors[self.leader].scheduler = ProbeScheduler::for_standby(usize::MAX);
         self.leader = leader;
         self.directors[leader].scheduler = ProbeScheduler::default();
+        (self.suspects, self.terms) = (Suspects::default(), self.terms + 1);
     }
 
     /// Advances time by one `TICK` and runs the probes that are due.
@@ -123,8 +149,17 @@ impl HealthSimulation {
         self.now = self.now.after(TICK);
         for (index, director) in self.directors.iter_mut().enumerate() {
             director.scheduler.update(&self.state, self.now);
+            if index == self.leader {
+                self.suspects.update(&director.scheduler);
+            }
             for query in director.scheduler.start(self.now, usize::MAX) {
                 let target = last_octet(query.target.ip());
+                if index == self.leader {
+                    let is_up =
+                        !self.down.contains(&target) && !director.unreachable.contains(&target);
+                    self.suspects
+                        .record_regular(&query, !is_up && self.now >= director.stalled_until);
+                }
                 if self.now < director.stalled_until {
                     director.scheduler.postpone(&query, self.now);
                 } else if self.down.contains(&target) || director.unreachable.contains(&target) {
@@ -140,6 +175,46 @@ impl HealthSimulation {
                 let _outcome = state.apply(state.applied() + 1, Command::Health(changes));
             }
         }
+        self.run_hinted_probes();
+    }
+
+    fn run_hinted_probes(&mut self) {
+        let leader = &self.directors[self.leader];
+        for probe in self.suspects.step(&leader.scheduler, self.now, usize::MAX) {
+            let target = last_octet(probe.query.target.ip());
+            // A server that the leader does not reach gives no answer.
+            if !leader.unreachable.contains(&target) {
+                self.suspects
+                    .record_hinted(probe, self.down.contains(&target).then_some("refused"));
+            }
+        }
+        let changes = self.suspects.take_changes(&leader.scheduler);
+        if !changes.is_empty() {
+            let state = Arc::make_mut(&mut self.state);
+            let _outcome = state.apply(state.applied() + 1, Command::Suspect(changes));
+        }
+    }
+
+    /// Checks the rules for suspects, given the servers that get new connections.
+    fn check_suspects(&self, serving: &BTreeSet<u8>, context: &str) {
+        let table = desired_service_table(&self.state, "web", NodeId(1), true);
+        let is_listed =
+            |address: &SocketAddr| table.values().all(|it| it.destinations.contains_key(address));
+        assert!(
+            self.state.suspects().all(|(_, address, _)| is_listed(&address)),
+            "{context}: a suspect was removed"
+        );
+        assert!(
+            serving.contains(&SORRY_OCTET) || serving.len() * 2 >= self.healthy_count(),
+            "{context}: {serving:?}"
+        );
+        // Each leader allows a burst of ten hints, and then one in ten seconds.
+        let events = self.state.events().all().filter(|it| it.kind == Kind::RealServerSuspect);
+        let limit = 10 * self.terms + self.now.since(Mono(0)).as_secs() / 10;
+        assert!(
+            events.filter(|it| it.real_server == "10.0.0.1:80").count() as u64 <= limit,
+            "{context}: a flood"
+        );
     }
 
     /// Returns the last octets of the real servers that get new connections.
@@ -170,11 +245,24 @@ pub(crate) fn run_health_simulation(seed: u64) {
         let random_server = |rng: &mut Rng| {
             MAIN_POOL_OCTETS.start + u8::try_from(rng.index(MAIN_POOL_OCTETS.len())).unwrap()
         };
-        if rng.chance_permille(60) {
-            let flapping = random_server(&mut rng);
-            if !simulation.down.remove(&flapping) {
-                simulation.down.insert(flapping);
+        // In every third run, the first server flaps all the time.
+        let flapping = if rng.chance_permille(60) {
+            Some(random_server(&mut rng))
+        } else {
+            seed.is_multiple_of(3).then_some(1)
+        };
+        if let Some(flapping) = flapping {
+            let has_crashed =
+                !simulation.down.remove(&flapping) && simulation.down.insert(flapping);
+            if rng.chance_permille(800) {
+                simulation.suspects.hint(
+                    node_of(flapping),
+                    if has_crashed { Hint::ListenerClosed } else { Hint::Recovered },
+                );
             }
+        }
+        if rng.chance_permille(30) {
+            simulation.suspects.hint(node_of(random_server(&mut rng)), Hint::Silent);
         }
         if rng.chance_permille(5) {
             simulation.down =
@@ -208,6 +296,7 @@ pub(crate) fn run_health_simulation(seed: u64) {
         }
         let (serving, healthy) = (simulation.serving_real_servers(), simulation.healthy_count());
         assert!(!serving.is_empty(), "seed {seed}, step {step}: nobody gets new connections");
+        simulation.check_suspects(&serving, &format!("seed {seed}, step {step}"));
         let uses_sorry_server = serving.contains(&SORRY_OCTET);
         // Within the hysteresis band, the result depends on the previous state.
         let quorum = usize::try_from(QUORUM).unwrap();
@@ -239,6 +328,16 @@ pub(crate) fn run_health_simulation(seed: u64) {
         actually_healthy.len(),
         "seed {seed}: the fleet knows who is well"
     );
+    assert_eq!(simulation.state.suspects().count(), 0, "seed {seed}: every suspicion has ended");
+    if let Some(&crashed) = actually_healthy.first().filter(|_| actually_healthy.len() > 4) {
+        simulation.down.insert(crashed);
+        simulation.suspects.hint(node_of(crashed), Hint::ListenerClosed);
+        simulation.tick();
+        assert!(
+            !simulation.serving_real_servers().contains(&crashed),
+            "seed {seed}: a crashed server gets clients"
+        );
+    }
     let (leader, now) = (simulation.leader, simulation.now);
     for (index, director) in
         simulation.directors.iter_mut().enumerate().filter(|(at, _)| *at != leader)

@@ -2,7 +2,9 @@
 
 mod agent_tasks;
 mod client_requests;
+pub(crate) mod confirmations;
 mod controllers;
+mod evidence;
 pub(crate) mod false_alarms;
 mod groups;
 pub(crate) mod holders;

@@ -8,12 +8,14 @@ mod clients;
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
-use std::net::{Ipv4Addr, TcpListener};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::net::{Ipv4Addr, Shutdown, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use socket2::SockRef;
 
 pub use self::clients::NewClients;
 use crate::agent::{Agent, Settings};
@@ -70,8 +72,12 @@ pub struct Cluster {
     /// The disks created by [`Self::fill_disk`], by machine name.
     pub disks: BTreeMap<String, SmallDisk>,
     /// The real servers' health check listeners, created by [`Self::enable_load_balancing`].
-    health_check_listeners: Vec<TcpListener>,
-    echo_servers: Vec<Echo>,
+    health_check_listeners: BTreeMap<&'static str, TcpListener>,
+    echo_servers: BTreeMap<&'static str, Echo>,
+    /// The health check's `interval`, `timeout`, `retries` and `delay_before_retry`, with times in seconds.
+    pub check_timing: [u32; 4],
+    /// The processes created by [`Self::track_process`], by machine name.
+    tracked_processes: BTreeMap<&'static str, Process>,
     pub lab: Lab,
 }
 
@@ -104,8 +110,10 @@ impl Cluster {
             renamed_interfaces: BTreeMap::new(),
             disk_delays: Vec::new(),
             disks: BTreeMap::new(),
-            health_check_listeners: Vec::new(),
-            echo_servers: DIRECTORS.iter().map(|name| Echo::start(lab.node(name))).collect(),
+            health_check_listeners: BTreeMap::new(),
+            echo_servers: DIRECTORS.map(|name| (name, Echo::start(lab.node(name)))).into(),
+            check_timing: [1; 4],
+            tracked_processes: BTreeMap::new(),
             lab,
         }
     }
@@ -117,8 +125,7 @@ impl Cluster {
         cluster
     }
 
-    /// Makes the directors forward to two real servers, checked every second with a 1 s timeout and one retry. Call
-    /// this before [`Self::boot`]. Needs IPVS.
+    /// Makes the directors forward to two real servers with a TCP check. Call this before [`Self::boot`]. Needs IPVS.
     pub fn enable_load_balancing(&mut self) {
         Lab::require_ipvs();
         self.echo_servers.clear();
@@ -127,15 +134,45 @@ impl Cluster {
                 "cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce";
             self.lab.run_on(name, &format!("{suppress_arp}; ip address add {VIP}/32 dev lo"));
             let node = self.lab.node(name);
-            self.echo_servers.push(Echo::start(node));
+            self.echo_servers.insert(name, Echo::start(node));
             let listener = node
                 .namespace
                 .run_inside(|| TcpListener::bind((address, 9)))
                 .expect("the port is free");
             let accepting = listener.try_clone().expect("there are descriptors left");
             std::thread::spawn(move || while accepting.accept().is_ok() {});
-            self.health_check_listeners.push(listener);
+            self.health_check_listeners.insert(name, listener);
         }
+    }
+
+    /// Makes each director track a process: lvsmesh as in the floating IP guide, and keepalived with a script at its
+    /// shortest interval. Call this before [`Self::boot`].
+    pub fn track_process(&mut self) {
+        for name in DIRECTORS {
+            let program = self.lab.directory(name).join(self.process_name(name));
+            std::os::unix::fs::symlink("/bin/sleep", &program)
+                .expect("the lab's directory is writable");
+            let (namespace, log) = (&self.lab.node(name).namespace, program.with_extension("log"));
+            let process =
+                Process::start(namespace, "sleep", Command::new(&program).arg("3600"), &log);
+            self.tracked_processes.insert(name, process.expect("sleep is installed"));
+        }
+    }
+
+    /// Returns a process name that no other lab uses.
+    fn process_name(&self, machine: &str) -> String {
+        let hash =
+            BuildHasherDefault::<DefaultHasher>::default().hash_one(self.lab.directory(machine));
+        format!("app{:08x}", hash >> 32)
+    }
+
+    /// Ends a machine's application: it no longer answers clients or health checks, and its tracked process exits.
+    pub fn crash_application(&mut self, name: &str) {
+        self.tracked_processes.remove(name);
+        if let Some(listener) = self.health_check_listeners.remove(name) {
+            SockRef::from(&listener).shutdown(Shutdown::Both).expect("it listens");
+        }
+        self.echo_servers.remove(name);
     }
 
     /// Makes a director's tracked item `app` pass or fail. The item is tracked only if this is first called before
@@ -222,12 +259,13 @@ impl Cluster {
     #[must_use]
     pub fn document(&self) -> Document {
         let policy = if let Software::Lvsmesh(policy) = self.software { policy } else { "strict" };
+        let [interval, timeout, retries, delay] = self.check_timing;
         let service = format!(
-            "services: [{{ name: echo, vip: web, port: 9, protocol: udp, scheduler: rr, forwarding: dr, pool: echo }}]
+"services: [{{ name: echo, vip: web, port: 9, protocol: udp, scheduler: rr, forwarding: dr, pool: echo }}]
 pools:
   - name: echo
     real_servers: [{{ address: {}, port: 9 }}, {{ address: {}, port: 9 }}]
-    check: {{ kind: tcp, interval: 1s, timeout: 1s, retries: 1, delay_before_retry: 1s }}
+    check: {{ kind: tcp, interval: {interval}s, timeout: {timeout}s, retries: {retries}, delay_before_retry: {delay}s }}
 ",
             RS_1.1, RS_2.1
         );
@@ -272,6 +310,12 @@ pools:
         let application = self.lab.directory(name).join("app");
         if application.exists() {
             config += &format!("[track.file.app]\npath = {application:?}\n");
+        }
+        if self.tracked_processes.contains_key(name) {
+            config += &format!(
+                "[track.process.app]\nprocess = {:?}\ninterval = '100ms'\n",
+                self.process_name(name)
+            );
         }
         std::fs::write(agent.config_path(), config).expect("the lab's directory is writable");
         self.agents.insert(name.to_owned(), agent);
@@ -321,20 +365,31 @@ pools:
         }
         let priority = if name == LVS_1.0 { 200 } else { 100 };
         let first_interface = self.renamed_interfaces.get(name).map_or("eth0", String::as_str);
+        let tracked = self.tracked_processes.get(name).map(Process::pid);
+        let track = tracked.map_or("", |_| " track_script {\n  app\n }\n");
         let instance = |(vrid, interface, vip): (u8, &str, Ipv4Addr)| {
             format!(
-                "vrrp_instance v{vrid} {{\n state BACKUP\n interface {interface}\n virtual_router_id {vrid}\n priority {priority}\n advert_int 1\n virtual_ipaddress {{\n  {vip}\n }}\n}}\n"
+                "vrrp_instance v{vrid} {{\n state BACKUP\n interface {interface}\n virtual_router_id {vrid}\n priority {priority}\n advert_int 1\n{track} virtual_ipaddress {{\n  {vip}\n }}\n}}\n"
             )
         };
         let mut config =
             [(51, first_interface, VIP), (52, "eth2", SECOND_VIP)].map(instance).concat();
+        if let Some(pid) = tracked {
+            let script = format!(
+                "vrrp_script app {{\n script \"/usr/bin/test -d /proc/{pid}\"\n interval 1\n}}\n"
+            );
+            config.insert_str(0, &format!("global_defs {{\n script_user root\n}}\n{script}"));
+        }
         if self.is_load_balancing() {
-            let check = "TCP_CHECK {\n connect_timeout 1\n retry 1\n delay_before_retry 1\n }";
+            let [interval, timeout, retries, delay] = self.check_timing;
+            let check = format!(
+                "TCP_CHECK {{\n connect_timeout {timeout}\n retry {retries}\n delay_before_retry {delay}\n }}"
+            );
             let servers = [RS_1.1, RS_2.1]
                 .map(|it| format!(" real_server {it} 9 {{\n {check}\n }}\n"))
                 .concat();
             config += &format!(
-                "virtual_server {VIP} 9 {{\n delay_loop 1\n lb_algo rr\n lb_kind DR\n protocol UDP\n{servers}}}\n"
+                "virtual_server {VIP} 9 {{\n delay_loop {interval}\n lb_algo rr\n lb_kind DR\n protocol UDP\n{servers}}}\n"
             );
         }
         std::fs::write(directory.join("keepalived.conf"), config)

@@ -1,23 +1,35 @@
 //! Long-lived TCP connections, for checking whether they survive a change.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
+
+use socket2::SockRef;
 
 use crate::lab::Node;
 
 /// Starts a TCP server that answers every byte with the last octet of the node's address. It runs until the test
 /// program exits.
 pub fn start_tcp_echo(node: &Node, port: u16) {
+    drop(start_closable_tcp_echo(node, port));
+}
+
+/// Like [`start_tcp_echo`]. The returned function closes the listener, and leaves the open connections alone.
+pub fn start_closable_tcp_echo(node: &Node, port: u16) -> impl FnOnce() + use<> {
     let listener = node.namespace.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)));
     let listener =
         listener.unwrap_or_else(|error| panic!("listen on port {port} of {}: {error}", node.name));
-    let [.., last_octet] = node.address.octets();
+    let ([.., last_octet], accepting) =
+        (node.address.octets(), listener.try_clone().expect("there are descriptors left"));
     std::thread::spawn(move || {
-        for connection in listener.incoming().filter_map(Result::ok) {
+        let connections = accepting.incoming().take_while(|it| {
+            !it.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::InvalidInput)
+        });
+        for connection in connections.filter_map(Result::ok) {
             std::thread::spawn(move || echo_last_octet(connection, last_octet));
         }
     });
+    move || SockRef::from(&listener).shutdown(Shutdown::Both).expect("it listens")
 }
 
 fn echo_last_octet(mut connection: TcpStream, last_octet: u8) -> io::Result<()> {

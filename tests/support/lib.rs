@@ -47,6 +47,7 @@ pub mod reference;
 pub mod routed;
 pub mod site;
 pub mod split_brain;
+pub mod suspects;
 pub mod timing;
 pub mod watcher;
 

@@ -12,6 +12,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::voter_shutdown_notices::Resignations;
 use crate::health::AllowedPrograms;
+use crate::health::hints::Hints;
 use crate::pki::handle::Pki;
 use crate::reconcile::NodeReport;
 use crate::status::diagnostics::Diagnostics;
@@ -41,5 +42,6 @@ pub struct Handles {
     pub(crate) joins: JoinTracker,
     pub(crate) voter_shutdown_notices: Resignations,
     pub(crate) allowed_programs: Arc<AllowedPrograms>,
+    pub(crate) hints: Hints,
     pub(crate) shutdown: CancellationToken,
 }

@@ -347,8 +347,12 @@ impl Peer for PeerService {
 
     async fn ping(
         &self,
-        _: Request<wire::PingRequest>,
+        request: Request<wire::PingRequest>,
     ) -> Result<Response<wire::PingResponse>, Status> {
+        if let Some(hint) = request.get_ref().hint {
+            check_sender(&request, hint.node)?;
+            self.handles.hints.receive(hint);
+        }
         Ok(Response::new(wire::PingResponse {}))
     }
 

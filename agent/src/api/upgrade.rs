@@ -34,6 +34,8 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::ConnectionExpiry,
         Feature::NodeReplacement,
         Feature::FailoverSets,
+        Feature::Suspects,
+        Feature::Confirmations,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

@@ -29,6 +29,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::ObserverSenders;
 use crate::fleet::removal_detection::{self, MembershipCheck};
 use crate::fleet::status_reports;
+use crate::health::hints::{self, Hints};
 use crate::health::{self, slow_start};
 use crate::metrics::endpoint::{Endpoint, EndpointError};
 use crate::metrics::{self, Sources, Traffic};
@@ -153,6 +154,7 @@ impl<'a> Wiring<'a> {
             clone_detector: local_node.clone_detector.clone(),
             joins: local_node.joins.clone(),
             voter_shutdown_notices: watch::Sender::default(),
+            hints: Hints::default(),
             allowed_programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             fleet,
             kernel_reader,
@@ -336,6 +338,7 @@ impl<'a> Wiring<'a> {
             files: raise_open_file_limit(),
             programs: Arc::clone(&self.handles.allowed_programs),
             channels: self.handles.fleet.channels.clone(),
+            hints: self.handles.hints.clone(),
         };
         let standby = health::standby_probing::run(
             served_state.clone(),
@@ -353,6 +356,13 @@ impl<'a> Wiring<'a> {
         spawn.spawn_on_own_thread("health checks", async {
             ((), ()) = tokio::join!(probes, standby);
         });
+        let (fleet, failover) = (self.fleet(), self.observer_senders.failover_state.subscribe());
+        let silence = hints::watch_for_silence(fleet, failover, self.handles.hints.clone());
+        spawn.spawn_task("silent real servers", self.until_shutdown(silence));
+        if startup_config.roles.contains(&Role::RealServer) {
+            let listeners = hints::watch_listeners(self.fleet(), self.handles.hints.clone());
+            spawn.spawn_task("listeners", self.until_shutdown(listeners));
+        }
         let (run_dir, results) =
             (startup_config.run_dir.clone(), self.observer_senders.routed_results.subscribe());
         spawn.spawn_task(
@@ -368,6 +378,7 @@ impl<'a> Wiring<'a> {
                 self.local_node.raft.state.clone(),
                 tracked_results.clone(),
                 self.local_node.tracked_details.clone(),
+                self.local_node.observer.evidence.clone(),
                 links,
             )),
         );

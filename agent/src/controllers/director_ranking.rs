@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::director_ranking::Criterion;
-use lvsmesh_core::failover::internal::{Controllers, PeerSenders};
+use lvsmesh_core::failover::internal::{
+    Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders,
+};
 use lvsmesh_core::failover::{FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::FitnessReport;
@@ -22,9 +25,10 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::vip_handover::{self, Handover};
-use crate::fleet::fitness_report::{Reassembler, decode, encode, split};
+use crate::fleet::fitness_report::{Reassembler, decode, decode_inquiry, encode, split};
 use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
 use crate::fleet::local_service_health::FailoverState;
+use crate::fleet::watch_channel::send_if_changed;
 use crate::lease::{LeaseCommand, Tenure};
 
 pub use crate::released_paths::aliases::controllers_director_ranking::*;
@@ -49,6 +53,8 @@ pub(crate) async fn rank_directors(
         poll_tasks: JoinSet::new(),
         voters_polled_at: Mono(0),
         takeover_counts: BTreeMap::new(),
+        item_inquiries: ItemInquiries::default(),
+        reported: NodeView::default(),
     };
     driver.run().await;
 }
@@ -67,15 +73,28 @@ struct RankingDriver {
     voters_polled_at: Mono,
     /// The last takeover count that each other voter reported.
     takeover_counts: BTreeMap<NodeId, u64>,
+    item_inquiries: ItemInquiries,
+    /// This node's last report.
+    reported: NodeView,
 }
 
 impl RankingDriver {
     async fn run(mut self) {
         let (mut ticks, mut lease) = (interval(TICK), self.handover.fleet.lease.clone());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (observer, counters) = (&self.handover.observer, lease.counters.clone());
+        let (mut items, mut uplinks) =
+            (observer.evidence.items.subscribe(), observer.evidence.uplinks.subscribe());
+        let (mut gateways, mut members) =
+            (observer.uplink_reachability.clone(), observer.member_reachability.clone());
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
+                () = counters.report_inbox.urgent_report() => {}
+                Ok(()) = items.changed() => {}
+                Ok(()) = uplinks.changed() => {}
+                Ok(()) = gateways.changed() => {}
+                Ok(()) = members.changed() => {}
                 is_running = lease.tenure_changed() => if !is_running { return },
                 Some(Ok(set)) = self.handover_tasks.join_next() => self.controllers.move_ended(&set),
             }
@@ -87,7 +106,10 @@ impl RankingDriver {
         self.receive_fitness_reports(now);
         let state = self.handover.fleet.applied_state();
         let voters = self.handover.fleet.raft.status.borrow().voters.clone();
+        // Before the fitness, which must not be older than an answer.
+        let inquiry = self.inquire(now, &state);
         let mut node = self.own_view(&state, &voters);
+        node.set_inquiry(inquiry);
         let views = FleetView::of_all_sets(&state, &voters, &self.node_views(&state, &node));
         let views: BTreeMap<SetName, FleetView> =
             views.into_iter().map(|view| (view.set.clone(), view)).collect();
@@ -108,8 +130,14 @@ impl RankingDriver {
         let tracked_item_failures = tracked_results.borrow().failures_by_item();
         if view.preemptive && view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
+            let is_urgent =
+                state.allows(Feature::Confirmations) && node.is_urgent_after(&self.reported);
             self.send_fitness_reports(
-                &FitnessReport { takeovers, ..encode(own_id, now.0, &node, state.document()) },
+                &FitnessReport {
+                    takeovers,
+                    is_urgent,
+                    ..encode(own_id, now.0, &node, state.document())
+                },
                 view,
             );
         } else if node.hold == Hold::Leased
@@ -117,12 +145,33 @@ impl RankingDriver {
         {
             self.poll_voters(now, view);
         }
+        self.reported = node;
         self.failover_state.send_replace(FailoverState {
             own_id,
             views,
             is_raft_log_lagging: self.controllers.is_lagging(),
             tracked_item_failures,
         });
+    }
+
+    /// Passes the other directors' questions to the tasks that test for them. Returns this node's questions and answers.
+    fn inquire(&mut self, now: Mono, state: &State) -> Inquiry {
+        let Handover { fleet, observer, config, .. } = &self.handover;
+        let is_director = |id: NodeId| state.member(id).is_some_and(|it| it.is_director());
+        if !state.allows(Feature::Confirmations) || !is_director(fleet.identity.id) {
+            return Inquiry::default();
+        }
+        let reports = self.fitness_reports.iter().filter(|(id, _)| is_director(*id));
+        let others: Inquiries = reports.map(|(id, report)| (id, decode_inquiry(report))).collect();
+        let (evidence, track_interval) = (&observer.evidence, config.borrow().track.interval);
+        let mut inquiry =
+            self.item_inquiries.step(now, track_interval, &evidence.items.borrow(), &others);
+        if self.item_inquiries.last_asked_at() == Some(now) {
+            evidence.items_asked_at.send_replace(now);
+        }
+        send_if_changed(&evidence.others, others);
+        inquiry.merge(evidence.uplinks.borrow().clone());
+        inquiry
     }
 
     /// Steps the controllers, starts their planned moves, and sends their postures to the lease thread.
@@ -232,10 +281,11 @@ impl RankingDriver {
 
     fn send_fitness_reports(&self, own_report: &FitnessReport, view: &FleetView) {
         for &to in view.voters.iter().filter(|id| id.0 != own_report.node) {
-            let relayed = self
-                .fitness_reports
-                .missed_by(to, view)
-                .map(|it| FitnessReport { relayed: true, ..it.clone() });
+            let relayed = self.fitness_reports.missed_by(to, view).map(|it| FitnessReport {
+                relayed: true,
+                is_urgent: false,
+                ..it.clone()
+            });
             for report in relayed.chain([own_report.clone()]).flat_map(split) {
                 self.handover
                     .fleet

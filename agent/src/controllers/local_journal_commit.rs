@@ -81,7 +81,9 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
         let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
         // A new leader stays detached for a moment, and then discards some of its health check results.
         if fleet.serving.is_detached()
-            && changes.iter().any(|it| matches!(it.command, Command::Health(_)))
+            && changes
+                .iter()
+                .any(|it| matches!(it.command, Command::Health(_) | Command::Suspect(_)))
         {
             return Err("this director's Raft log has only just recovered".to_owned());
         }

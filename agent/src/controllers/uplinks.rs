@@ -1,38 +1,43 @@
 //! Checks whether this director reaches the client networks. A link can have carrier and still be in the wrong VLAN.
 //!
-//! Probes each VIP group's `arbiters`, or else its interface's default gateways, with ARP and neighbour discovery, and
-//! publishes whether any of them responds. [`lvsmesh_core::director_ranking`] compares the results between directors.
+//! Probes each VIP group's `arbiters`, or else its interface's default gateways, or else other members, with ARP and
+//! neighbour discovery, and publishes whether any of them responds. [`Uplink`] decides that, and
+//! [`lvsmesh_core::director_ranking`] compares the results between directors.
+//!
+//! [`Uplink`]: lvsmesh_core::failover::internal::Uplink
 
 mod probe;
 mod reception;
+mod segment;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::failover::internal::{Inquiries, Inquiry, PROBE_INTERVAL};
 use lvsmesh_core::kernel_planner::Interfaces;
-use lvsmesh_core::model::{NoQuorum, Vip};
+use lvsmesh_core::model::{NoQuorum, NodeId, Vip};
+use lvsmesh_core::time::Mono;
+use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::fleet::held_sets::groups_allowed_on;
 use crate::fleet::local_service_health::{Observer, UplinkSenders};
+use crate::fleet::watch_channel::send_if_changed;
 use crate::raft::RaftHandle;
-use probe::{Probe, Target};
+use probe::Probe;
 use reception::ReceiveMonitor;
+use segment::{Members, Segment};
 
 pub use crate::released_paths::aliases::controllers_uplinks::*;
-
-/// Interval between probes. Shorter than [`lvsmesh_core::director_ranking::CONFIRM_DELAY`], so that all directors
-/// detect a dead gateway before one of them acts.
-const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Interval at which the probe targets are recomputed from routes and addresses.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Continuously probes the gateway or arbiters of each VIP group, and publishes the results to `senders`.
+/// Continuously probes the network of each VIP group, and publishes the results to `senders`.
 pub(crate) async fn probe_uplinks(
     raft: RaftHandle,
     interfaces: Interfaces,
@@ -43,52 +48,68 @@ pub(crate) async fn probe_uplinks(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut uplinks, mut reception, mut groups) =
         (Uplinks::default(), ReceiveMonitor::default(), Vec::new());
-    let (mut document, mut resolved_at) = (Arc::default(), Instant::now());
+    let (mut document, mut resolved_at, mut members) =
+        (Arc::default(), Instant::now(), Members::default());
+    let (own_id, mut inquiries) = (raft.status.borrow().id, observer.evidence.others.subscribe());
     loop {
-        ticks.tick().await;
-        let state = Arc::clone(&raft.state.borrow().state);
-        if !Arc::ptr_eq(&document, state.document()) || resolved_at.elapsed() >= RESOLVE_INTERVAL {
+        let delay = uplinks.deadline().map(|due| due.remaining(raw_now()));
+        let is_round = tokio::select! {
+            biased;
+            _ = ticks.tick() => true,
+            () = sleep(delay.unwrap_or_default()), if delay.is_some() => false,
+            Ok(()) = inquiries.changed() => false,
+        };
+        let (state, others) = (Arc::clone(&raft.state.borrow().state), inquiries.borrow().clone());
+        if is_round
+            && (members.update(&state, own_id, &others)
+                || !Arc::ptr_eq(&document, state.document())
+                || resolved_at.elapsed() >= RESOLVE_INTERVAL)
+        {
             (document, resolved_at) = (Arc::clone(state.document()), Instant::now());
             // A single director needs no probes, because there is no other director to rank it against.
             let has_other_directors =
                 state.members().filter(|member| member.is_director()).count() > 1;
-            let own_id = raft.status.borrow().id;
             let probed =
                 if has_other_directors { groups_allowed_on(&state, own_id) } else { Vec::new() };
             groups = interfaces.vips(&probed);
-            uplinks.resolve_targets(&groups);
-            let without_probe = groups.iter().filter(|vip| !uplinks.has_probe(&vip.name));
+            uplinks.resolve_targets(&groups, &members);
+            let without_probe = groups.iter().filter(|vip| !uplinks.probes_gateway(&vip.name));
             senders
                 .groups_without_probe
                 .send_replace(without_probe.map(|vip| vip.name.clone()).collect());
         }
-        let mut connected = uplinks.run_probe_round();
+        let inquiry = uplinks.step(is_round, own_id, &others);
+        let mut connected = uplinks.results(true);
         // A default route that no director has any more was removed on purpose.
         let lost = uplinks
             .groups_without_gateway
             .iter()
             .filter(|group| observer.other_director_reaches_gateway(group));
         connected.extend(lost.map(|group| (group.clone(), false)));
-        let needed: &[Vip] =
-            if document.fleet.no_quorum == NoQuorum::Strict { &[] } else { &groups };
-        senders.receiving_groups.send_replace(reception.poll_counters(needed));
-        let deaf =
-            connected.iter().filter(|(group, up)| !**up && reception.has_no_recent_rx(group));
-        senders.deaf_groups.send_replace(deaf.map(|(group, _)| group.clone()).collect());
-        senders.uplink_reachability.send_if_modified(|current| {
-            *current != connected && {
-                *current = connected;
-                true
-            }
-        });
+        if is_round {
+            let needed: &[Vip] =
+                if document.fleet.no_quorum == NoQuorum::Strict { &[] } else { &groups };
+            senders.receiving_groups.send_replace(reception.poll_counters(needed));
+            let deaf =
+                connected.iter().filter(|(group, up)| !**up && reception.has_no_recent_rx(group));
+            senders.deaf_groups.send_replace(deaf.map(|(group, _)| group.clone()).collect());
+        }
+        send_if_changed(&senders.uplink_reachability, connected);
+        send_if_changed(&senders.member_reachability, uplinks.results(false));
+        send_if_changed(&observer.evidence.uplinks, inquiry);
     }
 }
+
+/// An interface and its explicit `arbiters`.
+type ProbeKey = (String, Vec<IpAddr>);
 
 /// Probes for all VIP groups. Groups with the same interface and arbiters share a probe.
 #[derive(Debug, Default)]
 struct Uplinks {
-    targets_by_group: BTreeMap<String, Target>,
-    probes: BTreeMap<Target, Probe>,
+    keys_by_group: BTreeMap<String, ProbeKey>,
+    probes: BTreeMap<ProbeKey, Probe>,
+    /// This director's address on each segment, also where it probes nothing.
+    own_addresses: BTreeSet<IpAddr>,
     /// Interfaces that have had a default gateway since the agent started.
     interfaces_with_gateway: BTreeSet<String>,
     /// VIP groups whose interface has lost its default gateway.
@@ -96,61 +117,76 @@ struct Uplinks {
 }
 
 impl Uplinks {
-    fn resolve_targets(&mut self, groups: &[Vip]) {
+    fn resolve_targets(&mut self, groups: &[Vip], members: &Members) {
         let vips: BTreeSet<IpAddr> = groups.iter().flat_map(|vip| vip.addresses.clone()).collect();
-        let mut targets: BTreeMap<(&str, &[IpAddr]), Option<Target>> = BTreeMap::new();
-        self.targets_by_group.clear();
+        let key = |vip: &Vip| (vip.name.clone(), (vip.interface.clone(), vip.arbiters.clone()));
+        self.keys_by_group = groups.iter().map(key).collect();
+        let mut segments = BTreeMap::new();
+        for key @ (interface, arbiters) in self.keys_by_group.values().collect::<BTreeSet<_>>() {
+            let Ok(link) = look_up(interface) else { continue };
+            let references =
+                if arbiters.is_empty() { gateways(interface) } else { arbiters.clone() };
+            segments.extend(
+                Segment::new(&link, &vips, &references, members).map(|it| (key.clone(), it)),
+            );
+        }
+        self.own_addresses = segments.values().filter_map(|it| it.neighbours.own).collect();
         self.groups_without_gateway.clear();
-        for vip in groups {
-            let target = targets.entry((&vip.interface, &vip.arbiters)).or_insert_with(|| {
-                let listed = Some(vip.arbiters.clone()).filter(|listed| !listed.is_empty());
-                Target::resolve(
-                    &vip.interface,
-                    &listed.unwrap_or_else(|| gateways(&vip.interface)),
-                    &vips,
-                )
-            });
-            self.targets_by_group.extend(target.clone().map(|target| (vip.name.clone(), target)));
-            // Routes and rules of the document exist only on the holder.
-            if vip.arbiters.is_empty()
-                && groups.iter().all(|vip| vip.routes.is_empty() && vip.rules.is_empty())
-            {
-                if target.is_some() {
-                    self.interfaces_with_gateway.insert(vip.interface.clone());
-                } else if self.interfaces_with_gateway.contains(&vip.interface)
-                    && look_up(&vip.interface).is_ok()
-                {
-                    self.groups_without_gateway.insert(vip.name.clone());
+        // Routes and rules of the document exist only on the holder.
+        let has_routes = groups.iter().any(|vip| !vip.routes.is_empty() || !vip.rules.is_empty());
+        for (group, key) in self
+            .keys_by_group
+            .iter()
+            .filter(|(_, (_, arbiters))| arbiters.is_empty() && !has_routes)
+        {
+            match segments.get(key).map(|segment| segment.has_gateway) {
+                Some(true) => _ = self.interfaces_with_gateway.insert(key.0.clone()),
+                Some(false) if self.interfaces_with_gateway.contains(&key.0) => {
+                    self.groups_without_gateway.insert(group.clone());
                 }
+                Some(false) | None => {}
             }
         }
-        let mut previous_probes = std::mem::take(&mut self.probes);
-        for target in targets.into_values().flatten() {
-            if self.probes.contains_key(&target) {
-                continue;
-            }
-            match previous_probes.remove(&target).map_or_else(|| Probe::open(&target), Ok) {
-                Ok(probe) => drop(self.probes.insert(target, probe)),
+        let mut previous = std::mem::take(&mut self.probes);
+        for (key, segment) in
+            segments.into_iter().filter(|(_, it)| !it.neighbours.references.is_empty())
+        {
+            match Probe::open(segment, previous.remove(&key)) {
+                Ok(probe) => drop(self.probes.insert(key, probe)),
                 Err(error) => {
-                    tracing::debug!(?target, %error, "cannot probe the gateways or arbiters that test this director's connectivity");
+                    tracing::debug!(interface = key.0, %error, "cannot probe this director's connectivity");
                 }
             }
         }
     }
 
-    fn has_probe(&self, group: &str) -> bool {
-        self.targets_by_group.get(group).is_some_and(|target| self.probes.contains_key(target))
+    fn probes_gateway(&self, group: &str) -> bool {
+        self.keys_by_group
+            .get(group)
+            .and_then(|key| self.probes.get(key))
+            .is_some_and(Probe::has_gateway)
     }
 
-    /// Reads the replies and sends the next probes. Returns the connectivity of each VIP group that has a result.
-    fn run_probe_round(&mut self) -> BTreeMap<String, bool> {
-        let results: BTreeMap<&Target, bool> = self
-            .probes
-            .iter_mut()
-            .filter_map(|(target, probe)| Some((target, probe.run_probe_round(target)?)))
-            .collect();
-        let group_result =
-            |(group, target): (&String, &Target)| Some((group.clone(), *results.get(target)?));
-        self.targets_by_group.iter().filter_map(group_result).collect()
+    fn deadline(&self) -> Option<Mono> {
+        self.probes.values().filter_map(|probe| probe.uplink.deadline()).min()
+    }
+
+    /// Reads the replies and sends the probes that are due. Returns this director's questions and answers.
+    fn step(&mut self, is_round: bool, own_id: NodeId, others: &Inquiries) -> Inquiry {
+        let mut inquiry = Inquiry { addresses: self.own_addresses.clone(), ..Inquiry::default() };
+        for ((interface, _), probe) in &mut self.probes {
+            probe.step(interface, is_round, (own_id, others));
+            inquiry.merge(probe.uplink.inquiry());
+        }
+        inquiry
+    }
+
+    /// Returns the connectivity of each VIP group that has a result, and that has a gateway or not.
+    fn results(&self, has_gateway: bool) -> BTreeMap<String, bool> {
+        let result = |(group, key): (&String, &ProbeKey)| {
+            let probe = self.probes.get(key).filter(|probe| probe.has_gateway() == has_gateway)?;
+            Some((group.clone(), probe.uplink.is_connected()?))
+        };
+        self.keys_by_group.iter().filter_map(result).collect()
     }
 }

@@ -154,7 +154,11 @@ pub(crate) fn critical_real_server_nodes(
     let mut nodes = BTreeMap::new();
     for service in services {
         let name = &service.name;
-        let ready: Vec<_> = service.real_servers.iter().filter(|it| it.is_ready()).collect();
+        let mut ready: Vec<_> = service.real_servers.iter().filter(|it| it.is_ready()).collect();
+        // A suspect that keeps its weight is no substitute.
+        if ready.iter().any(|it| !it.suspect) {
+            ready.retain(|it| !it.suspect);
+        }
         let is_single_node = ready.windows(2).all(|pair| pair[0].node == pair[1].node);
         let has_no_checks =
             state.document().pool(&service.pool).is_some_and(|pool| pool.checks.is_empty());

@@ -1,5 +1,6 @@
 //! Converts between a [`NodeView`] and the datagrams that carry it.
 
+mod inquiry;
 mod named_sets;
 mod parts;
 #[cfg(test)]
@@ -13,6 +14,7 @@ use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion, Senders};
 
+pub(crate) use self::inquiry::decode_inquiry;
 pub(crate) use self::named_sets::{set_reports, set_state};
 pub(crate) use self::parts::{Reassembler, split};
 use super::fleet_view::{hold_state, node_ids};
@@ -28,6 +30,8 @@ const FLAG_ADDRESSES_REJECTED: u8 = 2;
 const FLAG_UPLINK_UP: u8 = 4;
 const FLAG_UPLINK_DOWN: u8 = 8;
 const FLAG_ADVERTS_MISSING: u8 = 16;
+const FLAG_MEMBERS_ANSWER: u8 = 32;
+const FLAG_MEMBERS_SILENT: u8 = 64;
 
 fn truncate_reason(reason: &str) -> String {
     reason
@@ -57,8 +61,17 @@ pub(crate) fn encode(
     document: &Document,
 ) -> FitnessReport {
     let groups = group_names(document);
-    let Fitness { unclaimable, incomplete, connected, programs, score, real_servers, log, drained } =
-        &node.fitness;
+    let Fitness {
+        unclaimable,
+        incomplete,
+        connected,
+        reaches_members,
+        programs,
+        score,
+        real_servers,
+        log,
+        drained,
+    } = &node.fitness;
     let flags = |group: &String| {
         (FLAG_GROUP_UNCLAIMABLE * u8::from(unclaimable.contains_key(group)))
             | (FLAG_ADDRESSES_REJECTED * u8::from(incomplete.contains_key(group)))
@@ -66,6 +79,9 @@ pub(crate) fn encode(
             | connected
                 .get(group)
                 .map_or(0, |up| if *up { FLAG_UPLINK_UP } else { FLAG_UPLINK_DOWN })
+            | reaches_members
+                .get(group)
+                .map_or(0, |up| if *up { FLAG_MEMBERS_ANSWER } else { FLAG_MEMBERS_SILENT })
     };
     let mut compact_fitness = Fitness {
         programs: programs.clone(),
@@ -106,6 +122,8 @@ pub(crate) fn encode(
             .collect(),
         part: 0,
         is_continued: false,
+        is_urgent: false,
+        inquiry: inquiry::encode(&node.inquiry),
         senders: node
             .senders
             .as_ref()
@@ -133,6 +151,7 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
             .senders
             .as_ref()
             .map(|it| it.hashes.iter().copied().map(SenderId).collect()),
+        inquiry: decode_inquiry(report),
         ..NodeView::default()
     };
     let fitness = &mut node.fitness;
@@ -156,6 +175,10 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
         fitness.connected.extend(
             has_flag(FLAG_UPLINK_UP | FLAG_UPLINK_DOWN, false)
                 .then(|| (group.clone(), has_flag(FLAG_UPLINK_UP, false))),
+        );
+        fitness.reaches_members.extend(
+            has_flag(FLAG_MEMBERS_ANSWER | FLAG_MEMBERS_SILENT, false)
+                .then(|| (group.clone(), has_flag(FLAG_MEMBERS_ANSWER, false))),
         );
         node.unadvertised.extend(has_flag(FLAG_ADVERTS_MISSING, false).then(|| group.clone()));
     }

@@ -49,7 +49,7 @@ pub(crate) fn node_view(response: &SelfResponse) -> NodeView {
         is_waiting_to_vote: response.is_waiting_to_vote,
         revision: response.status.as_ref().map_or(0, |status| status.revision),
         sets: set_reports(response),
-        senders: None,
+        ..NodeView::default()
     }
 }
 

@@ -17,6 +17,7 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
+use super::evidence::Evidence;
 use super::node_faults::{FaultSenders, NodeFaults};
 use super::notify_results::NotifyResults;
 use super::route_announcement_status::OwnRoutes;
@@ -111,6 +112,9 @@ pub struct Observer {
     report: watch::Receiver<NodeReport>,
     /// By VIP group: whether the gateway or an arbiter responds on the group's interface.
     pub(crate) uplink_reachability: watch::Receiver<BTreeMap<String, bool>>,
+    /// By VIP group without a gateway or arbiter: whether another member responds on the group's interface.
+    pub(crate) member_reachability: watch::Receiver<BTreeMap<String, bool>>,
+    pub(crate) evidence: Evidence,
     /// The VIP groups that are known to have no gateway or arbiter that can be probed.
     pub(crate) groups_without_probe: watch::Receiver<BTreeSet<String>>,
     /// The VIP groups with an unresponsive gateway whose interface receives no frames at all.
@@ -148,6 +152,7 @@ pub(crate) struct ObserverSenders {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UplinkSenders {
     pub(crate) uplink_reachability: watch::Sender<BTreeMap<String, bool>>,
+    pub(crate) member_reachability: watch::Sender<BTreeMap<String, bool>>,
     pub(crate) groups_without_probe: watch::Sender<BTreeSet<String>>,
     pub(crate) deaf_groups: watch::Sender<BTreeSet<String>>,
     pub(crate) receiving_groups: watch::Sender<(BTreeSet<String>, Mono)>,
@@ -165,6 +170,8 @@ impl Observer {
             lease_status,
             report,
             uplink_reachability: senders.uplinks.uplink_reachability.subscribe(),
+            member_reachability: senders.uplinks.member_reachability.subscribe(),
+            evidence: Evidence::default(),
             groups_without_probe: senders.uplinks.groups_without_probe.subscribe(),
             deaf_groups: senders.uplinks.deaf_groups.subscribe(),
             receiving_groups: senders.uplinks.receiving_groups.subscribe(),

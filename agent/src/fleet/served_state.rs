@@ -324,6 +324,13 @@ pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> String {
     for command in commands {
         if let Command::Health(health_changes) = command {
             changes.extend(health_changes.iter().map(describe_health_change));
+        } else if let Command::Suspect(suspects) = command {
+            changes.extend(suspects.iter().map(|HealthChange { pool, real_server, fault }| {
+                format!(
+                    "{real_server} of pool {pool} is {}",
+                    if fault.is_some() { "suspect" } else { "no longer suspect" }
+                )
+            }));
         } else if let Command::Asked { act, .. } = command {
             changes.push(act.what.clone());
         } else {

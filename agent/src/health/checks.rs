@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::DynamicWeight;
+use lvsmesh_core::health_probes::internal::Suspects;
 use lvsmesh_core::health_probes::{Change, ProbeScheduler, Query};
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::state::State;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 
 use super::command::AllowedPrograms;
 use super::connect::ProbeResult;
+use super::hints::Hints;
 use super::pending_results::Progress;
 use super::probe::{Probe, ProbeKind};
 use super::remote_probe::RemoteProbe;
@@ -40,6 +42,7 @@ pub struct CheckResources {
     pub programs: Arc<AllowedPrograms>,
     /// gRPC channels to the agents that probe their own machines.
     pub channels: Channels,
+    pub(crate) hints: Hints,
 }
 
 impl CheckResources {
@@ -55,6 +58,8 @@ pub(super) struct Checks {
     local_addresses: Vec<IpAddr>,
     started_at: Instant,
     pub(super) scheduler: ProbeScheduler,
+    /// Empty unless `is_authoritative`.
+    pub(super) suspects: Suspects,
     /// Shared sockets for probes through a VIP.
     vip_sockets: Arc<ProbeChannels>,
     /// The prepared probe for each check's settings.
@@ -75,6 +80,7 @@ impl Checks {
             local_addresses: Vec::new(),
             started_at: Instant::now(),
             scheduler,
+            suspects: Suspects::default(),
             vip_sockets: Arc::default(),
             probe_kinds: BTreeMap::new(),
             prober_errors: BTreeMap::new(),
@@ -85,7 +91,9 @@ impl Checks {
     }
 
     pub(super) fn has_pending_changes(&self) -> bool {
-        self.scheduler.has_pending_changes() || !self.pending_weights.is_empty()
+        self.scheduler.has_pending_changes()
+            || !self.pending_weights.is_empty()
+            || self.suspects.has_changes()
     }
 
     pub(super) fn now(&self) -> Mono {
@@ -96,6 +104,10 @@ impl Checks {
         self.scheduler.deadline().map(|due| self.batch_start(due))
     }
 
+    pub(super) fn suspects_due_at(&self) -> Option<Instant> {
+        self.suspects.deadline().map(|due| self.started_at + Duration::from_nanos(due.0))
+    }
+
     /// Returns the start time of the batch that contains a probe due at `due`.
     pub(super) fn batch_start(&self, due: Mono) -> Instant {
         self.started_at + Duration::from_nanos(due.0.next_multiple_of(nanos(BATCH_WINDOW)))
@@ -104,6 +116,9 @@ impl Checks {
     pub(super) fn sync_with_state(&mut self, state: &Arc<State>) {
         let now = self.now();
         self.scheduler.update(state, now);
+        if self.is_authoritative {
+            self.suspects.update(&self.scheduler);
+        }
         let member = state.member(self.resources.own);
         self.local_addresses = member.map(|member| member.addresses.clone()).unwrap_or_default();
         let mut previous = std::mem::take(&mut self.probe_kinds);
@@ -129,28 +144,36 @@ impl Checks {
     /// Builds the probes that are due, at most `limit`.
     pub(super) fn take_due_probes(&mut self, limit: usize) -> Vec<(Query, Probe)> {
         let queries = self.scheduler.start(self.now(), limit).into_iter();
-        let sources = self.resources.programs.source_candidates(&self.local_addresses);
-        let probe = |query: Query| {
-            let kind = match query.agent {
-                Some(agent) => ProbeKind::Delegate(Arc::new(RemoteProbe::new(
-                    &self.resources.channels,
-                    agent,
-                    &query,
-                ))),
-                None => self.probe_kinds.get(&query.settings).cloned().unwrap_or_else(|| {
-                    ProbeKind::from_check(&query.settings, &self.resources.programs)
-                }),
-            };
-            let probe = Probe::from_query(&query, kind, &self.vip_sockets, &sources);
+        let with_probe = |query: Query| {
+            let probe = self.build_probe(&query);
             (query, probe)
         };
-        queries.map(probe).collect()
+        queries.map(with_probe).collect()
+    }
+
+    pub(super) fn build_probe(&self, query: &Query) -> Probe {
+        let CheckResources { channels, programs, .. } = &self.resources;
+        let kind = match query.agent {
+            Some(agent) => ProbeKind::Delegate(Arc::new(RemoteProbe::new(channels, agent, query))),
+            None => self
+                .probe_kinds
+                .get(&query.settings)
+                .cloned()
+                .unwrap_or_else(|| ProbeKind::from_check(&query.settings, programs)),
+        };
+        Probe::from_query(
+            query,
+            kind,
+            &self.vip_sockets,
+            &programs.source_candidates(&self.local_addresses),
+        )
     }
 
     /// Records a probe's outcome and returns the resulting health changes.
     pub(super) fn record_result(&mut self, query: &Query, outcome: ProbeResult) -> Vec<Change> {
         let now = self.now();
         let prober = query.agent.map(|agent| agent.at);
+        self.suspects.record_regular(query, matches!(outcome, ProbeResult::Failed(_)));
         let result = match outcome {
             ProbeResult::Healthy => Ok(None),
             ProbeResult::Weighted(weight) => Ok(Some(weight)),

@@ -208,12 +208,6 @@ impl Probe {
     }
 }
 
-/// Whether a probe of `check` passes when it times out without a response.
-pub(super) fn passes_on_timeout(check: &Check) -> bool {
-    check.kind == CheckKind::Udp
-        && udp::UdpProbe::from(&check.exchange.clone().unwrap_or_default()).is_reply_optional()
-}
-
 /// Runs a probe and discards a failure that local overload may have caused.
 pub(super) async fn run_probe(probe: Probe) -> ProbeResult {
     discard_late_failure(probe.timeout, probe.run()).await

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use lvsmesh_core::health_probes::internal::passes_on_timeout;
 use lvsmesh_core::health_probes::{Query, SecondOpinion};
 use lvsmesh_core::model::Check;
 use lvsmesh_proto::internal::v1::SecondOpinionRequest;
@@ -13,7 +14,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connect::ProbeResult;
-use super::probe::passes_on_timeout;
 use super::remote_probe::response_to_result;
 use crate::transport::channels::Channels;
 
@@ -52,6 +52,12 @@ impl HedgedProbe {
             second_opinion,
             timing: Timing::for_check(&query.settings),
         }
+    }
+
+    /// Makes the other directors probe at once.
+    pub(super) const fn without_head_start(mut self) -> Self {
+        self.timing.head_start = Duration::ZERO;
+        self
     }
 
     /// Returns the result of `local_probe`, unless it fails or is slow and the probe passes on another director.

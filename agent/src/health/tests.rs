@@ -81,7 +81,13 @@ fn leader_checks() -> Checks {
 
 pub(super) fn check_resources(own: NodeId) -> CheckResources {
     let channels = Channels::new(Connector::default());
-    CheckResources { own, files: 99, programs: Arc::default(), channels }
+    CheckResources {
+        own,
+        files: 99,
+        programs: Arc::default(),
+        channels,
+        hints: hints::Hints::default(),
+    }
 }
 
 async fn run_leader_checks(log: FakeLog, state: watch::Receiver<Applied>) {

@@ -14,6 +14,7 @@ use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 use lvsmesh_core::health::{Check, Unhealthy};
 use lvsmesh_core::model::{self, CheckKind};
+use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -29,6 +30,7 @@ use super::track::results::Reading;
 use super::track::results::TrackedResults;
 use crate::config::Config;
 use crate::config::{Target, Tracker};
+use crate::fleet::evidence::Evidence;
 use crate::raft::Applied;
 use crate::reconcile::Links;
 use crate::scripts::{Runner, ScriptError};
@@ -42,6 +44,7 @@ pub(crate) async fn monitor_items(
     mut applied: watch::Receiver<Applied>,
     tracked: watch::Sender<TrackedResults>,
     details: watch::Sender<ItemDetails>,
+    evidence: Evidence,
     links: watch::Receiver<Links>,
 ) {
     let mut monitors = FuturesUnordered::new();
@@ -63,6 +66,7 @@ pub(crate) async fn monitor_items(
                     ),
                     tracked: &tracked,
                     details: &details,
+                    evidence: &evidence,
                     links: &links,
                     name: name.clone(),
                     tracker: tracker.clone(),
@@ -83,6 +87,9 @@ pub(crate) async fn monitor_items(
         }
         let previous = std::mem::replace(&mut config, Arc::clone(&configs.borrow_and_update()));
         details.send_modify(|all| all.retain(|name, _| config.track.items.contains_key(name)));
+        evidence
+            .items
+            .send_modify(|all| all.retain(|name, _| config.track.items.contains_key(name)));
         for (name, old) in &previous.track.items {
             let new = config.track.items.get(name);
             if new != Some(old)
@@ -103,6 +110,7 @@ struct ItemMonitor<'a> {
     allowed_programs: AllowedPrograms,
     tracked: &'a watch::Sender<TrackedResults>,
     details: &'a watch::Sender<ItemDetails>,
+    evidence: &'a Evidence,
     links: &'a watch::Receiver<Links>,
     name: String,
     tracker: Tracker,
@@ -120,6 +128,7 @@ impl ItemMonitor<'_> {
             model::Check { retries: fall - 1, rise, ..model::Check::new(CheckKind::Command) };
         let unprobed = Unhealthy::Unprobed.to_string();
         let is_starting = self.tracked.borrow().0.get(&self.name).is_some_and(Reading::is_pending);
+        let (mut questions, mut began_at) = (self.evidence.items_asked_at.subscribe(), raw_now());
         let mut result = self.check_with_timeout().await;
         // After a reload, the previous reading applied until now, and the first result takes effect immediately.
         let initial_fault = if is_starting { Some(&unprobed) } else { result.as_ref().err() };
@@ -129,13 +138,49 @@ impl ItemMonitor<'_> {
         loop {
             last_error = result.clone().err().or(last_error);
             check.start();
-            check.record(result, raw_now());
-            if check.fault() != Some(&unprobed) {
-                self.publish_reading(check.fault(), last_error.as_deref());
-            }
-            sleep(interval).await;
+            check.record(result.clone(), raw_now());
+            let publish = |monitor: &Self, began_at: Mono, has_passed: bool| {
+                let previous =
+                    monitor.tracked.borrow().0.get(&monitor.name).and_then(Reading::rank);
+                if check.fault() != Some(&unprobed) {
+                    monitor.publish_reading(check.fault(), last_error.as_deref());
+                }
+                monitor.publish_record(began_at, has_passed, previous);
+            };
+            publish(&self, began_at, result.is_ok());
+            // A check for another director counts for neither `fall` nor `rise`. A script keeps to its interval.
+            let answer_questions = async {
+                while !matches!(self.tracker.target, Target::Command | Target::Script(_))
+                    && questions.changed().await.is_ok()
+                {
+                    let began_at = raw_now();
+                    let has_passed = self.check_with_timeout().await.is_ok();
+                    publish(&self, began_at, has_passed);
+                }
+                std::future::pending::<()>().await;
+            };
+            let _elapsed = timeout(interval, answer_questions).await;
+            questions.mark_unchanged();
+            began_at = raw_now();
             result = self.check_with_timeout().await;
         }
+    }
+
+    /// Records a raw result after its reading was published. `previous_rank` is that of the reading before.
+    fn publish_record(&self, began_at: Mono, has_passed: bool, previous_rank: Option<i32>) {
+        let (now, asked_at) = (raw_now(), *self.evidence.items_asked_at.borrow());
+        let ranks =
+            previous_rank.zip(self.tracked.borrow().0.get(&self.name).and_then(Reading::rank));
+        self.evidence.items.send_if_modified(|items| {
+            let record = items.entry(self.name.clone()).or_default();
+            let was_answered = record.is_checked_since(asked_at);
+            record.record((began_at, now), has_passed, self.tracker.interval, self.tracker.fall);
+            let change = ranks.filter(|(previous, current)| previous != current);
+            if let Some((previous, current)) = change {
+                record.worsened_at = (current < previous).then_some(now);
+            }
+            change.is_some() || record.is_checked_since(asked_at) != was_answered
+        });
     }
 
     /// Checks the item with a timeout. An unreachable script runner gets one interval plus the timeout to restart

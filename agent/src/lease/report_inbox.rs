@@ -2,24 +2,45 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use prost::Message as _;
+use tokio::sync::Notify;
+
 /// Maximum number of datagrams queued between two controller ticks. Further ones are dropped. With many failover sets,
 /// a report takes several.
 const MAX_QUEUED_REPORTS: usize = 256;
 
 #[derive(Debug, Default)]
-pub(crate) struct ReportInbox(Mutex<Vec<Vec<u8>>>);
+pub(crate) struct ReportInbox {
+    reports: Mutex<Vec<Vec<u8>>>,
+    urgent: Notify,
+}
+
+/// Decodes only `FitnessReport.is_urgent`.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct Urgency {
+    #[prost(bool, tag = "56")]
+    is_urgent: bool,
+}
 
 impl ReportInbox {
     /// Queues a report without blocking. If the inbox is locked or full, the report is dropped like a lost datagram.
     pub(super) fn push(&self, report: &[u8]) {
         if let Some(mut reports) =
-            self.0.try_lock().ok().filter(|reports| reports.len() < MAX_QUEUED_REPORTS)
+            self.reports.try_lock().ok().filter(|reports| reports.len() < MAX_QUEUED_REPORTS)
         {
             reports.push(report.to_vec());
         }
+        if Urgency::decode(report).is_ok_and(|it| it.is_urgent) {
+            self.urgent.notify_one();
+        }
+    }
+
+    /// Waits for a report that must not wait for the controller's next tick.
+    pub(crate) async fn urgent_report(&self) {
+        self.urgent.notified().await;
     }
 
     pub(crate) fn take(&self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.reports.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

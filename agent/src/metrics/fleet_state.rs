@@ -33,6 +33,13 @@ pub(super) fn real_server_up_samples(state: &State) -> Vec<Sample> {
     samples
 }
 
+pub(super) fn suspect_samples(state: &State) -> Vec<Sample> {
+    let sample = |(pool, address, _): (&str, SocketAddr, &str)| {
+        labelled_sample(&[("pool", pool), ("real_server", &address.to_string())], 1.0)
+    };
+    state.suspects().flat_map(sample).collect()
+}
+
 /// Returns, for each service whose pool has a sorry pool, whether the sorry pool is serving.
 pub(super) fn sorry_pool_samples(state: &State) -> Vec<Sample> {
     let sample = |(service, is_serving): (&str, bool)| {

@@ -10,7 +10,7 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::model::{Mail, Notifications, Webhook, WebhookFormat, redacted};
 use lvsmesh_core::notify::batching::{BatchAction, BatchTiming, Batcher};
-use lvsmesh_core::state::State;
+use lvsmesh_core::state::{MAX_EVENTS, State};
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -185,7 +185,14 @@ impl<P: Proposer> TargetSender<P> {
         // A batch whose events are no longer retained cannot be resent.
         let oldest_retained = events.all().next().map_or(0, |first| first.number);
         let begun = if progress.begun < oldest_retained { 0 } else { progress.begun };
-        batcher.next_action(raw_now(), events.reported_state().last, progress.done, begun)
+        // Events about suspects start no batch, but are skipped before they leave the log and would count as lost.
+        let is_backlog_large = events.after(progress.done).len() >= MAX_EVENTS / 2;
+        let last = if is_backlog_large {
+            events.reported_state().last
+        } else {
+            events.last_notified().max(begun)
+        };
+        batcher.next_action(raw_now(), last, progress.done, begun)
     }
 
     async fn send_batch(&self, batcher: &mut Batcher, state: &State, upto: u64) {

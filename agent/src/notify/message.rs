@@ -28,8 +28,8 @@ pub(crate) enum Delivery {
 }
 
 impl Message {
-    /// Builds a message from the events numbered above `done` and up to `upto`, except those in `skipped`. Returns
-    /// `None` if there are none.
+    /// Builds a message from the events numbered above `done` and up to `upto`, except those in `skipped` and
+    /// those about suspects. Returns `None` if there are none.
     pub(crate) fn from_event_range(
         state: &State,
         facts: &Facts,
@@ -40,7 +40,7 @@ impl Message {
         let mut events: Vec<&Event> =
             state.events().after(done).take_while(|event| event.number <= upto).collect();
         let dropped_count = events.first()?.number.saturating_sub(done + 1);
-        events.retain(|event| !skipped.contains(&event.number));
+        events.retain(|event| !skipped.contains(&event.number) && !event.kind.is_about_suspect());
         let last = events.last()?;
         let fleet = state.fleet().to_owned();
         Some(Self {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::fleet::evidence::Evidence;
 use crate::health::track::monitor_items;
 use crate::health::track::results::{Reading, TrackedResults};
 use crate::raft::Applied;
@@ -64,7 +65,7 @@ pub async fn run(
     };
     tokio::select! {
         () = shutdown.cancelled() => {}
-        () = monitor_items(configs, applied, sender, watch::Sender::default(), links) => {}
+        () = monitor_items(configs, applied, sender, watch::Sender::default(), Evidence::default(), links) => {}
         () = forward => {}
     }
 }

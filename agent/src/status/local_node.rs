@@ -115,7 +115,8 @@ impl LocalStatus for LocalNode {
             || (self.served_state.is_detached() && !uncommitted.is_empty()))
         .then(|| served_state::uncommitted_changes_warning(&uncommitted));
         let fitness = self.fitness();
-        let unserved_warnings = unserved_group_warnings(&fitness, &report);
+        let mut unserved_warnings = unserved_group_warnings(&fitness, &report);
+        unserved_warnings.extend(self.cut_off_warnings(&fitness));
         let member = applied.member(self.identity.id);
         let awaiting_first_probe =
             member.filter(|own| own.is_director()).map_or_else(Vec::new, |_| {
@@ -307,6 +308,7 @@ impl LocalStatus for LocalNode {
             incomplete,
             drained,
             connected,
+            reaches_members: self.observer.member_reachability.borrow().clone(),
             programs,
             score,
             real_servers,
@@ -346,6 +348,15 @@ impl LocalNode {
         };
         let groups = groups_allowed_on(state, self.identity.id);
         groups.into_iter().map(|vip| vip.name).filter(is_waiting).collect()
+    }
+
+    /// Returns a warning for each VIP group on whose segment the members answer another director, but not this one.
+    fn cut_off_warnings(&self, fitness: &Fitness) -> Vec<String> {
+        let failover = self.observer.failover_state.borrow();
+        let others = failover.views.values().flat_map(|view| view.nodes.values());
+        let cut_off = others.flat_map(|other| fitness.groups_cut_off_from_members(&other.fitness));
+        let cut_off = cut_off.filter(|(group, _)| !fitness.unclaimable.contains_key(*group));
+        cut_off.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     /// Returns how this node's health check results differ from the replicated ones. A leader's results can differ only

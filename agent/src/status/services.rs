@@ -75,6 +75,7 @@ fn real_server_statuses(
         intended: Some(view.meant),
         state: match () {
             () if view.is_ready() => RealServerState::Serving,
+            () if view.suspect => RealServerState::Suspect,
             () if view.drained && view.meant => RealServerState::Drained,
             () if !pool_is_active && !view.failing && (view.meant || view.reason.is_none()) => {
                 RealServerState::Standby
@@ -99,7 +100,12 @@ pub(super) fn add_service_warnings(
         // VIP groups, real servers and health checks have their own warnings.
         let is_service_reason = |it: &&Reason| {
             !it.is_about_vip()
-                && !matches!(it, Reason::RealServersDown { .. } | Reason::Unchecked { .. })
+                && !matches!(
+                    it,
+                    Reason::RealServersDown { .. }
+                        | Reason::RealServersSuspect { .. }
+                        | Reason::Unchecked { .. }
+                )
         };
         let command = format!("lvsctl explain {}", view.name);
         warnings.set_context(Severity::Trouble, &command);

@@ -241,7 +241,7 @@ impl<'a> RealServerProblem<'a> {
     fn from_view(view: &'a RealServerView) -> Option<Self> {
         // No warning if an operator intends this state, or the real server has just recovered. Its own status line
         // shows that.
-        if view.meant || (view.serving && !view.failing) {
+        if view.meant || (view.serving && !view.failing && !view.suspect) {
             return None;
         }
         let reason = view.reason.as_deref()?;

@@ -90,6 +90,17 @@ impl Damping {
     /// Returns whether the holder should move the VIPs to the `better` director now. A `true` result counts as an
     /// attempt, whatever its outcome.
     pub fn should_move(&mut self, now: Mono, better: Option<(NodeId, Criterion)>) -> bool {
+        self.should_move_with(now, better, false)
+    }
+
+    /// Like [`Self::should_move`]. If the better director has confirmed that it does not share the fault, only flap
+    /// damping delays the move.
+    pub(crate) fn should_move_with(
+        &mut self,
+        now: Mono,
+        better: Option<(NodeId, Criterion)>,
+        is_confirmed: bool,
+    ) -> bool {
         let held_for = now.since(*self.holding_since.get_or_insert(now));
         let previous = self.better_director.take();
         let Some((node, criterion)) = better else { return false };
@@ -106,8 +117,10 @@ impl Damping {
             .recovered_at
             .get(&node)
             .is_none_or(|at| now.since(*at) >= penalty.min(MAX_PROBATION));
-        let has_persisted =
-            |delay: Duration| probation_passed && now.since(better_since) >= delay + backoff;
+        let has_persisted = |delay: Duration| {
+            probation_passed
+                && now.since(better_since) >= delay * u32::from(!is_confirmed) + backoff
+        };
         let due = match criterion {
             Criterion::AnyGroup | Criterion::Groups | Criterion::Drained | Criterion::Log => {
                 has_persisted(CONFIRM_DELAY)

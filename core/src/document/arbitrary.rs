@@ -333,9 +333,14 @@ fn pool(port: u16) -> impl Strategy<Value = (u16, Pool)> {
 fn pool_with_checks() -> impl Strategy<Value = Pool> {
     let generated_checks = proptest::collection::vec(check(), 0..3);
     let slow_start = option::of((5_000..=3_600_000_u64).prop_map(Duration::from_millis));
-    let settings =
-        (generated_checks, select(&OnFailure::ALL[..]), select(&NewServers::ALL[..]), slow_start);
-    settings.prop_map(|(checks, on_failure, new_servers, slow_start)| {
+    let settings = (
+        generated_checks,
+        select(&OnFailure::ALL[..]),
+        select(&NewServers::ALL[..]),
+        slow_start,
+        any::<bool>(),
+    );
+    settings.prop_map(|(checks, on_failure, new_servers, slow_start, suspect)| {
         let empty_pool = Pool::new("", Vec::new());
         if checks.is_empty() {
             return empty_pool;
@@ -346,7 +351,7 @@ fn pool_with_checks() -> impl Strategy<Value = Pool> {
                 distinct.push(check);
             }
         }
-        Pool { checks: distinct, on_failure, new_servers, slow_start, ..empty_pool }
+        Pool { checks: distinct, on_failure, new_servers, slow_start, suspect, ..empty_pool }
     })
 }
 

@@ -46,6 +46,9 @@ settings! {
         starts as up").default("`up`") => new_servers.since(3);
     Key::new("slow_start", Kind::Duration(&SLOW_START),
         "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.since(3);
+    Key::new("suspect", Kind::Boolean,
+        "When a real server's agent reports a closed listener or goes silent, runs the checks at once. If one fails, \
+        the server gets no new connections during the retries").default("`true`") => suspect.since(7);
 }
 
 pub(crate) const ON_FAILURE: Keywords<OnFailure> =
@@ -90,7 +93,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
         }
     };
     let checks = map.optional("check", health_check_list::read);
-    for key in ["on_failure", "new_servers"] {
+    for key in ["on_failure", "new_servers", "suspect"] {
         if checks.is_none() && map.contains_key(key) {
             let message = "has no effect without a health check";
             map.reject_key(key, message, "add a `check`, or remove it");

@@ -169,7 +169,9 @@ impl Controller {
             let leader = local.leader.filter(|_| view.set.is_default());
             posture.takeover = self.takeover_rules(now, view, own_node, leader);
         }
-        let start = self.plan_move(now, is_in_charge, better);
+        let is_confirmed =
+            better.as_ref().is_some_and(|planned| view.is_fault_confirmed(self.local_id, planned));
+        let start = self.plan_move(now, is_in_charge, better, is_confirmed);
         posture.defers |= own_node.hold != Hold::Leased
             && self.indirect_move_at.is_some_and(|at| now.since(at) < ELECTION_TIMEOUT);
         if !view.set.is_default() {
@@ -243,14 +245,21 @@ impl Controller {
         }
     }
 
-    fn plan_move(&mut self, now: Mono, is_in_charge: bool, better: Option<Move>) -> Option<Move> {
+    fn plan_move(
+        &mut self,
+        now: Mono,
+        is_in_charge: bool,
+        better: Option<Move>,
+        is_confirmed: bool,
+    ) -> Option<Move> {
         let mut start = None;
         if !is_in_charge || self.move_in_progress.is_some() {
             self.damping.released();
-        } else if self
-            .damping
-            .should_move(now, better.as_ref().map(|it| (it.to, it.deficit.criterion)))
-        {
+        } else if self.damping.should_move_with(
+            now,
+            better.as_ref().map(|it| (it.to, it.deficit.criterion)),
+            is_confirmed,
+        ) {
             self.move_in_progress = better.as_ref().map(|it| it.route);
             start = better;
         }

@@ -200,7 +200,10 @@ impl FleetView {
                 Some(true) => false,
                 // A gateway that does not answer the holder either may itself be down.
                 Some(false) => loss == Loss::Stop || old.connected.get(*group) != Some(&false),
-                None => successor.unadvertised.contains(*group) && !holder.yielding,
+                None => {
+                    (successor.unadvertised.contains(*group) && !holder.yielding)
+                        || new.groups_cut_off_from_members(old).any(|(name, _)| name == *group)
+                }
             };
             let incomplete =
                 new.incomplete.contains_key(*group) && !old.incomplete.contains_key(*group);

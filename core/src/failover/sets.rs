@@ -78,6 +78,7 @@ impl NodeView {
         fitness.unclaimable.retain(|group, _| !groups.contains(group));
         fitness.incomplete.retain(|group, _| !groups.contains(group));
         fitness.connected.retain(|group, _| !groups.contains(group));
+        fitness.reaches_members.retain(|group, _| !groups.contains(group));
         for names in [
             &mut self.unadvertised,
             &mut self.awaiting_first_probe,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::inquiry::Inquiry;
 use super::senders::SenderId;
 use super::sets::SetReport;
 use crate::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
@@ -57,6 +58,8 @@ pub struct NodeView {
     pub sets: BTreeMap<SetName, SetReport>,
     /// The MAC addresses and advert sources of the node's VIP interfaces. `None` if it does not report them.
     pub senders: Option<BTreeSet<SenderId>>,
+    /// The faults that the node asks the other directors about, and its answers to their questions.
+    pub inquiry: Inquiry,
 }
 
 /// The live state of the fleet, built from the nodes' reports.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::forwarding_paths::{self, ForwardingPath};
 use super::probe_location::{self, Delegate, ProbeRequest};
-use crate::model::{Check, Through};
+use crate::model::{Check, CheckKind, Through};
 use crate::state::State;
 
 /// A probe's target and settings. Pools with an identical query share one probe.
@@ -59,4 +59,10 @@ pub(super) fn build_queries<'a>(
         };
         paths.iter().map(move |&way| Query { target, way, agent, settings: Arc::clone(settings) })
     })
+}
+
+/// Whether a probe of `check` passes when it times out without a response.
+#[must_use]
+pub fn passes_on_timeout(check: &Check) -> bool {
+    check.kind == CheckKind::Udp && check.exchange.as_ref().is_none_or(|it| it.reply.is_none())
 }

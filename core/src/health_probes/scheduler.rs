@@ -50,7 +50,7 @@ pub struct ProbeScheduler {
     /// Probes that are not in flight, ordered by deadline.
     queue: Queue,
     /// Probes in flight, each with the queue that it came from.
-    in_flight: BTreeMap<Query, Priority>,
+    pub(super) in_flight: BTreeMap<Query, Priority>,
     low_priority_in_flight: usize,
     max_in_flight: usize,
     /// Health changes that have not been proposed yet. `None` marks a recovery.
@@ -79,7 +79,7 @@ struct Queue {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Priority {
+pub(super) enum Priority {
     High,
     Low,
 }

@@ -18,6 +18,7 @@ use crate::time::Mono;
 
 mod failover_sets;
 mod routed;
+mod suspects;
 
 const UNPROBED: &str = "unprobed";
 const T0: Mono = Mono(1_000_000_000_000);

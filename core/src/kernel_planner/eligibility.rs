@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use super::connection_expiry::removes_unlisted_servers;
 use super::forwarding_setup;
 use super::lookup_cache::{LookupCache, ReportedConfig};
+use super::suspects::Suspicion;
 use crate::command::{Drain, Override, Place, Verdict};
 use crate::document::routing_loop_message;
 use crate::health::Unhealthy;
@@ -29,6 +30,8 @@ pub(super) struct Assessment<'a> {
     pub(super) reason: Option<String>,
     /// Whether `reason` describes an operator's action, which needs no warning.
     pub(super) is_intentional: bool,
+    /// Set only in the active pool.
+    pub(super) suspicion: Option<Suspicion<'a>>,
     pub(super) inputs: EligibilityInputs<'a>,
 }
 
@@ -193,6 +196,7 @@ pub(super) fn assess_real_servers<'a>(
             kept_by_min_healthy,
             reason,
             is_intentional,
+            suspicion: None,
             inputs,
         });
     }

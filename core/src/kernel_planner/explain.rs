@@ -47,7 +47,8 @@ pub struct SorryView {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct RealServerView {
     pub address: SocketAddr,
-    /// The configured or overridden weight. 0 while the real server is drained or a sorry pool replaces its pool.
+    /// The configured or overridden weight. 0 while the real server is drained or suspect, or a sorry pool replaces its
+    /// pool.
     pub weight: u32,
     /// The real server's node, or `None` if the real server is unmanaged.
     pub node: Option<NodeName>,
@@ -61,6 +62,8 @@ pub struct RealServerView {
     /// Whether the state is intended, such as a drain or override by an operator, and not caused by a failure.
     pub meant: bool,
     pub drained: bool,
+    /// Whether the real server is suspect. It may keep its weight.
+    pub suspect: bool,
 }
 
 impl ServiceView {
@@ -211,8 +214,16 @@ struct PoolViewBuilder {
 impl PoolViewBuilder {
     /// Adds a real server's result for one service address. A failure on any address marks it as not serving.
     fn add(&mut self, assessment: Assessment<'_>) {
-        let Assessment { real_server, node, serving, reason, is_intentional, inputs, .. } =
-            assessment;
+        let Assessment {
+            real_server,
+            node,
+            serving,
+            reason,
+            is_intentional,
+            suspicion,
+            inputs,
+            ..
+        } = assessment;
         let socket_addr = real_server.socket_addr();
         let existing =
             self.index_by_address.get(&socket_addr).and_then(|&index| self.views.get_mut(index));
@@ -233,6 +244,7 @@ impl PoolViewBuilder {
             reason,
             meant: is_intentional,
             drained: inputs.drain.is_some(),
+            suspect: suspicion.is_some(),
         });
     }
 
@@ -250,6 +262,7 @@ impl PoolViewBuilder {
                     reason: Some(family_mismatch_reason(socket_addr)),
                     meant: false,
                     drained: false,
+                    suspect: false,
                 };
                 self.views.insert(index.min(self.views.len()), view);
             }

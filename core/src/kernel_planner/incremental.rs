@@ -344,6 +344,8 @@ impl CachedPlan {
                     touched.extend(changed.map(|(_, pool)| pool.name.as_str()));
                 }
             }
+            // Whether a suspect keeps its weight depends on sysctls that any other service can imply.
+            touched.extend(state.suspects().map(|(pool, ..)| pool));
         }
         for (left, right) in [(old_state, state), (state, old_state)] {
             let discovered = left.discovery_results().filter(|(pool, discovery)| {
@@ -357,6 +359,10 @@ impl CachedPlan {
                 right.health_fault(pool, *real_server) != Some(fault)
             });
             touched.extend(faults.map(|(pool, ..)| pool));
+            let suspects = left
+                .suspects()
+                .filter(|(pool, real_server, _)| right.suspicion(pool, *real_server).is_none());
+            touched.extend(suspects.map(|(pool, ..)| pool));
             touched.extend(left.dynamic_weights().changed_pools(right.dynamic_weights()));
         }
         let collect_shares = |state: &State| state.slow_starts().collect::<Vec<_>>();

@@ -105,10 +105,11 @@ fn plan_destinations<'a>(
             // If a real server is in several pools, the active pool's settings apply.
             destinations.entry(real_server.socket_addr()).or_insert_with(|| {
                 if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
-                    resting.insert(
-                        real_server.socket_addr(),
-                        weights.resting_weight(assessment.inputs.listed_weight),
-                    );
+                    let weight = match &assessment.suspicion {
+                        Some(suspicion) => weights.ipvs_weight(&suspicion.unsuspected),
+                        None => weights.resting_weight(assessment.inputs.listed_weight),
+                    };
+                    resting.insert(real_server.socket_addr(), weight);
                 }
                 Destination {
                     weight: weights.ipvs_weight(real_server),

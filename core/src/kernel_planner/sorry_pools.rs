@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::eligibility::{self, Assessment};
 use super::lookup_cache::LookupCache;
+use super::suspects::withhold_suspects;
 use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, Scheduler, Service};
 use crate::state::State;
@@ -55,6 +56,7 @@ pub(super) fn assess_tiers<'a>(
     for (index, tier) in tiers.iter_mut().enumerate() {
         if index == best {
             tier.activate(lookup.state);
+            withhold_suspects(lookup.state, service, tier.pool, &mut tier.assessments);
         } else {
             // The `dh` hash table includes weight 0 entries and refuses the clients that map to them.
             let drains = eligibility::drains_on_failure(tier.pool, service);

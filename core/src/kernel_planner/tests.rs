@@ -14,6 +14,7 @@ mod overrides;
 mod readiness;
 mod routed;
 mod sorry;
+mod suspects;
 mod weight_explanations;
 
 use std::collections::{BTreeMap, BTreeSet};

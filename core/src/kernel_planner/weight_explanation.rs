@@ -12,6 +12,7 @@ use super::holdings::{GroupRoles, Holdings};
 use super::ipvs_table::virtual_services;
 use super::lookup_cache::LookupCache;
 use super::sorry_pools::{self, Tier};
+use super::suspects::Suspicion;
 use super::weights::WeightScaler;
 use crate::command::{Drain, FULL_WEIGHT_TENTHS, Override, SourceStatus, Verdict};
 use crate::events::{Event, Kind};
@@ -229,14 +230,17 @@ fn explain_real_server(
         active_override
             .map(|(active_override, place)| explain_override(active_override, &place.to_string())),
     );
-    links.push(explain_health_checks(
-        state,
-        tier,
-        inputs.health_failure,
-        *kept_by_min_healthy,
-        verdict,
-        (socket_addr, node.is_some()),
-    ));
+    links.push(match assessment.suspicion {
+        Some(suspicion) => explain_suspicion(suspicion),
+        None => explain_health_checks(
+            state,
+            tier,
+            inputs.health_failure,
+            *kept_by_min_healthy,
+            verdict,
+            (socket_addr, node.is_some()),
+        ),
+    });
     links.push(explain_machine_setup(state, inputs.obstacle.as_ref(), node.map(|node| &node.name)));
     links.push(pool);
     WeightExplanation {
@@ -391,6 +395,20 @@ fn explain_health_checks(
             );
             ExplanationStep::blocking("check", format!("{kind}: {fault}{since}"), remedy)
         }
+    }
+}
+
+fn explain_suspicion(Suspicion { cause, exemption, .. }: Suspicion<'_>) -> ExplanationStep {
+    match exemption {
+        Some(exemption) => ExplanationStep::passing(
+            "check",
+            format!("suspect: {cause}; it keeps its weight because {exemption}"),
+        ),
+        None => ExplanationStep::blocking(
+            "check",
+            format!("suspect: {cause}"),
+            "it gets new connections again when its checks pass, or is down when their retries have failed",
+        ),
     }
 }
 

@@ -19,6 +19,8 @@ pub struct Pool {
     pub on_failure: OnFailure,
     /// Whether a new real server is up or down until its health checks have a result.
     pub new_servers: NewServers,
+    /// Whether a real server's agent can make it suspect, so that it gets no new connections before it is down.
+    pub suspect: bool,
     /// Time over which a recovered real server's weight ramps up, in steps of 10%. `None` restores it at once.
     pub slow_start: Option<Duration>,
     /// Minimum number of real servers that stay in service even if they fail their health checks. Default 0.
@@ -132,6 +134,7 @@ impl Pool {
             checks: Vec::new(),
             on_failure: OnFailure::default(),
             new_servers: NewServers::default(),
+            suspect: true,
             slow_start: None,
             min_healthy: 0,
             sorry: None,

@@ -75,6 +75,7 @@ fn subject_items(
             Kind::VipsMoved | Kind::VipsLost => _ = holders.insert(event.holder_set(), *event),
             Kind::RealServerDown => _ = servers.insert(server, false),
             Kind::RealServerUp => _ = servers.insert(server, true),
+            Kind::RealServerSuspect | Kind::RealServerCleared => {}
             Kind::NodeLost => _ = nodes.insert(&event.node, false),
             Kind::NodeBack => _ = nodes.insert(&event.node, true),
             Kind::NodeReplaced => {

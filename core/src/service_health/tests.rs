@@ -2,17 +2,19 @@ use super::*;
 use crate::kernel_planner::SorryView;
 use crate::plan::ServiceKey;
 
-/// Builds one real server per letter: `u` up, `f` failed, `k` kept by `min_healthy`, `d` drained.
+/// Builds one real server per letter: `u` up, `f` failed, `k` kept by `min_healthy`, `d` drained, `s` suspect,
+/// `S` suspect with its weight.
 fn servers(letters: &str) -> Vec<RealServerView> {
     let server = |(letter, port): (char, u16)| RealServerView {
         address: ([192, 0, 2, 1], port).into(),
-        weight: u32::from(letter != 'd'),
+        weight: u32::from(!"ds".contains(letter)),
         node: None,
         failing: "fk".contains(letter),
         serving: letter != 'f',
         reason: (letter != 'u').then(String::new),
         meant: "ud".contains(letter),
         drained: letter == 'd',
+        suspect: "sS".contains(letter),
     };
     letters.chars().zip(1..).map(server).collect()
 }
@@ -43,6 +45,8 @@ fn pool_health_decides_verdict_when_holder_is_healthy() {
     assert_eq!(verdict_of("ud"), "serving");
     assert_eq!(verdict_of("uf"), "degraded real-servers-down");
     assert_eq!(verdict_of("uk"), "degraded real-servers-down");
+    assert_eq!(verdict_of("us"), "degraded real-servers-suspect");
+    assert_eq!(verdict_of("Ss"), "unknown real-servers-suspect");
     assert_eq!(verdict_of("kf"), "unknown all-failing");
     for letters in ["ff", "dd", "df", ""] {
         assert_eq!(verdict_of(letters), "down no-real-server");

@@ -122,6 +122,10 @@ impl State {
                 Outcome::Noted
             }
             Command::Health(changes) => self.record_health(changes),
+            Command::Suspect(changes) => {
+                self.record_suspects(changes);
+                Outcome::Noted
+            }
             Command::Ratings(ratings) => {
                 self.record_dynamic_weights(ratings);
                 Outcome::Noted

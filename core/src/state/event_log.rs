@@ -98,6 +98,9 @@ impl Events {
     /// Removes everything that a release at feature level `level` cannot read.
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
+        if level < Feature::Suspects.level() {
+            Arc::make_mut(&mut self.log).retain(|event| !event.kind.is_about_suspect());
+        }
         if level < Feature::FailoverSets.level() {
             let log = Arc::make_mut(&mut self.log);
             log.retain(|event| event.holder_set().is_none_or(|set| set.is_default()));
@@ -145,6 +148,12 @@ impl Events {
     ) -> impl DoubleEndedIterator<Item = &Event> + ExactSizeIterator {
         let first = self.log.partition_point(|event| event.number <= number);
         self.log.range(first..).map(|event| &**event)
+    }
+
+    /// Returns the number of the last retained event for which notifications are sent, or 0.
+    #[must_use]
+    pub fn last_notified(&self) -> u64 {
+        self.all().rfind(|event| !event.kind.is_about_suspect()).map_or(0, |event| event.number)
     }
 
     /// Returns the fleet state that events have reported so far.
@@ -223,6 +232,7 @@ impl AffectedPools {
             | Command::RevokeToken { .. }
             | Command::Ready(_)
             | Command::Shares(_)
+            | Command::Suspect(_)
             | Command::Reports(_)
             | Command::Authority(_)
             | Command::LeaseKey(_)

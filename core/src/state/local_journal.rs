@@ -100,7 +100,8 @@ impl Journal {
 
     fn compact(&mut self, replicated: &State, view: &mut State, unix_ms: u64) {
         let net_commands = self.net_effect_commands(replicated, view);
-        let reported = view.events().reported_state().clone();
+        let (reported, last_notified) =
+            (view.events().reported_state().clone(), view.events().last_notified());
         self.forget_observations();
         *view = self.view(replicated);
         for command in net_commands.into_iter().filter(|command| !is_drain_or_override(command)) {
@@ -108,7 +109,7 @@ impl Journal {
         }
         let upto = view.events().reported_state().last;
         for (target, _) in
-            reported.told.into_iter().filter(|(_, progress)| progress.done >= reported.last)
+            reported.told.into_iter().filter(|(_, progress)| progress.done >= last_notified)
         {
             self.append(view, unix_ms, Command::Seen(vec![Fact::Sent { target, upto }]));
         }
@@ -129,7 +130,10 @@ impl Journal {
     pub fn forget_unconfirmed_failures(&mut self, replicated: &State) {
         let routed = routed_pools(replicated.document());
         self.pending.retain_mut(|pending| {
-            let Command::Health(changes) = &mut pending.command else { return true };
+            let (Command::Health(changes) | Command::Suspect(changes)) = &mut pending.command
+            else {
+                return true;
+            };
             changes.retain(|it| {
                 it.fault.is_none()
                     || routed.get(&it.pool).is_none_or(|pool| pool.has_unrouted_group)
@@ -156,7 +160,7 @@ impl Journal {
         view
     }
 
-    /// Returns the fewest commands that give `replicated` the health, weights, drains and overrides of `view`.
+    /// Returns the fewest commands that give `replicated` the health, suspects, weights, drains and overrides of `view`.
     #[must_use]
     pub fn net_effect_commands(&self, replicated: &State, view: &State) -> Vec<Command> {
         let mut health = BTreeMap::new();
@@ -189,6 +193,8 @@ impl Journal {
         );
         commands
             .extend((!health.is_empty()).then(|| Command::Health(health.into_values().collect())));
+        let suspects = replicated.changes_to_suspects(view.suspects());
+        commands.extend((!suspects.is_empty()).then_some(Command::Suspect(suspects)));
         commands
     }
 }
@@ -201,7 +207,7 @@ pub fn is_drain_or_override(command: &Command) -> bool {
 
 /// Returns the number of real servers that a command reports on.
 fn server_result_count(command: &Command) -> usize {
-    if let Command::Health(changes) = command {
+    if let Command::Health(changes) | Command::Suspect(changes) = command {
         changes.len()
     } else if let Command::Ratings(ratings) = command {
         ratings.len()

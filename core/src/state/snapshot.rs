@@ -30,6 +30,7 @@ impl State {
                 })
                 .collect(),
             shares: self.slow_starts().collect(),
+            suspects: Self::default().changes_to_suspects(self.suspects()),
             ratings: self.dynamic_weights.iter().collect(),
             discovered: self.discovered.values().cloned().collect(),
             left: self.removed_addresses.0.iter().copied().collect(),
@@ -108,6 +109,7 @@ impl State {
             state.record_readiness(readiness);
         }
         state.record_health(parts.health);
+        state.record_suspects(parts.suspects);
         let slow_starts = parts
             .shares
             .into_iter()

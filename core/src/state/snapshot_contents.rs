@@ -40,6 +40,8 @@ pub struct Parts {
     pub readiness: Vec<Readiness>,
     /// Health check failures, ordered by pool and address. `fault` is always set.
     pub health: Vec<HealthChange>,
+    /// Suspect real servers, ordered by pool and address. `fault` is always set.
+    pub suspects: Vec<HealthChange>,
     /// Progress of the real servers in slow start.
     pub shares: Vec<SlowStartStep>,
     /// Dynamic weights.

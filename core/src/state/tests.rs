@@ -12,11 +12,11 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::command::{AuditRecord, Command};
+use crate::command::{AuditRecord, Command, SourceStatus};
 use crate::document::changes;
 use crate::model::{
-    Check, CheckKind, DnsRecord, DnsSource, DocumentDelta, Fleet, RealServer, Role, Scheduler,
-    Service, Vip,
+    Check, CheckKind, Discovery, DnsRecord, DnsSource, DocumentDelta, Fleet, RealServer, Role,
+    Scheduler, Service, Vip,
 };
 use crate::pki::ca_rotation::{Authority, RotationStep};
 use crate::pki::join_tokens::{Token, TokenRefusal};

@@ -61,6 +61,7 @@ text_enum!(RealServerState {
     Down = "down",
     Idle = "idle",
     Standby = "stands-by",
+    Suspect = "suspect",
 });
 
 text_enum!(DirectorState {

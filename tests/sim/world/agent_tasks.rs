@@ -11,6 +11,7 @@ use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 
 use super::controllers::FailoverState;
+use super::evidence::{Conditions, Evidence};
 use super::segments::Transition;
 use super::sets::SetTasks;
 use super::{Event, MS, Time, World};
@@ -42,6 +43,7 @@ pub(crate) enum DisabledRule {
 /// Additional state of a run with lasting accidents.
 pub(super) struct LivenessState {
     pub(super) site: Site,
+    pub(super) conditions: Conditions,
     pub(super) real_server_down: bool,
     /// Members that should not currently be voters.
     pub(super) away: UnavailableMembers,
@@ -56,6 +58,7 @@ pub(super) struct LivenessState {
 /// Controller state of one running agent.
 pub(super) struct AgentTasks {
     pub(super) failover: FailoverState,
+    pub(super) evidence: Evidence,
     pub(super) sets: BTreeMap<SetName, SetTasks>,
     pub(super) next_step_at: Time,
     journal: Journal,
@@ -71,6 +74,7 @@ impl LivenessState {
         let agents = std::iter::repeat_with(|| None).take(site.voters).collect();
         Self {
             site,
+            conditions: Conditions::default(),
             real_server_down: false,
             away: UnavailableMembers::default(),
             disabled_rule,
@@ -106,6 +110,7 @@ impl World {
         let Some(liveness_state) = &mut self.liveness_state else { return };
         liveness_state.agents[node] = Some(AgentTasks {
             failover: FailoverState::new(self.now),
+            evidence: Evidence::default(),
             sets: BTreeMap::new(),
             next_step_at: self.now + self.rng.in_range(0..CONTROLLER_INTERVAL),
             journal: Journal::default(),
@@ -132,6 +137,7 @@ impl World {
             }
             self.retry_write(node);
             self.step_handover(node);
+            self.step_evidence(node);
             if self.now >= self.tasks_mut(node).next_step_at {
                 self.tasks_mut(node).next_step_at = self.now + CONTROLLER_INTERVAL;
                 self.check_health(node);

@@ -7,7 +7,7 @@ use lvsmesh_agent::controllers::election_priority::priority;
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;
-use lvsmesh_core::director_ranking::{Fitness, Programs};
+use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::internal::{Controllers, PeerSenders, SenderId};
 use lvsmesh_core::failover::{
     DISK_TEST_INTERVAL, Decision, FleetView, Handover, Hold, Local, NodeView, Posture, Progress,
@@ -20,15 +20,15 @@ use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::internal::{Group, GroupId, GroupState, Input as EngineInput};
 use raft::Storage as _;
 
+use super::evidence::TRACK_INTERVAL;
 use super::sets::{MoveCause, NamedSets, network_of};
 use super::{DisabledRule, MS, NODE_COUNT, Time, World, node_index};
 use crate::fleet;
 use crate::network::Plane;
 use crate::node::Machine;
-use crate::site::{Accident, DiskFault, NETWORK_COUNT};
+use crate::site::{DiskFault, NETWORK_COUNT};
 
-/// Times for an agent to detect an unresponsive gateway, an interface that receives nothing, and a blocked port.
-const GATEWAY_DETECTION_TIME: Time = 1400 * MS;
+/// Times for an agent to detect an interface that receives nothing, and a blocked port.
 const NO_RECEPTION_DETECTION_TIME: Time = 3000 * MS;
 const BLOCKED_PORT_DETECTION_TIME: Time = 4000 * MS;
 
@@ -44,7 +44,6 @@ pub(super) struct FailoverState {
     /// The node's response to a status request.
     status: NodeView,
     handover: Option<PendingHandover>,
-    gateway_answered_at: [Time; NETWORK_COUNT],
     last_received_at: [Time; NETWORK_COUNT],
     peer_reached_at: [Time; NODE_COUNT],
     disk_tested_at: Time,
@@ -68,7 +67,6 @@ impl FailoverState {
             peer_senders: PeerSenders::new(),
             status: NodeView::default(),
             handover: None,
-            gateway_answered_at: [now; NETWORK_COUNT],
             last_received_at: [now; NETWORK_COUNT],
             peer_reached_at: [now; NODE_COUNT],
             disk_tested_at: now,
@@ -151,23 +149,14 @@ impl World {
         }
         let senders =
             [SenderId::of_mac(kernel.mac), SenderId::of_source(fleet::node_address(node))];
-        let has_gateway = self.segments.has_gateway;
         let failover = &mut self.tasks_mut(node).failover;
         for network in 0..NETWORK_COUNT {
-            if site.reaches_gateway(node, network) {
-                failover.gateway_answered_at[network] = now;
-            }
             if site.can_receive(node, network) {
                 failover.last_received_at[network] = now;
             }
-            let is_connected = now < failover.gateway_answered_at[network] + GATEWAY_DETECTION_TIME;
-            fitness.connected.extend(has_gateway.then(|| (network.to_string(), is_connected)));
             fitness.unclaimable.extend(
                 (!site.has_carrier(node, network)).then(|| (network.to_string(), String::new())),
             );
-        }
-        if site.has_accident(Accident::Program { node }) {
-            fitness.programs = Programs::Fail(String::new());
         }
         reachable.into_iter().for_each(|other| failover.peer_reached_at[other] = now);
         failover.reports.expire(local);
@@ -200,6 +189,14 @@ impl World {
         }
         let (now, id, (mut own_view, local)) =
             (self.local_time(node), self.machines[node].id, self.observe_node(node));
+        let others = self
+            .tasks_mut(node)
+            .failover
+            .reports
+            .iter()
+            .map(|(id, report)| (id, report.2.inquiry.clone()))
+            .collect();
+        let inquiry = self.inquire(node, &mut own_view.fitness, others);
         if (self.is_rule_disabled(DisabledRule::Containment)
             && !own_view.fitness.unclaimable.is_empty())
             || (self.is_rule_disabled(DisabledRule::Comparison) && !own_view.fitness.is_flawless())
@@ -211,6 +208,7 @@ impl World {
             own_view.ineligible = Some(String::new());
         }
         self.observe_named_sets(node, &mut own_view);
+        own_view.set_inquiry(inquiry);
         self.tasks_mut(node).failover.controllers.update_report(&mut own_view);
         let others =
             self.tasks_mut(node).failover.reports.iter().map(|(id, report)| (id, report.2.clone()));
@@ -265,12 +263,8 @@ impl World {
         };
         let deaf_groups: BTreeSet<String> =
             groups.filter(is_deaf).map(|group| group.to_string()).collect();
-        let decisions = failover.controllers.step(
-            (now, id, Duration::from_secs(1)),
-            views,
-            local,
-            &deaf_groups,
-        );
+        let decisions =
+            failover.controllers.step((now, id, TRACK_INTERVAL), views, local, &deaf_groups);
         let decisions: Vec<_> =
             decisions.map(|(set, decision)| (set.clone(), decision.clone())).collect();
         for (set, Decision { posture, start, .. }) in decisions {
@@ -313,9 +307,16 @@ impl World {
     }
 
     fn send_reports(&mut self, node: usize, own_report: &Report, view: &FleetView) {
+        let is_urgent = own_report.2.is_urgent_after(&self.tasks_mut(node).failover.status);
+        let loss = self.liveness_state().conditions.lost_reports_permille;
         for &to in view.voters.iter().filter(|id| **id != own_report.0) {
-            if !self.can_reach(Plane::Lease, node, node_index(to)) {
+            if !self.can_reach(Plane::Lease, node, node_index(to))
+                || (loss > 0 && self.rng.chance_permille(loss))
+            {
                 continue;
+            }
+            if is_urgent {
+                self.wake_failover_controller(node_index(to));
             }
             let now = self.local_time(node_index(to));
             let reports: Vec<Report> = self

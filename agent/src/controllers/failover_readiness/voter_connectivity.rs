@@ -73,7 +73,7 @@ impl LinkTester {
 
 async fn responds_to_ping(fleet: &FleetHandle, member: &Member) -> bool {
     let mut peer = fleet.channels.peer_client(member);
-    match timeout(fleet.timeouts.answer, peer.ping(PingRequest {})).await {
+    match timeout(fleet.timeouts.answer, peer.ping(PingRequest::default())).await {
         Ok(Ok(_)) => true,
         // An older agent does not implement `Ping`.
         Ok(Err(status)) => matches!(status.code(), Code::Unimplemented | Code::PermissionDenied),

@@ -7,12 +7,13 @@ use prost::Message as _;
 
 /// With the UDP header and the HMAC, a part of this size fits the minimum IPv6 MTU.
 pub(super) const MAX_PART_LEN: usize = 1200;
-/// Room for the tag and length of an entry, and for the part's `is_continued`.
+/// Room for the tag and length of an entry, and for the part's `is_continued` or `is_urgent`.
 const FRAMING_LEN: usize = 8;
 
 /// Returns the parts of `report`, each for one datagram.
 pub(crate) fn split(mut report: FitnessReport) -> Vec<FitnessReport> {
-    let (mut parts, senders) = (Vec::new(), report.senders.take());
+    let (mut parts, senders, inquiry) = (Vec::new(), report.senders.take(), report.inquiry.take());
+    let is_urgent = std::mem::take(&mut report.is_urgent);
     let mut make_room = |report: &mut FitnessReport, length: usize| {
         if report.encoded_len() + length + FRAMING_LEN > MAX_PART_LEN {
             let next = FitnessReport {
@@ -34,7 +35,11 @@ pub(crate) fn split(mut report: FitnessReport) -> Vec<FitnessReport> {
         make_room(&mut report, senders.encoded_len());
         report.senders = Some(senders);
     }
-    parts.push(report);
+    if let Some(inquiry) = inquiry {
+        make_room(&mut report, inquiry.encoded_len());
+        report.inquiry = Some(inquiry);
+    }
+    parts.push(FitnessReport { is_urgent, ..report });
     parts
 }
 
@@ -56,7 +61,8 @@ impl Reassembler {
             let mut report = self.incomplete.remove(&key)?;
             (report.part, report.is_continued) = (part.part, part.is_continued);
             report.sets.extend(part.sets);
-            report.senders = part.senders;
+            report.senders = report.senders.or(part.senders);
+            (report.inquiry, report.is_urgent) = (part.inquiry, part.is_urgent);
             report
         } else {
             part

@@ -1,9 +1,12 @@
 //! Tests the encodings of a node's view, and their size.
 
+use std::net::IpAddr;
+
 use lvsmesh_core::director_ranking::Score;
-use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::failover::internal::{Inquiry, Question, SetReport, Subject};
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::time::Mono;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use prost::Message as _;
 
@@ -23,6 +26,7 @@ fn node_with_faults(reason: &str) -> NodeView {
     node.fitness.unclaimable.insert("0".into(), String::new());
     node.fitness.incomplete.insert("2".into(), String::new());
     node.fitness.connected = [("1".into(), false), ("2".into(), true)].into();
+    node.fitness.reaches_members = [("0".into(), true), ("2".into(), false)].into();
     (node.fitness.programs, node.fitness.drained) = (Programs::Fail(reason.into()), true);
     (node.fitness.score.lowered, node.fitness.score.adjustment) = (Some(reason.into()), -20);
     node
@@ -120,8 +124,20 @@ fn largest_report_fits_minimum_ipv6_mtu() {
 
     node.sets = (0..64).map(|number| (set_name(number), failing_set(&"ü".repeat(900)))).collect();
     node.senders = Some((0..).map(SenderId).take(MAX_SENDERS).collect());
-    let report = encode_largest(&node);
-    assert_eq!(decode(&report, &document(9000, 64), &Fitness::default()).senders, node.senders);
+    let address = |number: u16| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, number]);
+    let question =
+        |number: u16| Question { subject: Subject::Uplink(address(number)), since: Mono(u64::MAX) };
+    node.set_inquiry(Inquiry {
+        addresses: (0..99).map(address).collect(),
+        questions: (0..99)
+            .map(question)
+            .chain([Question { subject: Subject::Item(7), since: Mono(1) }])
+            .collect(),
+        confirmed: (0..99).map(|number| (NodeId(u64::MAX), question(number))).collect(),
+    });
+    let report = FitnessReport { is_urgent: true, ..encode_largest(&node) };
+    let decoded = decode(&report, &document(9000, 64), &Fitness::default());
+    assert_eq!((decoded.senders, decoded.inquiry), (node.senders, node.inquiry));
     let mut reassembler = Reassembler::default();
     let received = split(report.clone()).into_iter().filter_map(|part| {
         assert!(part.encoded_len() <= MAX_PART_LEN, "{}", part.encoded_len());

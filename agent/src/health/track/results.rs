@@ -26,6 +26,15 @@ impl Reading {
     pub(super) const fn is_pending(&self) -> bool {
         matches!(self, Self::Pending | Self::Excludes(None))
     }
+
+    /// Returns the reading's effect on the ranking, where less is worse. `None` without a result.
+    pub(super) const fn rank(&self) -> Option<i32> {
+        match self {
+            Self::Pending | Self::Excludes(None) => None,
+            Self::Adds(weight, _) => Some(*weight),
+            Self::Fails(_) | Self::Excludes(Some(_)) => Some(i32::MIN),
+        }
+    }
 }
 
 /// By item name: the only failover sets for which the item counts. An item without an entry counts for all.

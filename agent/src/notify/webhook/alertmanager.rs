@@ -129,6 +129,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
             vec![(Kind::RouteSpare, AlertEffect::Resolves), (kind, AlertEffect::Fires)]
         }
         Kind::RealServerUp => resolves(Kind::RealServerDown),
+        Kind::RealServerSuspect | Kind::RealServerCleared => Vec::new(),
         Kind::Undrained => resolves(Kind::Drained),
         Kind::PoolBack => resolves(Kind::PoolShort),
         Kind::NodeBack => resolves(Kind::NodeLost),

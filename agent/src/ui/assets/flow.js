@@ -15,7 +15,7 @@ import {
 const MAX_SERVER_ROWS = 10; // Larger pools are drawn as squares.
 const MAX_DOWN_ROWS = 5; // Servers that are down and still get a row in such a pool.
 const SPARKLINE_SAMPLES = 90; // Three minutes.
-const STATE_ORDER = { down: 0, drains: 1, serves: 2, idle: 3, "stands-by": 4 };
+const STATE_ORDER = { down: 0, suspect: 1, drains: 2, serves: 3, idle: 4, "stands-by": 5 };
 
 const directors = document.querySelector("#directors > div");
 const services = document.querySelector("#services > div");

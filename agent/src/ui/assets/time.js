@@ -17,6 +17,8 @@ const EVENT_STYLES = {
   "no-quorum": ["!", "bad", "VIPs"],
   "real-server-down": ["✕", "bad", "Servers"],
   "real-server-up": ["●", "good", "Servers"],
+  "real-server-suspect": ["?", "odd", "Servers"],
+  "real-server-cleared": ["●", "good", "Servers"],
   drained: ["◐", "odd", "Servers"],
   undrained: ["●", "good", "Servers"],
   "pool-short": ["!", "odd", "Servers"],

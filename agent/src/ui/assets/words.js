@@ -4,6 +4,7 @@
 export const STATE_STYLES = {
   serves: ["●", "good", "serving"],
   drains: ["◐", "odd", "drained"],
+  suspect: ["?", "odd", "suspect"],
   down: ["✕", "bad", "gets no traffic"],
   idle: ["○", "soft", "has weight 0"],
   "stands-by": ["○", "soft", "standby"],

@@ -27,6 +27,7 @@ enum Event {
     SetSlowStartShare(u8),
     Discover(Vec<u8>),
     Health(Index, Index, bool),
+    Suspect(Index, Index, bool),
     Report(NodeId, Report),
     /// Drains or undrains a real server for the selected service, or for all services.
     Drain(u8, Option<Index>, bool),
@@ -77,6 +78,7 @@ fn arb_event() -> impl Strategy<Value = Event> {
         1 => (0..=FULL_WEIGHT_TENTHS).prop_map(Event::SetSlowStartShare),
         2 => prop::collection::vec(last(), 1..4).prop_map(Event::Discover),
         3 => (index(), index(), any::<bool>()).prop_map(|(pool, real_server, up)| Event::Health(pool, real_server, up)),
+        3 => (index(), index(), any::<bool>()).prop_map(|(pool, real_server, up)| Event::Suspect(pool, real_server, up)),
         4 => (node, report).prop_map(|(node, report)| Event::Report(node, report)),
         3 => (last(), prop::option::of(index()), any::<bool>())
             .prop_map(|(last, service, drained)| Event::Drain(last, service, drained)),
@@ -270,7 +272,7 @@ impl TestFleet {
                     unlisted: [].into(),
                 }));
             }
-            Event::Health(pool, server, up) => {
+            Event::Health(pool, server, up) | Event::Suspect(pool, server, up) => {
                 let document = Arc::clone(self.state.document());
                 let pool = pool.get(&document.pools);
                 let servers = self.state.real_servers(pool);
@@ -280,7 +282,12 @@ impl TestFleet {
                 let real_server = server.get(servers).socket_addr();
                 let fault = (!up).then(|| "connection refused".to_owned());
                 let pool = pool.name.clone();
-                self.run_command(Command::Health(vec![HealthChange {
+                let command = if matches!(event, Event::Health(..)) {
+                    Command::Health
+                } else {
+                    Command::Suspect
+                };
+                self.run_command(command(vec![HealthChange {
                     pool,
                     real_server,
                     fault: fault.map(Into::into),

@@ -228,7 +228,7 @@ fn service_rows(sample: &WatchTrafficResponse) -> Vec<(Row, Vec<Row>)> {
 fn real_server_row(status: &RealServerStatus, traffic_by_address: &BTreeMap<&str, Traffic>) -> Row {
     let (health_rank, sign) = match status.serving_state() {
         Some(RealServerState::Down) => (1, "✕"),
-        Some(RealServerState::Drained) => (2, "◐"),
+        Some(RealServerState::Drained | RealServerState::Suspect) => (2, "◐"),
         Some(RealServerState::Serving) => (3, "●"),
         Some(RealServerState::Idle | RealServerState::Standby) | None => (4, "○"),
     };

@@ -31,6 +31,7 @@ pub(super) fn to_value(wire: &v1::Pool) -> Value {
             enum_keyword(wire.new_servers, "NEW_SERVERS_", v1::NewServers::as_str_name),
         ),
         ("slow_start", duration_if_non_zero(wire.slow_start_ms)),
+        ("suspect", wire.suspect.map(Value::Bool)),
     ])
 }
 
@@ -84,6 +85,7 @@ impl From<&Pool> for v1::Pool {
             }
             .into(),
             slow_start_ms: pool.slow_start.map(to_millis).unwrap_or_default(),
+            suspect: (!pool.suspect).then_some(false),
         }
     }
 }

@@ -77,6 +77,9 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Health(changes) => Wire::Health(internal::HealthChanges {
             changes: changes.iter().map(Into::into).collect(),
         }),
+        Command::Suspect(changes) => Wire::Suspect(internal::HealthChanges {
+            changes: changes.iter().map(Into::into).collect(),
+        }),
         Command::Ratings(ratings) => {
             Wire::Ratings(internal::Ratings { ratings: ratings.iter().map(Into::into).collect() })
         }
@@ -186,6 +189,9 @@ fn decode_command(
         Wire::Remove(name) => Command::Remove { name, vacates },
         Wire::Ready(wire) => Command::Ready(wire.into()),
         Wire::Health(wire) => Command::Health(
+            wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
+        Wire::Suspect(wire) => Command::Suspect(
             wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),
         Wire::Ratings(wire) => Command::Ratings(

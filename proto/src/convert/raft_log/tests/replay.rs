@@ -216,6 +216,11 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
                 Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
             })
             .boxed(),
+        (arb_pool_member(), option::weighted(0.8, Just("refused".into())))
+            .prop_map(|((pool, real_server), fault)| {
+                Command::Suspect(vec![HealthChange { pool, real_server, fault }])
+            })
+            .boxed(),
         (arb_pool_member(), option::of(0..4_u32))
             .prop_map(|((pool, real_server), weight)| {
                 Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
@@ -367,11 +372,12 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::DrainDirector { .. } => 26,
         Command::SetFleetId(_) => 27,
         Command::Merge(_) => 28,
+        Command::Suspect(_) => 29,
         Command::Finalize { .. } => COMMAND_KINDS - 1,
     }
 }
 
-const COMMAND_KINDS: usize = 30;
+const COMMAND_KINDS: usize = 31;
 
 fn three_node_fleet(version: u32) -> State {
     let mut state = State::init("blue", sample_node(1));

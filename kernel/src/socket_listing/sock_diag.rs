@@ -1,5 +1,6 @@
-//! Listening TCP sockets from `sock_diag(7)`. Unlike `/proc/net/tcp`, it does not walk the table of established
-//! connections, which takes milliseconds even when that table is empty.
+//! Listening sockets from `sock_diag(7)`. Unlike `/proc/net/tcp`, it does not walk the table of established
+//! connections, which takes milliseconds even when that table is empty. Unlike `/proc/net/udp`, it formats no line for
+//! a connected socket.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,30 +14,33 @@ const DUMP_FLAGS: u16 = 0x301;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
+const IPPROTO_UDP: u8 = 17;
 /// Sizes of `nlmsghdr` and `inet_diag_req_v2`.
 const HEADER_LEN: usize = 16;
 const REQUEST_LEN: u8 = 56;
 
-/// Lists listening TCP sockets. Returns `None` on any error, such as a missing `tcp_diag` module.
-pub(super) fn listening() -> Option<Vec<SocketAddr>> {
+/// Lists listening TCP sockets or unconnected UDP sockets. Returns `None` on any error, such as a missing module.
+pub(super) fn listening(tcp: bool) -> Option<Vec<SocketAddr>> {
     let socket = Socket::new(NETLINK_SOCK_DIAG).ok()?;
     let mut found = Vec::new();
     for family in [AF_INET, AF_INET6] {
-        socket.send(&build_request(family), 0).ok()?;
+        socket.send(&build_request(family, tcp), 0).ok()?;
         while !parse_datagram(&socket.recv_from_full().ok()?.0, &mut found)? {}
     }
     Some(found)
 }
 
-fn build_request(family: u8) -> Vec<u8> {
+fn build_request(family: u8, tcp: bool) -> Vec<u8> {
+    let (protocol, state) =
+        if tcp { (IPPROTO_TCP, super::TCP_LISTEN) } else { (IPPROTO_UDP, super::UNCONNECTED) };
     let length = HEADER_LEN + usize::from(REQUEST_LEN);
     let mut request = Vec::with_capacity(length);
     request.extend((u32::from(REQUEST_LEN) + 16).to_ne_bytes());
     request.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     request.extend(DUMP_FLAGS.to_ne_bytes());
     request.resize(HEADER_LEN, 0);
-    request.extend([family, IPPROTO_TCP, 0, 0]);
-    request.extend((1_u32 << super::TCP_LISTEN).to_ne_bytes());
+    request.extend([family, protocol, 0, 0]);
+    request.extend((1_u32 << state).to_ne_bytes());
     request.resize(length, 0);
     request
 }
@@ -79,7 +83,9 @@ mod tests {
             listeners.iter().flatten().map(|it| it.local_addr().unwrap()).collect();
         let client = TcpStream::connect(addresses[0]).unwrap();
         // The `/proc` fallback for kernels without the module must give the same result.
-        for found in [listening(), super::super::listening_from_proc(true)].into_iter().flatten() {
+        for found in
+            [listening(true), super::super::listening_from_proc(true)].into_iter().flatten()
+        {
             assert!(addresses.iter().all(|address| found.contains(address)), "{found:?}");
             assert!(!found.contains(&client.local_addr().unwrap()), "{found:?}");
         }

@@ -1,0 +1,177 @@
+//! Selects the hosts to probe on an interface, and the source address for each.
+//!
+//! Probes are sent from the interface's own address. A probe from the unspecified address would look like an address
+//! conflict to a host that is starting (RFC 5227 §2.1.1, RFC 4862 §5.4.3).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use lvsmesh_core::failover::internal::{Inquiries, Neighbours};
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::packet::arp::Mac;
+use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
+use lvsmesh_kernel::interface::Interface;
+
+/// Maximum number of members, besides the directors, that stand in for a gateway.
+const MAX_WITNESSES: usize = 3;
+/// With fewer other members on a segment, nobody can tell who is cut off.
+const MIN_MEMBERS: usize = 2;
+
+/// The known addresses of the other members. Empty below cluster version 7.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Members {
+    /// The addresses that each director last reported. They stay while it is silent.
+    directors: BTreeMap<NodeId, BTreeSet<IpAddr>>,
+    /// The addresses with which the remaining members joined.
+    others: Vec<Vec<IpAddr>>,
+    is_enabled: bool,
+}
+
+impl Members {
+    /// Returns whether anything changed.
+    pub(super) fn update(&mut self, state: &State, own_id: NodeId, inquiries: &Inquiries) -> bool {
+        let mut next = Self { is_enabled: state.allows(Feature::Confirmations), ..Self::default() };
+        for member in
+            state.members().filter(|it| it.id != own_id && state.allows(Feature::Confirmations))
+        {
+            let reported =
+                inquiries.get(&member.id).map(|it| &it.addresses).filter(|it| !it.is_empty());
+            match reported.or_else(|| self.directors.get(&member.id)) {
+                Some(addresses) => drop(next.directors.insert(member.id, addresses.clone())),
+                None => next.others.push(member.addresses.clone()),
+            }
+        }
+        std::mem::replace(self, next) != *self
+    }
+}
+
+/// An interface and the hosts to probe on it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Segment {
+    pub(super) ifindex: u32,
+    pub(super) mac: Mac,
+    /// Whether the references are gateways or arbiters, and not members.
+    pub(super) has_gateway: bool,
+    pub(super) neighbours: Neighbours,
+    /// The source address of the probes to each neighbour.
+    pub(super) sources: BTreeMap<IpAddr, IpAddr>,
+}
+
+impl Segment {
+    /// Returns `None` if the interface has no MAC address. Without `gateways`, other members are the references.
+    pub(super) fn new(
+        link: &Interface,
+        vips: &BTreeSet<IpAddr>,
+        gateways: &[IpAddr],
+        members: &Members,
+    ) -> Option<Self> {
+        let own: Vec<&IpNet> =
+            link.addresses.iter().filter(|own| !vips.contains(&own.addr())).collect();
+        let is_link_local =
+            |address: IpAddr| matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+        let source = |target: IpAddr| match target {
+            // Use the address with the longest common prefix, because routers ignore requests from other subnets.
+            IpAddr::V4(target) => {
+                let distance = |own: &IpNet| {
+                    if let IpAddr::V4(own) = own.addr() {
+                        Some(own.to_bits() ^ target.to_bits())
+                    } else {
+                        None
+                    }
+                };
+                let nearest = own.iter().filter_map(|own| Some((distance(own)?, own.addr()))).min();
+                nearest.filter(|(distance, _)| *distance > 0).map(|(_, own)| own)
+            }
+            IpAddr::V6(_) => own.iter().map(|own| own.addr()).find(|own| is_link_local(*own)),
+        };
+        let networks = || own.iter().filter(|own| !is_link_local(own.addr()));
+        let is_neighbour = |address: &&IpAddr| {
+            !vips.contains(*address)
+                && networks().any(|it| it.contains(*address))
+                && source(**address).is_some()
+        };
+        let directors: BTreeSet<IpAddr> = members
+            .directors
+            .values()
+            .filter_map(|it| it.iter().find(is_neighbour))
+            .copied()
+            .collect();
+        let mut references: BTreeSet<IpAddr> =
+            gateways.iter().copied().filter(|it| source(*it).is_some()).collect();
+        let has_gateway = !references.is_empty();
+        if gateways.is_empty() {
+            let witnesses = members.others.iter().filter_map(|it| it.iter().find(is_neighbour));
+            references.extend(witnesses.take(MAX_WITNESSES).chain(&directors));
+            if references.len() < MIN_MEMBERS {
+                references.clear();
+            }
+        }
+        let sources =
+            references.union(&directors).filter_map(|it| Some((*it, source(*it)?))).collect();
+        let own = networks()
+            .map(|own| own.addr())
+            .min_by_key(IpAddr::is_ipv6)
+            .filter(|_| members.is_enabled);
+        let neighbours = Neighbours { own, references, directors };
+        Some(Self { ifindex: link.index, mac: link.mac?, has_gateway, neighbours, sources })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn addresses<T: FromIterator<IpAddr>>(text: &str) -> T {
+        text.split_whitespace().map(|it| it.parse().unwrap()).collect()
+    }
+
+    fn segment(own: &str, gateways: &str, director: &str, others: &[&str]) -> Segment {
+        let own = own.split(' ').map(|it| it.parse().unwrap()).collect();
+        let members = Members {
+            directors: [(NodeId(2), addresses(director))].into(),
+            others: others.iter().map(|it| addresses(it)).collect(),
+            is_enabled: true,
+        };
+        let link = Interface { index: 2, mac: Some([2; 6]), addresses: own };
+        Segment::new(&link, &addresses("192.0.2.100"), &addresses::<Vec<_>>(gateways), &members)
+            .unwrap()
+    }
+
+    #[test]
+    fn members_on_the_segment_stand_in_for_a_gateway_unless_only_one_is_there() {
+        let references = |gateways: &str, others: &[&str]| {
+            segment("192.0.2.100/24 192.0.2.1/24", gateways, "10.0.0.2 192.0.2.2", others)
+                .neighbours
+                .references
+        };
+        assert_eq!(references("192.0.2.254", &["192.0.2.3"]), addresses("192.0.2.254"));
+        assert_eq!(references("", &["10.0.0.3 192.0.2.3"]), addresses("192.0.2.2 192.0.2.3"));
+        assert_eq!(references("", &["10.0.0.3", "192.0.2.100"]), addresses(""));
+        assert_eq!(
+            references("", &["192.0.2.3", "192.0.2.4", "192.0.2.5", "192.0.2.6"]).len(),
+            1 + MAX_WITNESSES
+        );
+    }
+
+    #[test]
+    fn director_is_probed_at_its_global_address_from_an_address_that_is_no_vip() {
+        let found = segment(
+            "192.0.2.100/24 fe80::1/64 2001:db8::1/64 192.0.2.1/24",
+            "fe80::fe",
+            "192.0.2.2",
+            &[],
+        );
+        assert_eq!(found.neighbours.own, "192.0.2.1".parse().ok());
+        assert_eq!(
+            found.sources.into_values().collect::<Vec<_>>(),
+            addresses::<Vec<_>>("192.0.2.1 fe80::1")
+        );
+        let found = segment("fe80::1/64 2001:db8::1/64", "fe80::fe", "fe80::2 2001:db8::2", &[]);
+        assert_eq!(
+            (found.neighbours.own, found.neighbours.directors),
+            ("2001:db8::1".parse().ok(), addresses("2001:db8::2"))
+        );
+    }
+}

@@ -1,0 +1,237 @@
+//! Decides from probe replies whether a director reaches the segment of a VIP (ADR 0017).
+//!
+//! A director probes its references and the other directors once in each round, and is disconnected after three rounds
+//! without a reply from a reference. If all of them fall silent at once, it probes faster for a moment and asks the
+//! other directors. It is disconnected at once if one of them reaches a reference, but no longer reaches this director.
+//! While any neighbour replies, a slow or rate-limiting router gets no extra probe.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::inquiry::{Inquiries, Inquiry, Question, Subject, questions_of};
+use crate::model::NodeId;
+use crate::time::Mono;
+
+/// Interval between rounds. Shorter than [`crate::director_ranking::CONFIRM_DELAY`], so that all directors detect a
+/// dead gateway before one of them acts.
+pub const PROBE_INTERVAL: Duration = Duration::from_millis(400);
+const MAX_UNANSWERED_ROUNDS: u8 = 3;
+/// Time after which a reply counts as missed, and the interval between fast probes.
+const FAST_INTERVAL: Duration = Duration::from_millis(40);
+/// Number of probes with which a director tests its own silence, and another director's.
+const FAST_PROBES: u8 = 3;
+/// A question ends when the unanswered rounds have moved the VIPs anyway.
+const QUESTION_LIFETIME: Duration = Duration::from_millis(2500);
+/// A director that has not replied for this long may never be reachable, as on isolated switch ports. One whose own
+/// silence began within this time confirms nothing.
+const RECENT: Duration = Duration::from_secs(2);
+/// An interface that receives more packets than this while no reply arrives is congested, not cut off.
+const MAX_PACKETS_WHILE_SILENT: u64 = 100;
+
+/// The hosts that a director probes on one interface.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Neighbours {
+    /// The director's own address on the segment.
+    pub own: Option<IpAddr>,
+    /// The hosts whose replies count as being connected: arbiters, gateways, or else other members.
+    pub references: BTreeSet<IpAddr>,
+    /// The other directors' addresses on the segment.
+    pub directors: BTreeSet<IpAddr>,
+}
+
+/// The time since all neighbours stopped replying.
+#[derive(Clone, Copy, Debug)]
+struct Silence {
+    question: Question,
+    received_packets: u64,
+    probes_left: u8,
+}
+
+/// The test of another director's silence.
+#[derive(Clone, Copy, Debug)]
+struct Test {
+    address: IpAddr,
+    asked_at: Mono,
+    /// Number of fast intervals until the result counts.
+    intervals_left: u8,
+    /// Whether a reference answered the first probe. A later reply may only mean that a shared fault is ending.
+    has_reference: bool,
+}
+
+/// The probe state of one interface.
+#[derive(Clone, Debug, Default)]
+pub struct Uplink {
+    pub neighbours: Neighbours,
+    connected: Option<bool>,
+    unanswered_rounds: u8,
+    replied_at: BTreeMap<IpAddr, Mono>,
+    round_at: Mono,
+    /// When the replies to the current round count as missed.
+    replies_due_at: Option<Mono>,
+    /// Whether a director replied in time in the last round.
+    has_prompt_director: bool,
+    silence: Option<Silence>,
+    /// When this director's last silence began.
+    silent_at: Option<Mono>,
+    tests: BTreeMap<(NodeId, Question), Test>,
+    next_fast_probe_at: Option<Mono>,
+}
+
+impl Uplink {
+    /// Returns whether a reference replies, or `None` until there is a result.
+    #[must_use]
+    pub const fn is_connected(&self) -> Option<bool> {
+        self.connected
+    }
+
+    /// Returns when [`Self::step`] is due between two rounds.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Mono> {
+        self.replies_due_at.into_iter().chain(self.next_fast_probe_at).min()
+    }
+
+    /// Records the senders of the replies since the last step. Call it before each step.
+    pub fn record_replies(&mut self, now: Mono, senders: impl IntoIterator<Item = IpAddr>) {
+        for sender in senders {
+            self.replied_at.insert(sender, now);
+            self.silence = None;
+            if self.neighbours.references.contains(&sender) {
+                (self.unanswered_rounds, self.connected) = (0, Some(true));
+            }
+        }
+    }
+
+    /// Returns whether to probe all neighbours now. Call it with `is_round` every [`PROBE_INTERVAL`], and also at the
+    /// deadline and when `others` change. `received_packets` reads the interface's counter.
+    pub fn step(
+        &mut self,
+        (now, is_round): (Mono, bool),
+        (own_id, others): (NodeId, &Inquiries),
+        received_packets: impl Fn() -> u64,
+    ) -> bool {
+        let mut probes =
+            self.next_fast_probe_at.take_if(|at| *at <= now).is_some() && self.end_fast_interval();
+        if self.replies_due_at.take_if(|at| *at <= now).is_some() {
+            probes |= self.detect_silence(&received_packets);
+        }
+        self.silence = self.silence.filter(|it| {
+            now.since(it.question.since) < QUESTION_LIFETIME
+                && received_packets().saturating_sub(it.received_packets)
+                    <= MAX_PACKETS_WHILE_SILENT
+        });
+        let is_confirmed = |it: Silence| {
+            others.values().any(|other| other.confirmed.contains(&(own_id, it.question)))
+        };
+        if self.silence.is_some_and(is_confirmed) {
+            self.connected = Some(false);
+        }
+        probes |= self.start_tests(now, others);
+        if probes {
+            self.next_fast_probe_at = Some(now.after(FAST_INTERVAL));
+        }
+        if is_round {
+            self.start_round(now);
+        }
+        probes || is_round
+    }
+
+    fn start_round(&mut self, now: Mono) {
+        if self.unanswered_rounds >= MAX_UNANSWERED_ROUNDS {
+            self.connected = Some(false);
+        }
+        self.unanswered_rounds = self.unanswered_rounds.saturating_add(1);
+        self.round_at = now;
+        self.replies_due_at =
+            (!self.neighbours.directors.is_empty()).then(|| now.after(FAST_INTERVAL));
+    }
+
+    fn has_replied_since(&self, address: &IpAddr, time: Mono) -> bool {
+        self.replied_at.get(address).is_some_and(|at| *at > time)
+    }
+
+    /// Returns whether all neighbours have just fallen silent.
+    fn detect_silence(&mut self, received_packets: impl Fn() -> u64) -> bool {
+        let is_prompt =
+            self.neighbours.directors.iter().any(|it| self.has_replied_since(it, self.round_at));
+        let was_prompt = std::mem::replace(&mut self.has_prompt_director, is_prompt);
+        let is_silent = self.replied_at.values().all(|at| *at <= self.round_at);
+        let Some(own) =
+            self.neighbours.own.filter(|_| was_prompt && is_silent && self.connected == Some(true))
+        else {
+            return false;
+        };
+        self.silent_at = Some(self.round_at);
+        let question = Question { subject: Subject::Uplink(own), since: self.round_at };
+        self.silence = Some(Silence {
+            question,
+            received_packets: received_packets(),
+            probes_left: FAST_PROBES - 1,
+        });
+        true
+    }
+
+    /// Returns whether the silence or a test needs another probe.
+    fn end_fast_interval(&mut self) -> bool {
+        let mut probes = false;
+        if let Some(silence) = self.silence.as_mut().filter(|it| it.probes_left > 0) {
+            (silence.probes_left, probes) = (silence.probes_left - 1, true);
+        }
+        let references = self.neighbours.references.iter().filter_map(|it| self.replied_at.get(it));
+        let reference_replied_at = references.max().copied().unwrap_or_default();
+        for test in self.tests.values_mut() {
+            test.has_reference |=
+                test.intervals_left == FAST_PROBES && reference_replied_at > test.asked_at;
+            test.intervals_left = test.intervals_left.saturating_sub(1);
+            probes |= test.intervals_left > 0;
+        }
+        probes
+    }
+
+    /// Ends the tests that nobody needs any more, and returns whether a new one begins.
+    fn start_tests(&mut self, now: Mono, others: &Inquiries) -> bool {
+        let mut previous = std::mem::take(&mut self.tests);
+        let mut has_started = false;
+        for key @ (_, question) in questions_of(others) {
+            let Subject::Uplink(address) = question.subject else { continue };
+            let was_reachable = self.neighbours.directors.contains(&address)
+                && self.has_replied_since(&address, now.before(RECENT));
+            let may_share_fault = self.silent_at.is_some_and(|at| now.since(at) < RECENT);
+            if let Some(test) = previous.remove(&key) {
+                self.tests.insert(key, test);
+            } else if was_reachable && !may_share_fault {
+                self.tests.insert(
+                    key,
+                    Test {
+                        address,
+                        asked_at: now,
+                        intervals_left: FAST_PROBES,
+                        has_reference: false,
+                    },
+                );
+                has_started = true;
+            }
+        }
+        has_started
+    }
+
+    /// Returns this director's question about the interface, and its answers to the others' questions.
+    #[must_use]
+    pub fn inquiry(&self) -> Inquiry {
+        let is_confirmed = |test: &Test| {
+            test.intervals_left == 0
+                && test.has_reference
+                && !self.has_replied_since(&test.address, test.asked_at)
+        };
+        Inquiry {
+            addresses: self.neighbours.own.into_iter().collect(),
+            questions: self.silence.iter().map(|it| it.question).collect(),
+            confirmed: self
+                .tests
+                .iter()
+                .filter(|(_, test)| is_confirmed(test))
+                .map(|(key, _)| *key)
+                .collect(),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Decides which suspect real servers get weight 0.
+//!
+//! This happens after the choice of the active pool, so a suspect counts for no quorum and activates no sorry pool.
+
+use super::director_settings::implied_sysctls;
+use super::eligibility::Assessment;
+use crate::command::Verdict;
+use crate::model::{Document, Pool, RealServer, Scheduler, Service};
+use crate::state::State;
+
+const EXPIRE_QUIESCENT_TEMPLATE: &str = "expire_quiescent_template";
+
+/// Why a real server that would get new connections is suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Suspicion<'a> {
+    pub(super) cause: &'a str,
+    /// The real server as it would be without the suspicion.
+    pub(super) unsuspected: RealServer,
+    /// Why the real server keeps its weight, if it does.
+    pub(super) exemption: Option<&'static str>,
+}
+
+/// Marks the suspects among the real servers of the active `pool`, and sets their weight to 0 in pool order.
+pub(super) fn withhold_suspects<'a>(
+    state: &'a State,
+    service: &Service,
+    pool: &Pool,
+    assessments: &mut [Assessment<'a>],
+) {
+    if state.suspects().all(|(name, ..)| name != pool.name) {
+        return;
+    }
+    let is_ready = |it: &Assessment<'_>| it.serving && it.real_server.weight > 0;
+    let ready = assessments.iter().filter(|it| is_ready(it)).count();
+    let min_healthy = usize::try_from(pool.min_healthy).unwrap_or(usize::MAX);
+    let mut allowance = (ready / 2).min(ready.saturating_sub(min_healthy));
+    // `sh` scales all weights during a slow start.
+    let is_scaled = state.slow_starts().any(|it| it.pool == pool.name);
+    let moves_persistent_clients =
+        !service.persistence.timeout.is_zero() && expires_templates(state.document());
+    for assessment in assessments.iter_mut().filter(|it| is_ready(it)) {
+        let inputs = &assessment.inputs;
+        let is_decided = inputs.health_failure.is_some()
+            || inputs.active_override.is_some_and(|it| it.verdict == Verdict::Up);
+        let suspicion = state.suspicion(&pool.name, assessment.real_server.socket_addr());
+        let Some(cause) = suspicion.filter(|_| !is_decided) else { continue };
+        let unsuspected = assessment.real_server;
+        let exemption = if service.scheduler == Scheduler::Dh {
+            Some("`dh` would refuse its clients")
+        } else if service.scheduler == Scheduler::Sh
+            && (assessment.real_server.weight > 1 || is_scaled)
+        {
+            Some("weighted `sh` would move other servers' clients")
+        } else if moves_persistent_clients {
+            Some("expire_quiescent_template would move its persistent clients")
+        } else if allowance == 0 {
+            Some("too few real servers would be left")
+        } else {
+            allowance -= 1;
+            assessment.real_server.weight = 0;
+            None
+        };
+        assessment.suspicion = Some(Suspicion { cause, unsuspected, exemption });
+        (assessment.reason, assessment.is_intentional) =
+            (Some(format!("it is suspect: {cause}")), false);
+    }
+}
+
+/// Whether the document makes persistent clients leave a real server with weight 0.
+fn expires_templates(document: &Document) -> bool {
+    document.fleet.ipvs.sysctls.effective().get(EXPIRE_QUIESCENT_TEMPLATE) == Some(&1)
+        || implied_sysctls(document).iter().any(|(name, _)| *name == EXPIRE_QUIESCENT_TEMPLATE)
+}

@@ -1,0 +1,111 @@
+//! Stores the results of discovery sources, and keeps them when a pool's source changes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{State, discovery_reported_health};
+use crate::command::{Discovered, Outcome, SourceStatus};
+use crate::events::{Event, Kind};
+use crate::model::{Discovery, Document, Pool, PoolSource, RealServer};
+use crate::version::Feature;
+
+impl State {
+    /// Stores a discovery result. Emits an event and updates the slow start of each real server whose health changed.
+    fn store_discovery_result(&mut self, next: Discovered) {
+        let pool = next.pool.clone();
+        let mut changed = self
+            .discovered(&pool)
+            .map(|last| discovery_reported_health::servers_with_changed_health(last, &next))
+            .unwrap_or_default();
+        changed.retain(|address| self.health_fault(&pool, *address).is_none());
+        let was_inactive: Vec<_> = changed
+            .iter()
+            .map(|address| self.is_inactive_in_slow_start_pool(&(pool.clone(), *address)))
+            .collect();
+        self.discovered.insert(pool.clone(), next);
+        for (address, was_inactive) in changed.into_iter().zip(was_inactive) {
+            let key = (pool.clone(), address);
+            if let Some(was_inactive) = was_inactive {
+                let is_inactive = self.is_inactive_in_slow_start_pool(&key);
+                self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
+            }
+            let reason = self.fault(&pool, address).map(ToString::to_string);
+            let kind = if reason.is_some() { Kind::RealServerDown } else { Kind::RealServerUp };
+            let (pool, real_server, reason) =
+                (pool.clone(), address.to_string(), reason.unwrap_or_default());
+            self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
+        }
+    }
+
+    pub(super) fn record_discovery_result(&mut self, discovered: Discovered) -> Outcome {
+        if self
+            .document()
+            .pool(&discovered.pool)
+            .is_some_and(|pool| discovery_source(pool).is_some())
+        {
+            self.store_discovery_result(discovered);
+            self.prune_health();
+            self.prune_removed_addresses();
+        }
+        Outcome::Noted
+    }
+
+    /// Drops the discovery results of pools that no longer have a source. If a pool's query has changed, the old result
+    /// is kept and marked stale until a new one arrives, so that a typo in the source does not empty a serving pool.
+    pub(super) fn prune_discovery_results(&mut self, before: &Document) {
+        let document = Arc::clone(self.document());
+        self.discovered.retain(|name, discovered| {
+            let Some(discovery) = document.pool(name).and_then(discovery_source) else {
+                return false;
+            };
+            let same_query = before
+                .pool(name)
+                .and_then(discovery_source)
+                .is_some_and(|old| old.has_same_query(discovery));
+            if !same_query && !discovered.real_servers.is_empty() {
+                let reason = "the discovery source has changed and has not responded yet";
+                discovered.status = SourceStatus::Stale(reason.to_owned());
+            }
+            same_query || !discovered.real_servers.is_empty()
+        });
+    }
+
+    /// Keeps the listed real servers of a pool that switches to discovery, until the source responds. Older cluster
+    /// versions empty the pool instead, because all members must behave identically.
+    pub(super) fn seed_discovery_from_static_servers(&mut self, before: &Document) {
+        if self.recorded_cluster_version < Feature::Level3Keys.level() {
+            return;
+        }
+        let document = Arc::clone(self.document());
+        for pool in document.pools.iter().filter(|pool| discovery_source(pool).is_some()) {
+            if !self.discovered.contains_key(&pool.name)
+                && let Some(PoolSource::Listed(listed)) =
+                    before.pool(&pool.name).map(|old| &old.source)
+                && !listed.is_empty()
+            {
+                // Log entries and snapshots store only the address, port and weight of a discovered real server.
+                let found = listed.iter().map(|it| RealServer::new(it.address, it.port, it.weight));
+                let mut real_servers: Vec<RealServer> = found.collect();
+                real_servers.sort_unstable_by_key(RealServer::socket_addr);
+                let status = SourceStatus::Stale(
+                    "the discovery source is new and has not responded yet".to_owned(),
+                );
+                let kept = Discovered {
+                    pool: pool.name.clone(),
+                    status,
+                    real_servers,
+                    unhealthy: BTreeSet::new(),
+                    unlisted: BTreeSet::new(),
+                };
+                self.discovered.insert(pool.name.clone(), kept);
+            }
+        }
+    }
+}
+
+const fn discovery_source(pool: &Pool) -> Option<&Discovery> {
+    match &pool.source {
+        PoolSource::Listed(_) => None,
+        PoolSource::Discovery(discovery) => Some(discovery),
+    }
+}
