@@ -16,7 +16,6 @@ mod services;
 mod sole_voter;
 mod summary;
 pub(crate) mod traffic;
-mod unreachable_advice;
 mod vip_groups;
 mod warnings;
 pub(crate) mod watch;

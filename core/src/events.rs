@@ -250,6 +250,13 @@ impl fmt::Display for Event {
     /// Formats the event in one line, without number and time: `real server 192.0.2.3:80 of pool web is down:
     /// connection refused`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe(&format!("real server {}", self.real_server), "is"))
+    }
+}
+
+impl Event {
+    /// Formats the event, with `servers` and `is` as the subject and the verb of a change in health.
+    pub(crate) fn describe(&self, servers: &str, is: &str) -> String {
         let Self { kind, node, from, pool, real_server, service, reason, target, .. } = self;
         let reason_suffix = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let service_suffix =
@@ -276,9 +283,9 @@ impl fmt::Display for Event {
                 format!("{node} is ready as a real server again")
             }
             Kind::RealServerDown => {
-                format!("real server {real_server} of pool {pool} is down{reason_suffix}")
+                format!("{servers} of pool {pool} {is} down{reason_suffix}")
             }
-            Kind::RealServerUp => format!("real server {real_server} of pool {pool} is up"),
+            Kind::RealServerUp => format!("{servers} of pool {pool} {is} up"),
             Kind::RealServerSuspect => {
                 format!("real server {real_server} of pool {pool} is suspect{reason_suffix}")
             }
@@ -334,8 +341,7 @@ impl fmt::Display for Event {
             }
         };
         // Text from health checks and operators may contain control characters.
-        let sanitized = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-        f.write_str(&sanitized.collect::<String>())
+        text.replace(char::is_control, " ")
     }
 }
 

@@ -44,6 +44,7 @@ pub mod pki;
 pub mod plan;
 #[doc(hidden)]
 mod released_paths;
+pub mod released_text;
 pub mod routed_vips;
 pub mod service_health;
 pub mod service_registration;

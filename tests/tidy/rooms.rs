@@ -13,7 +13,7 @@ use source::{Files, Imports, find_imports};
 const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ("core", &[
         "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration",
-        "service_health", "data_path", "vip_engine",
+        "service_health", "data_path", "vip_engine", "released_text",
         "failover", "routed_vips", "kernel_planner", "plan", "discovery",
         "director_ranking", "health_probes", "failback", "peer_identity", "sole_voter", "state", "membership",
         "command", "fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",

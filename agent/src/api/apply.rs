@@ -8,6 +8,7 @@ use lvsmesh_core::document::internal::{failover_set_faults, failover_set_warning
 use lvsmesh_core::kernel_planner::implied_sysctls;
 use lvsmesh_core::kernel_planner::internal::{connection_expiry_warnings, missing_role_warnings};
 use lvsmesh_core::model::{Document, DocumentDelta, Member, SysctlProfile};
+use lvsmesh_core::released_text::internal::rollback_target;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
@@ -207,8 +208,8 @@ fn refuse_partial_rollback(
     message: &str,
     level: u32,
 ) -> Result<(), CallError> {
-    let number = message.strip_prefix("roll").unwrap_or(message).strip_prefix("back to revision ");
-    let Some(target) = number.and_then(|number| state.get_revision(number.parse().ok()?)) else {
+    let Some(target) = rollback_target(message).and_then(|number| state.get_revision(number))
+    else {
         return Ok(());
     };
     let visible = |document: &Document| document::feature_level::for_client(document, level);
@@ -337,17 +338,17 @@ async fn propose_document(
 
 /// Returns warnings about effects of the document that its author may not expect.
 pub(super) async fn document_warnings(fleet: &FleetHandle, document: &Document) -> Vec<String> {
-    let mut warnings = vip_interface_check::missing_interface_warnings(fleet, document).await;
-    warnings.extend(document::advice_on_change(fleet.applied_state().document(), document));
-    warnings
-        .extend(lvsmesh_core::auto_rollback::lockout_warnings(&fleet.applied_state(), document));
-    warnings.extend(document::attach_changes(document, fleet.applied_state().document()));
-    warnings.extend(stale_announcement_warnings(&fleet.applied_state(), document));
-    let before = implied_sysctls(fleet.applied_state().document());
+    let state = fleet.applied_state();
+    let mut warnings =
+        vip_interface_check::missing_interface_warnings(fleet, &state, document).await;
+    warnings.extend(document::advice_on_change(state.document(), document));
+    warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(&state, document));
+    warnings.extend(document::attach_changes(document, state.document()));
+    warnings.extend(stale_announcement_warnings(&state, document));
+    let before = implied_sysctls(state.document());
     for (name, reason) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {reason}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
-    let state = fleet.applied_state();
     let version = cluster_version_after(&state, document);
     warnings.extend(connection_expiry_warnings(&state, document, version));
     warnings.extend(missing_role_warnings(&state, document));

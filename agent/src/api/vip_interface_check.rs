@@ -12,13 +12,13 @@ use crate::fleet::node_status::NodeResponses;
 /// Returns a warning for each interface that directors lack. Checks only if a director needs a new interface.
 pub(super) async fn missing_interface_warnings(
     fleet: &FleetHandle,
+    state: &State,
     document: &Document,
 ) -> Vec<String> {
-    let state = fleet.applied_state();
-    if needed_interfaces(&state, document).is_subset(&needed_interfaces(&state, state.document())) {
+    if needed_interfaces(state, document).is_subset(&needed_interfaces(state, state.document())) {
         return Vec::new();
     }
-    format_missing_interfaces(&state, &fleet.query_directors().await, document)
+    format_missing_interfaces(state, &fleet.query_directors().await, document)
 }
 
 /// Returns the VIP groups whose interface exists on none of their reachable directors, each with a reason.

@@ -9,6 +9,7 @@ use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::released_text::internal::PeerError;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};
@@ -16,13 +17,9 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::summary::{join_names, vips_of};
-use super::unreachable_advice;
 use super::warnings::{Topic, Warning};
 use crate::fleet::node_status::{NodeResponses, holds_set, set_ineligibility};
 use crate::raft::RaftStatus;
-
-/// The reason that the ranking gives for a drained director.
-const DRAINED_REASON: &str = "it is drained";
 
 /// The facts from which causes are derived.
 #[derive(Debug)]
@@ -117,6 +114,9 @@ impl Evidence<'_> {
                 let holds = self.node(node)?.director_state() == Some(DirectorState::Holder);
                 let effect = "it still holds VIPs, until another director is ready to take them";
                 Some((Root::Drained(node.clone()), holds.then(|| effect.to_owned())))
+            }
+            Topic::DrainEffect { node, effect } => {
+                Some((Root::Drained(node.clone()), Some(effect.clone())))
             }
             Topic::BrokenLink { .. } => Some((Root::BrokenLinks, None)),
             Topic::Election => Some(match self.lost_peers() {
@@ -306,9 +306,6 @@ impl Evidence<'_> {
 
     /// Returns the root of the fault that node `name` reports as `reason`.
     fn fault(&self, name: &str, reason: &str) -> Root {
-        if reason == DRAINED_REASON && self.state.routes().drains.contains_key(name) {
-            return Root::Drained(name.to_owned());
-        }
         let response = self.response(name);
         let is_reported = |item: &&v1::TrackedItem| {
             let warning = response.and_then(|it| it.tracked_warnings.get(&item.name));
@@ -369,21 +366,41 @@ impl Evidence<'_> {
         let (mut identity_step, mut restart_step) = (None, None);
         for (warning, _) in symptoms {
             let Topic::Unreachable(name) = &warning.topic else { continue };
-            let voters = &self.raft.voters;
-            let is_half_of_pair = voters.len() == 2
-                && self.node(name).is_some_and(|it| voters.contains(&NodeId(it.id)));
-            if let Some(advice) =
-                unreachable_advice::for_wrong_identity(name, &warning.line, is_half_of_pair)
-            {
-                errors.push(advice.what);
-                details.extend(advice.details);
-                identity_step = identity_step.or(Some(advice.next_step));
-            } else {
-                errors.push(warning.line.clone());
-                if is_half_of_pair {
-                    restart_step = unreachable_advice::for_stopped_half(name, &warning.line);
+            let Some(member) = self.state.member_by_name(name) else { continue };
+            // No member can then be added or removed without this node, except by force.
+            let is_half_of_pair =
+                self.raft.voters.len() == 2 && self.raft.voters.contains(&member.id);
+            let force = if is_half_of_pair { " --force" } else { "" };
+            let remove = format!("lvsctl node remove {name}{force}");
+            let error = self.responses.get(&member.id).and_then(|it| it.as_ref().err());
+            let error = error.map(ToString::to_string).unwrap_or_default();
+            let (problem, step) = match PeerError::parse(&error) {
+                Some(PeerError::OtherFleet) => {
+                    let detail = format!("{name} can join again only after {remove}");
+                    details.extend(is_half_of_pair.then_some(detail));
+                    let repair = "stop its agent, run lvs-agent leave, and join it";
+                    let step = format!("if lvs-agent init ran on {name} again, {repair}");
+                    ("it seems to belong to another fleet", step)
                 }
-            }
+                Some(PeerError::OtherNode) => (
+                    "another node answers at its address",
+                    format!("if {name} is gone, run {remove}; if not, restore its address"),
+                ),
+                Some(PeerError::Rejected(reason)) => {
+                    details.push(reason.to_owned());
+                    let repair = "stop the agent and run lvs-agent join --replace";
+                    ("one node rejects the other", format!("on the rejected node, {repair}"))
+                }
+                known @ (Some(PeerError::NoAgent) | None) => {
+                    let step =
+                        format!("start the agent on {name}; if it was reimaged, run {remove}");
+                    restart_step = restart_step.or(known.and(is_half_of_pair.then_some(step)));
+                    errors.push(warning.line.clone());
+                    continue;
+                }
+            };
+            errors.push(format!("node {name} ({}) is unreachable: {problem}", member.grpc));
+            identity_step = identity_step.or(Some(step));
         }
         let running = names
             .iter()

@@ -6,7 +6,7 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
-use lvsmesh_proto::internal::status::{DirectorState, RaftRole, TrackResult};
+use lvsmesh_proto::internal::status::{DirectorState, TrackResult};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
@@ -62,19 +62,18 @@ fn standby_state(
         fails_tracking || set_ineligibility(response, set).is_some()
     };
     let fitness = Fitness::from(response);
-    if fitness.drained {
-        (DirectorState::Drained, state.routes().drains.get(&node.name).map_or(0, |it| it.unix_ms))
-    } else if node.raft_role() == Some(RaftRole::Learner) {
-        (DirectorState::NotReady, 0)
-    } else if sets.iter().any(is_unready) || !fitness.unclaimable.is_empty() {
-        let failures = node
-            .tracked
-            .iter()
-            .filter(|item| item.weight == 0 && item.outcome() == Some(TrackResult::Failing));
-        (DirectorState::NotReady, failures.map(|item| item.since_unix_ms).min().unwrap_or(0))
-    } else {
-        (DirectorState::Standby, response.hold_changed_unix_ms)
-    }
+    let is_ready = !sets.iter().any(is_unready) && fitness.unclaimable.is_empty();
+    let director_state = DirectorState::of_non_holder(node, fitness.drained, is_ready);
+    let failures = node.tracked.iter().filter(|it| it.outcome() == Some(TrackResult::Failing));
+    let since = match director_state {
+        DirectorState::Drained => state.routes().drains.get(&node.name).map(|it| it.unix_ms),
+        DirectorState::NotReady => {
+            failures.filter(|it| it.weight == 0).map(|it| it.since_unix_ms).min()
+        }
+        DirectorState::Holder | DirectorState::Standby => Some(response.hold_changed_unix_ms),
+        DirectorState::Unreachable => None,
+    };
+    (director_state, since.unwrap_or(0))
 }
 
 /// Sets the time of each unreachable director from the events of `state`, if they record its loss.

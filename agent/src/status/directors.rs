@@ -191,7 +191,11 @@ fn add_ranking_notes(warnings: &mut Warnings, state: &State, view: &FleetView) {
             warnings.set_context(Severity::Note, "lvsctl vip status");
             let effect = format!("director {} ranks below {}{in_set}", member.name, best.name);
             let line = format!("{effect}: {}", deficit.reason);
-            warnings.push_about(Topic::fault(&member.name, &deficit.reason, effect), line);
+            let topic = match deficit.criterion == Criterion::Drained {
+                true => Topic::DrainEffect { node: member.name.clone(), effect },
+                false => Topic::fault(&member.name, &deficit.reason, effect),
+            };
+            warnings.push_about(topic, line);
         }
     }
 }

@@ -31,6 +31,10 @@ pub(super) enum Topic {
     },
     /// The director is drained.
     Drained(String),
+    DrainEffect {
+        node: String,
+        effect: String,
+    },
     /// Traffic to `port` does not pass between two reachable voters.
     BrokenLink {
         nodes: [String; 2],
@@ -75,6 +79,7 @@ impl Topic {
             | Self::SignOfLife(node)
             | Self::Node(node)
             | Self::Drained(node)
+            | Self::DrainEffect { node, .. }
             | Self::Reported { node, .. }
             | Self::Fault { node, .. }
             | Self::NoLease { holder: node }

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::service_health::Level;
+use lvsmesh_core::released_text::internal::AuditedCommand;
 use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::DirectorState;
 use lvsmesh_proto::v1::{
-    Cause, DirectorRoute, NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, Summary,
-    TrackedItem, Traffic, VipStatus, WatchTrafficResponse,
+    DirectorRoute, NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, TrackedItem,
+    Traffic, VipStatus, WatchTrafficResponse,
 };
 use serde_json::{Value, json};
 
@@ -23,26 +24,17 @@ pub(super) fn fleet_json(
     revision: Option<&RevisionSummary>,
     now: u64,
 ) -> Value {
-    let concerns = status
-        .concerns
-        .iter()
-        .map(|it| json!({ "weight": it.weight, "what": it.what, "command": it.command }));
     let has_named_sets = status.vips.iter().any(VipStatus::is_in_named_set);
     let vips = status.vips.iter().map(|it| {
         let mut vip = json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder });
-        if matches!(it.level(), Some(Level::Down | Level::Unknown)) {
-            vip["failing"] = true.into();
-        }
         if has_named_sets && it.routed.is_none() {
             vip["set"] = SetName::new(&it.failover_set).to_string().into();
         }
         if let Some(routed) = &it.routed {
-            let state =
-                |it: &DirectorRoute| it.route().map_or("unknown", |route| route.effective().name());
             vip["routes"] = routed
                 .directors
                 .iter()
-                .map(|it| (it.director.clone(), json!([state(it), it.reason])))
+                .map(|it| (it.director.clone(), json!([route_state(it), it.reason])))
                 .collect();
         }
         vip
@@ -57,30 +49,35 @@ pub(super) fn fleet_json(
         "now": now,
         "revision": revision,
         "leader": status.leader,
-        "summary": status.summary.as_ref().map(summary_json),
-        "concerns": concerns.collect::<Vec<_>>(),
+        "summary": status.summary,
         "vips": vips.collect::<Vec<_>>(),
-        "nodes": status.nodes.iter().map(node_json).collect::<Vec<_>>(),
+        "nodes": status.nodes.iter().map(|it| node_json(status, it)).collect::<Vec<_>>(),
         "services": status.services.iter().map(service_json).collect::<Vec<_>>(),
     })
 }
 
-fn summary_json(summary: &Summary) -> Value {
-    let cause_json = |it: &Cause| {
-        json!({
-            "weight": it.weight,
-            "what": it.what,
-            "consequences": it.consequences,
-            "next_step": it.next_step,
-            "command": it.command,
-            "nodes": it.nodes,
-        })
-    };
-    let causes: Vec<_> = summary.causes.iter().map(cause_json).collect();
-    json!({ "state": summary.state, "headline": summary.headline, "causes": causes })
+fn route_state(it: &DirectorRoute) -> &'static str {
+    it.route().map_or("unknown", |route| route.effective().name())
 }
 
-fn node_json(it: &NodeStatus) -> Value {
+/// The status has no state for a past time, or for a director that has only routed VIP groups.
+fn state_label<'a>(status: &StatusResponse, node: &'a NodeStatus) -> &'a str {
+    let route = |vip: &VipStatus, name: &str| {
+        vip.routed.as_ref()?.directors.iter().find(|it| it.director == name).map(route_state)
+    };
+    let routes = || status.vips.iter().filter_map(|vip| Some((vip, route(vip, &node.name)?)));
+    let is_ready = node.unready.is_empty() && routes().all(|(_, own)| own == "ready");
+    match () {
+        () if !node.state.is_empty() => &node.state,
+        () if !node.reachable => DirectorState::Unreachable.name(),
+        () if routes().any(|(vip, own)| route(vip, &vip.holder) == Some(own)) => "announcing",
+        () if !is_ready => DirectorState::NotReady.name(),
+        () if status.vips.iter().any(|vip| vip.routed.is_none()) => DirectorState::Standby.name(),
+        () => "ready",
+    }
+}
+
+fn node_json(status: &StatusResponse, it: &NodeStatus) -> Value {
     let item_json = |item: &TrackedItem| {
         json!({
             "kind": item.kind,
@@ -97,7 +94,7 @@ fn node_json(it: &NodeStatus) -> Value {
         "name": it.name,
         "director": it.is_director(),
         "reachable": it.reachable,
-        "state": it.state,
+        "state": state_label(status, it),
         "since": it.state_since_unix_ms,
         "tracked": tracked,
         "addresses": it.addresses,
@@ -225,8 +222,7 @@ pub(super) fn timeline_json(
         .map(|(_, entry)| entry)
         .filter(|entry| entry.unix_ms > before.last_audit_ms);
     // Drains already appear as events.
-    let audit_entries = audit_entries
-        .filter(|entry| !entry.what.starts_with("drain") && !entry.what.starts_with("undrain"));
+    let audit_entries = audit_entries.filter(|entry| !AuditedCommand::parse(&entry.what).is_drain);
     let audit_entries = audit_entries
         .map(|entry| json!([entry.unix_ms, "act", format!("{}: {}", entry.author, entry.what)]));
     let events: Vec<Value> = events.chain(revisions.map(revision)).chain(audit_entries).collect();

@@ -286,8 +286,7 @@ fn format_status(state: &State, facts: &Facts, views: &[ServiceView]) -> String 
 }
 
 struct EventLine<'a> {
-    unix_ms: u64,
-    line: String,
+    event: Event,
     servers: Vec<&'a str>,
 }
 
@@ -308,17 +307,13 @@ fn format_events(events: &[&Event]) -> String {
             line_index_by_key.insert(key, lines.len());
         }
         let stripped = Event { reason: reason.to_owned(), ..(**event).clone() };
-        lines.push(EventLine {
-            unix_ms: event.unix_ms,
-            line: stripped.to_string(),
-            servers: vec![event.real_server.as_str()],
-        });
+        lines.push(EventLine { event: stripped, servers: vec![event.real_server.as_str()] });
     }
     let mut text = String::new();
     let mut day = String::new();
     let more = lines.len().saturating_sub(MAX_EVENT_LINES);
-    for EventLine { unix_ms, line, servers } in lines.into_iter().take(MAX_EVENT_LINES) {
-        let time = text::time(unix_ms);
+    for EventLine { event, servers } in lines.into_iter().take(MAX_EVENT_LINES) {
+        let time = text::time(event.unix_ms);
         let (date, time) = time.split_once('T').unwrap_or((&time, ""));
         if date != day {
             // Writing to a String cannot fail.
@@ -326,14 +321,9 @@ fn format_events(events: &[&Event]) -> String {
             date.clone_into(&mut day);
         }
         let _ = match servers.as_slice() {
-            [] | [_] => writeln!(text, "{} {line}", time.trim_end_matches('Z')),
-            [first, ..] => {
-                let summary = line.replacen(
-                    &format!("real server {first}"),
-                    &real_server_count_text(servers.len()),
-                    1,
-                );
-                let summary = summary.replacen(" is ", " are ", 1);
+            [] | [_] => writeln!(text, "{} {event}", time.trim_end_matches('Z')),
+            _ => {
+                let summary = event.describe(&real_server_count_text(servers.len()), "are");
                 let server_list = servers
                     .iter()
                     .take(MAX_SERVERS_PER_LINE)

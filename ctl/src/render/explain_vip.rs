@@ -2,7 +2,7 @@
 
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, Failback};
-use lvsmesh_proto::internal::status::RaftRole;
+use lvsmesh_proto::internal::status::{DirectorState, RaftRole};
 use lvsmesh_proto::v1::{
     DirectorRoute, NodeStatus, Reason, SimulatedSet, StatusResponse, TrackedItem, VipStatus,
 };
@@ -13,12 +13,10 @@ use super::service_health::ServiceHealth;
 use super::vip_holder::{format_pending_failback, is_leased};
 use super::{escape_to_one_line, time};
 
-const HOLDER: &str = "holder";
-const STANDBY: &str = "standby";
-const NOT_READY: &str = "not ready";
-const DRAINED: &str = "drained";
+const HOLDER: &str = DirectorState::Holder.name();
+const STANDBY: &str = DirectorState::Standby.name();
+const UNREACHABLE: &str = DirectorState::Unreachable.name();
 const EXCLUDED: &str = "excluded";
-const UNREACHABLE: &str = "unreachable";
 
 #[derive(Debug, Serialize)]
 pub(crate) struct VipExplanation<'a> {
@@ -156,20 +154,17 @@ impl<'a> Standing<'a> {
         }
         let unready = unready_reason(node, set).to_owned();
         // With several sets, the node's own state may be that of another set.
-        let own_state =
-            if set.is_none() || node.state == DRAINED { node.state.as_str() } else { "" };
-        let (state, reason) = match own_state {
-            _ if !node.reachable && node.sign_of_life.is_empty() => {
-                (UNREACHABLE, "its agent does not answer".to_owned())
-            }
-            _ if !node.reachable => {
-                (UNREACHABLE, format!("its agent does not answer, but it {}", node.sign_of_life))
-            }
-            _ if !is_voter(node) => (NOT_READY, "only a voter can hold VIPs".to_owned()),
-            // An older agent reports no state, and a holder may hold other groups.
-            "" | HOLDER if unready.is_empty() => (STANDBY, String::new()),
-            "" | HOLDER => (NOT_READY, unready),
-            state => (state, unready),
+        let is_ready = match node.director_state().filter(|_| set.is_none()) {
+            None | Some(DirectorState::Holder) => unready.is_empty(),
+            Some(reported) => reported == DirectorState::Standby,
+        };
+        let is_drained = node.director_state() == Some(DirectorState::Drained);
+        let state = DirectorState::of_non_holder(node, is_drained, is_ready).name();
+        let reason = match (node.reachable, node.sign_of_life.as_str()) {
+            (false, "") => "its agent does not answer".to_owned(),
+            (false, sign) => format!("its agent does not answer, but it {sign}"),
+            _ if node.raft_role() == Some(RaftRole::Learner) => "only a voter can hold VIPs".into(),
+            _ => unready,
         };
         let mut reasons = vec![reason];
         if vip.also_on.contains(&node.name) {
@@ -194,10 +189,6 @@ impl<'a> Standing<'a> {
         }
         lines
     }
-}
-
-fn is_voter(node: &NodeStatus) -> bool {
-    node.raft_role() != Some(RaftRole::Learner)
 }
 
 /// Returns why `node` is not ready for the group's set, or an empty string.

@@ -125,6 +125,19 @@ impl v1::NodeStatus {
     }
 }
 
+impl DirectorState {
+    /// Returns the state of a director that is not the holder. Every view uses this order of precedence.
+    #[must_use]
+    pub fn of_non_holder(node: &v1::NodeStatus, is_drained: bool, is_ready: bool) -> Self {
+        match () {
+            () if !node.reachable => Self::Unreachable,
+            () if is_drained => Self::Drained,
+            () if is_ready && node.raft_role() != Some(RaftRole::Learner) => Self::Standby,
+            () => Self::NotReady,
+        }
+    }
+}
+
 impl v1::TrackedItem {
     #[must_use]
     pub fn outcome(&self) -> Option<TrackResult> {

@@ -43,7 +43,7 @@ function nodeSections(fleet, node) {
   const state = element(
     "p",
     {},
-    node.director || !node.reachable ? stateLabel(fleet, node) : element("span", { class: "state good" }, "reachable"),
+    node.director || !node.reachable ? stateLabel(node) : element("span", { class: "state good" }, "reachable"),
     stateSince(node) ? element("span", {}, " since ", ...sinceText(stateSince(node), fleet.now)) : "",
   );
   const identity = [

@@ -30,22 +30,11 @@ const routeProblem = (fleet, { name }) =>
     ?.filter(Boolean)
     .join(": ") ?? "";
 
-// The agent reports no state for a past time, or for a director that has only routed VIP groups.
-function stateOf(fleet, node) {
-  if (node.state) return node.state;
-  if (!node.reachable) return "unreachable";
-  const groups = groupsOf(fleet, node);
-  if (groups.length) return groups.every(({ routes }) => routes) ? "announcing" : "holder";
-  if (node.unready || routeProblem(fleet, node)) return "not ready";
-  return fleet.vips.some(({ routes }) => !routes) ? "standby" : "ready";
-}
-
 // Returns when the node's state began, or 0 if that is unknown.
 export const stateSince = ({ since }) => since;
 
-export function stateLabel(fleet, node) {
-  const state = stateOf(fleet, node),
-    [symbol, color] = DIRECTOR_STYLES[state] ?? ["◐", "odd"];
+export function stateLabel({ state }) {
+  const [symbol, color] = DIRECTOR_STYLES[state] ?? ["◐", "odd"];
   return element("span", { class: `state ${color}` }, element("span", { ariaHidden: "true" }, symbol), ` ${state}`);
 }
 
@@ -90,7 +79,7 @@ function trackedList({ tracked }) {
 
 function directorElement(tag, className, fleet, node, ...children) {
   const classes = [className, groupsOf(fleet, node).length && "holds", !node.reachable && "lost"];
-  const data = { director: node.name, node: node.name, state: stateOf(fleet, node) };
+  const data = { director: node.name, node: node.name, state: node.state };
   return element(tag, { class: classes.filter(Boolean).join(" "), data }, ...children);
 }
 
@@ -104,7 +93,7 @@ export const directorCard = (fleet, node) =>
     element(
       "p",
       {},
-      stateLabel(fleet, node),
+      stateLabel(node),
       stateSince(node) ? element("span", { class: "soft" }, " for ", elapsedSince(stateSince(node))) : "",
     ),
     reasonLine(fleet, node),
@@ -117,7 +106,7 @@ export function directorTable(fleet, directors) {
   // An older agent reports neither its start time nor its tracked items.
   const trackedCell = (node) => trackedList(node) || mutedText(node.reachable && node.started ? "none" : "unknown");
   const columns = [
-    ["State", (node) => [stateLabel(fleet, node), reasonLine(fleet, node)]],
+    ["State", (node) => [stateLabel(node), reasonLine(fleet, node)]],
     !fleet.isPast && ["Since", (node) => (stateSince(node) ? sinceText(stateSince(node), fleet.now) : [])],
     ["VIPs", (node) => [addressList(groupsOf(fleet, node), MAX_LISTED_ADDRESSES)]],
     !fleet.isPast && ["Tracked items", (node) => [trackedCell(node)]],

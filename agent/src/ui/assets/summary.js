@@ -12,26 +12,12 @@ const FLEET_STATES = {
 
 const byId = (id) => document.getElementById(id);
 
-// Returns the fleet's summary. A past status may have none; then each concern counts as a cause.
-export function summaryOf({ summary, concerns, vips, services }) {
-  if (summary) return summary;
-  const verdicts = [
-    ...services.map(({ verdict }) => verdict),
-    ...vips.map(({ holder, failing }) => (!holder ? "down" : failing ? "unknown" : "serving")),
-  ];
-  return {
-    state: ["down", "unknown", "degraded", "serving"].find((verdict) => verdicts.includes(verdict)) ?? "empty",
-    headline: "",
-    causes: concerns.map((concern) => ({ ...concern, consequences: [], next_step: "", nodes: [] })),
-  };
-}
-
 // Returns the causes that need attention and affect the node.
 export const causesOfNode = (fleet, name) =>
-  summaryOf(fleet).causes.filter(({ weight, nodes }) => weight !== "note" && nodes.includes(name));
+  fleet.summary.causes.filter(({ weight, nodes }) => weight !== "note" && nodes.includes(name));
 
 export function renderSummary(fleet) {
-  const { state, headline, causes } = summaryOf(fleet);
+  const { state, headline, causes } = fleet.summary;
   const warnings = causes.filter(({ weight }) => weight !== "note"),
     notes = causes.filter(({ weight }) => weight === "note");
   const hasOutage = warnings.some(({ weight }) => weight === "outage");

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::document::{Change, Detail, Effect};
+use lvsmesh_core::released_text::internal::AuditedCommand;
 use lvsmesh_proto::v1::{Act, HistoryResponse, NodeStatus, Revision};
 
 use crate::completion_argument_kinds::Names;
@@ -89,10 +90,9 @@ impl HistoryFilter {
     }
 
     fn matches_audit_entry(&self, entry: &str) -> bool {
-        let command = entry.split(": ").next().unwrap_or_default();
-        let mut words = command.split(' ').skip_while(|word| *word != "--service").skip(1);
-        let is_failover = self.vip.is_some() && command.starts_with("failover");
-        is_failover || (self.service.is_some() && words.next() == self.service.as_deref())
+        let AuditedCommand { is_failover, service, .. } = AuditedCommand::parse(entry);
+        (is_failover && self.vip.is_some())
+            || (service.is_some() && service == self.service.as_deref())
     }
 }
 
@@ -136,14 +136,8 @@ fn filter_real_server_change(mut change: Change<'_>, targets: &[AddressPattern])
 
 /// Whether an audit log entry such as `drain rs-1: new kernel` drains, undrains or overrides one of `targets`.
 fn audit_entry_affects(entry: &str, targets: &[AddressPattern], nodes: &[NodeStatus]) -> bool {
-    let mut words = entry.split(' ');
-    if !matches!(words.next(), Some("drain" | "undrain" | "override")) {
-        return false;
-    }
-    // The name ends with a colon if a reason follows.
-    let name = words.next().unwrap_or_default();
-    let affected = resolve_real_server(name.strip_suffix(':').unwrap_or(name), nodes);
-    affected
+    let Some(name) = AuditedCommand::parse(entry).real_server else { return false };
+    resolve_real_server(name, nodes)
         .iter()
         .any(|affected| targets.iter().any(|target| patterns_overlap(*target, *affected)))
 }

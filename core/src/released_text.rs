@@ -1,0 +1,62 @@
+//! The only code that interprets the product's own sentences. They are stored or come from other versions, so their
+//! wording is fixed. Everything else carries typed values.
+
+/// The parsers, which may change between releases.
+pub mod internal {
+    use crate::peer_identity::SECOND_INIT;
+
+    /// Why a call failed although the node's machine answers.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum PeerError<'a> {
+        OtherFleet,
+        OtherNode,
+        /// One node does not accept the other as a member, for this reason.
+        Rejected(&'a str),
+        NoAgent,
+    }
+
+    impl<'a> PeerError<'a> {
+        /// Recognizes the error of a connection, a TLS handshake or a remote agent.
+        #[must_use]
+        pub fn parse(error: &'a str) -> Option<Self> {
+            let has = |parts: &str| parts.split('|').any(|part| error.contains(part));
+            if has(SECOND_INIT) {
+                Some(Self::OtherFleet)
+            } else if has("has the address of node|answers at that address|is not that of") {
+                Some(Self::OtherNode)
+            } else if has("epoch|was removed from the fleet|not known as a fleet member") {
+                error.rsplit(": ").next().map(Self::Rejected)
+            } else {
+                error.to_lowercase().contains("connection refused").then_some(Self::NoAgent)
+            }
+        }
+    }
+
+    /// The command in an entry of the audit log, such as `drain rs-1 --service web: new kernel`.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct AuditedCommand<'a> {
+        /// `drain` or `undrain`.
+        pub is_drain: bool,
+        pub is_failover: bool,
+        pub real_server: Option<&'a str>,
+        pub service: Option<&'a str>,
+    }
+
+    impl<'a> AuditedCommand<'a> {
+        #[must_use]
+        pub fn parse(entry: &'a str) -> Self {
+            let mut words = entry.split(": ").next().unwrap_or_default().split(' ');
+            let verb = words.next().unwrap_or_default();
+            let is_drain = matches!(verb, "drain" | "undrain");
+            let real_server = words.clone().next().filter(|_| is_drain || verb == "override");
+            let service = words.skip_while(|word| *word != "--service").nth(1);
+            Self { is_drain, is_failover: verb == "failover", real_server, service }
+        }
+    }
+
+    /// Returns the revision in the default message of a rollback.
+    #[must_use]
+    pub fn rollback_target(message: &str) -> Option<u64> {
+        message.trim_start_matches("roll").strip_prefix("back to revision ")?.parse().ok()
+    }
+}
