@@ -1,5 +1,5 @@
-//! Service discovery: the leader fetches the real servers of pools that have no static list. Each source type has a
-//! module under `discovery/`.
+//! Service discovery: the leader, or else a holder, fetches the real servers of pools that have no static list. Each
+//! source type has a module under `discovery/`.
 //!
 //! A source only fetches, and [`lvsmesh_core::discovery`] interprets the result. Changes are proposed as
 //! [`Command::Discovered`].
@@ -10,6 +10,7 @@ mod etcd;
 mod file;
 mod http;
 mod kubernetes;
+mod local_results;
 mod nacos;
 pub mod push_queue;
 mod push_source;
@@ -24,8 +25,9 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, SourceStatus};
+use lvsmesh_core::command::{Command, Discovered, SourceStatus};
 use lvsmesh_core::discovery::{Safeguards, Targets, filter_usable_real_servers, note_unhealthy};
+use lvsmesh_core::kernel_planner::internal::{discovery_pause, servers_awaiting_setup};
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
@@ -71,7 +73,7 @@ struct SourceContext<U> {
     connection_tracker: U,
 }
 
-/// Runs the pools' discovery sources while this node is the leader and proposes changes, until `shutdown` is cancelled.
+/// Runs the pools' discovery sources while this node is the leader or a holder, until `shutdown` is cancelled.
 pub async fn run(
     fleet: FleetHandle,
     warnings: SourceWarnings,
@@ -81,10 +83,24 @@ pub async fn run(
 ) {
     let context =
         SourceContext { warnings, secrets, push_queues, connection_tracker: fleet.clone() };
-    leader_task::run_while_leader(fleet.raft, shutdown, |proposer, state| {
-        supervise_sources(proposer, state, context.clone())
-    })
-    .await;
+    let (fleet, context) = (&fleet, &context);
+    let discover = |proposer, state| async move {
+        local_results::take_over(fleet).await;
+        supervise_sources(proposer, state, context.clone()).await;
+    };
+    tokio::select! {
+        () = leader_task::run_while_leader_or_holder(fleet.serving.clone(), shutdown, discover) => {}
+        () = local_results::follow_holder(fleet) => {}
+    }
+}
+
+/// Clears the warnings when this node stops reading the sources.
+struct ClearOnDrop(SourceWarnings);
+
+impl Drop for ClearOnDrop {
+    fn drop(&mut self) {
+        self.0.retain(|_| false);
+    }
 }
 
 /// Keeps one task running for each pool that uses discovery. Returns when the `state` channel closes.
@@ -93,7 +109,7 @@ async fn supervise_sources<P: Proposer, U: ConnectionTracker>(
     mut state: watch::Receiver<Applied>,
     context: SourceContext<U>,
 ) {
-    context.warnings.retain(|_| false);
+    let _clear = ClearOnDrop(context.warnings.clone());
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (SourceConfig, AbortHandle)> = BTreeMap::new();
     state.mark_changed();
@@ -208,15 +224,38 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         }
     }
 
+    /// Removes the servers that wait for the log, so that they replace none that serves. Returns a warning about them.
+    fn withhold_unprepared(&self, result: &mut Result<Vec<RealServer>, String>) -> Option<String> {
+        let (state, found) = (self.state.borrow().state.clone(), result.as_mut().ok()?);
+        let waiting = servers_awaiting_setup(&state, &self.pool, found);
+        let more = if waiting.len() > 1 {
+            format!(" and {} more", waiting.len() - 1)
+        } else {
+            String::new()
+        };
+        let warning =
+            format!("no agent can set up {}{more} until there is a leader", waiting.first()?);
+        found.retain(|it| !waiting.contains(&it.socket_addr()));
+        if found.is_empty() {
+            *result = Err(warning.clone());
+        }
+        Some(warning)
+    }
+
     /// Applies the safeguards to a discovery result and proposes any change. Returns whether the pool changed, and when
     /// to re-evaluate the result.
     async fn propose_if_changed(
         &mut self,
-        result: Result<Vec<RealServer>, String>,
+        mut result: Result<Vec<RealServer>, String>,
         unhealthy: &BTreeSet<SocketAddr>,
         warnings: &[String],
         now: Mono,
     ) -> Result<(bool, Option<Mono>), String> {
+        let is_local = !self.proposer.is_replicating();
+        if is_local && discovery_pause(&self.state.borrow().state, &self.pool, true).is_some() {
+            return Ok((false, Some(now.after(MIN_PROPOSAL_INTERVAL))));
+        }
+        let withheld = if is_local { self.withhold_unprepared(&mut result) } else { None };
         let in_use = if self.safeguards.is_draining() {
             self.context.connection_tracker.real_servers_in_use(&self.pool).await
         } else {
@@ -233,12 +272,20 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         let flapping = outcome.restless.iter().map(|address| {
             format!("{address} is flapping, and gets new connections once it is stable")
         });
-        self.report_warnings(&warnings.iter().cloned().chain(flapping).collect::<Vec<_>>());
-        if previous.as_ref() == Some(&outcome.discovered) {
-            return Ok((false, outcome.again));
+        let again = withheld.as_ref().map(|_| now.after(MIN_PROPOSAL_INTERVAL)).or(outcome.again);
+        let warnings: Vec<_> =
+            withheld.into_iter().chain(warnings.to_vec()).chain(flapping).collect();
+        let has_changed = previous.as_ref() != Some(&outcome.discovered);
+        if has_changed {
+            self.propose(outcome.discovered).await?;
         }
-        let (pool, count) = (&self.pool, outcome.discovered.real_servers.len());
-        match &outcome.discovered.status {
+        self.report_warnings(&warnings);
+        Ok((has_changed, again))
+    }
+
+    async fn propose(&self, discovered: Discovered) -> Result<(), String> {
+        let (pool, count) = (&self.pool, discovered.real_servers.len());
+        match &discovered.status {
             SourceStatus::Synced => {
                 tracing::info!(%pool, count, "real servers discovered");
             }
@@ -249,8 +296,7 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
                 tracing::warn!(%pool, "discovery failed, and no real servers are known: {reason}");
             }
         }
-        self.proposer.propose(Command::Discovered(outcome.discovered)).await?;
-        Ok((true, outcome.again))
+        self.proposer.propose(Command::Discovered(discovered)).await
     }
 
     /// Publishes and logs warnings about ignored parts of a result, unless they are unchanged.

@@ -35,7 +35,7 @@ use crate::telemetry::{Exemplars, MAX_SERIES};
 use crate::tls::credentials::Credentials;
 
 use fleet_state::{
-    discovery_failure_samples, node_ready_samples, real_server_up_samples, service_verdict_samples,
+    discovery_samples, node_ready_samples, real_server_up_samples, service_verdict_samples,
     sorry_pool_samples, suspect_samples,
 };
 pub use sample::Sample;
@@ -206,7 +206,7 @@ const METRICS: &[Measure] = &[
     gauge("real_server.active", "Active connections from this director to the real server", |s| s.traffic.real_server_samples(|it| it.active_connections)),
     gauge("real_server.inactive", "Inactive connections and UDP flows to the real server", |s| s.traffic.real_server_samples(|it| it.inactive_connections)),
     gauge("real_server.weight", "Weight that the real server has in this director's kernel", |s| s.traffic.real_server_samples(|it| it.weight)),
-    gauge("real_server.up", "0 if health checks report the real server as down, else 1", |s| real_server_up_samples(&s.served.borrow().state)),
+    gauge("real_server.up", "0 if health checks or discovery report the real server as down, else 1", |s| real_server_up_samples(&s.served.borrow().state)),
     gauge("real_server.suspect", "1 while the real server is suspect; absent otherwise", |s| suspect_samples(&s.served.borrow().state)),
     gauge("service.sorry", "1 while a sorry pool serves instead of the service's own pool", |s| sorry_pool_samples(&s.served.borrow().state)),
     gauge("service.verdict",
@@ -224,7 +224,10 @@ const METRICS: &[Measure] = &[
     gauge("takeover.obstacles", "Programs, files and kernel modules that this director lacks and would need as the holder", |s| { let found = s.survival.borrow(); count_sample(found.lacks.len() + found.missing_modules.len()) }),
     Measure { unit: "s", ..gauge("raft.fsync_max", "Slowest Raft log write, including fsync, in the last one to two minutes", |s| duration_sample(s.raft.slowest_write())) },
     Measure { unit: "s", ..gauge("lease.lag_max", "Longest scheduling delay of the lease thread in the last one to two minutes", |s| duration_sample(s.lease.counters.lag.get())) },
-    gauge("pool.source_failed", "1 while the pool's discovery source is stale or has never answered", |s| discovery_failure_samples(&s.served.borrow().state)),
+    gauge("pool.source_failed", "1 while the pool's discovery source is stale, paused or has never answered",
+        |s| discovery_samples(s, true)),
+    gauge("pool.source_paused", "1 while the pool's discovery source is not followed until there is a leader",
+        |s| discovery_samples(s, false)),
     gauge("notifications.failing", "Mail and webhook targets that this node cannot deliver to", |s| count_sample(s.undelivered.failing_target_count())),
     gauge("notify.scripts_failing", "Notify scripts whose last run on this node failed",
         |s| count_sample(s.observer.notify_results.borrow().failures_by_script().len())),

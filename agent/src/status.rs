@@ -10,6 +10,7 @@ mod directors;
 mod historical_status;
 pub mod ipvs_table;
 pub(crate) mod local_node;
+mod pools;
 mod recent_change;
 pub(crate) mod routed_vips;
 mod services;
@@ -22,11 +23,11 @@ pub(crate) mod watch;
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
+use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::kernel_planner::{self, ServiceView};
-use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
+use lvsmesh_core::model::{Document, Member, NodeId};
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -38,7 +39,9 @@ use crate::fleet::failure_impact::{BrokenLink, FailureImpact, critical_real_serv
 use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::fleet_view::liveness_evidence;
 use crate::fleet::node_status::NodeError;
-use crate::fleet::node_status::{NodeResponses, base_node_status, successful_responses};
+use crate::fleet::node_status::{
+    NodeResponses, base_node_status, holds_any_set, successful_responses,
+};
 use crate::fleet::removal_detection::NonMember;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
@@ -106,7 +109,11 @@ fn fleet_status_at(
         warnings: Vec::new(),
         concerns: Vec::new(),
         answered_by: answered_by.to_owned(),
-        pools: pool_statuses(state),
+        pools: pools::statuses(
+            state,
+            leader_with_quorum.is_some(),
+            successful_responses(responses).any(|(_, it)| holds_any_set(it)),
+        ),
         overrides: state.overrides().map(override_status).collect(),
         trial: None,
         drains: state.drains().map(drain_status).collect(),
@@ -255,32 +262,6 @@ fn member_status(
     }
 }
 
-fn pool_statuses(state: &State) -> Vec<v1::PoolStatus> {
-    let status = |pool: &lvsmesh_core::model::Pool| {
-        let (source, listed) = match &pool.source {
-            PoolSource::Listed(listed) => ("listed", listed.len()),
-            PoolSource::Discovery(source) => (source.name(), 0),
-        };
-        let discovered = state.discovered(&pool.name);
-        let (sync_state, reason) = match discovered.map(|discovered| &discovered.status) {
-            Some(SourceStatus::Synced) => (SyncState::Synced.name(), ""),
-            Some(SourceStatus::Stale(reason)) => (SyncState::Stale.name(), reason.as_str()),
-            Some(SourceStatus::Lost(reason)) => (SyncState::Lost.name(), reason.as_str()),
-            None if matches!(pool.source, PoolSource::Listed(_)) => ("", ""),
-            None => (SyncState::Lost.name(), "no response from the discovery source yet"),
-        };
-        let count = discovered.map_or(listed, |discovered| discovered.real_servers.len());
-        v1::PoolStatus {
-            name: pool.name.clone(),
-            source: source.to_owned(),
-            state: sync_state.to_owned(),
-            reason: reason.to_owned(),
-            real_servers: u32::try_from(count).unwrap_or(u32::MAX),
-        }
-    };
-    state.document().pools.iter().map(status).collect()
-}
-
 /// Collects all warnings, most urgent first: outages, then risks of an outage, then anomalies.
 fn collect_warnings(
     state: &State,
@@ -342,20 +323,14 @@ fn collect_warnings(
     if raft.voters.len() != 2 || no_quorum_policy_warning(state.document(), state, raft).is_none() {
         directors::add_single_point_warnings(&mut warnings, state, impact);
     }
-    warnings
-        .set_context(Severity::Trouble, format!("journalctl -u lvs-agent  # on {}", status.leader));
-    warnings.extend(
-        status
-            .pools
-            .iter()
-            .filter(|pool| matches!(pool.sync_state(), Some(SyncState::Stale | SyncState::Lost)))
-            .map(|pool| {
-                format!(
-                    "pool {}: its {} discovery source is {}: {}",
-                    pool.name, pool.source, pool.state, pool.reason
-                )
-            }),
-    );
+    for pool in status.pools.iter().filter(|it| it.sync_state() > Some(SyncState::Synced)) {
+        let v1::PoolStatus { name, source, state, reason, .. } = pool;
+        let is_paused = pool.sync_state() == Some(SyncState::Paused);
+        let reader = if status.quorum { &status.leader } else { "the holder" };
+        warnings.set_context(Severity::Trouble, format!("journalctl -u lvs-agent  # on {reader}"));
+        let line = format!("pool {name}: its {source} discovery source is {state}: {reason}");
+        warnings.push_about(if is_paused { Topic::NeedsLeader } else { Topic::Other }, line);
+    }
     directors::add_drain_causes(&mut warnings, state, &status.nodes);
     directors::add_director_warnings(&mut warnings, state, responses, impact);
     warnings.set_context(Severity::Trouble, "lvsctl ipvs list --all");

@@ -21,6 +21,7 @@ mod interfaces;
 pub mod internal;
 mod ipvs_table;
 mod listen_addresses;
+mod local_discovery;
 mod lookup_cache;
 mod real_server_setup;
 mod sorry_pools;

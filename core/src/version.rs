@@ -83,6 +83,8 @@ pub enum Feature {
     Suspects,
     /// Directors confirm the holder's faults, and probe each other on the VIPs' segments.
     Confirmations,
+    /// A holder's journal has discovery results.
+    LocalDiscovery,
 }
 
 impl Feature {
@@ -141,7 +143,7 @@ impl Feature {
             | Self::FitnessReports
             | Self::PathReports => 5,
             Self::ConnectionExpiry | Self::NodeReplacement | Self::FailoverSets => 6,
-            Self::Suspects | Self::Confirmations => 7,
+            Self::Suspects | Self::Confirmations | Self::LocalDiscovery => 7,
         }
     }
 
@@ -179,6 +181,7 @@ impl Feature {
             }
             Self::Suspects => "a crashed real server gets no new connections within a second",
             Self::Confirmations => "faster failover after a failed tracked item or a cut network",
+            Self::LocalDiscovery => "discovery continues without a quorum",
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

@@ -81,7 +81,7 @@ pub(crate) fn translate_kubectl_command(
     words.windows(2).find_map(|pair| match (pair[0].as_str(), pair[1].as_str()) {
         ("get", "node" | "nodes") => Some("node list"),
         ("service", "list") => Some("get services"),
-        ("pool" | "realserver", "list") => Some("get pools"),
+        ("realserver", "list") => Some("pool list"),
         ("vip", "list") => Some("vip status"),
         ("node", "drain" | "cordon") => Some("drain NODE"),
         ("node", "undrain" | "uncordon") => Some("undrain NODE"),

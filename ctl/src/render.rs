@@ -16,6 +16,7 @@ pub(crate) mod node_description;
 pub(crate) mod operator_certificates;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
+pub(crate) mod pools;
 pub(crate) mod probe;
 pub(crate) mod routed_vips;
 pub(crate) mod service_health;

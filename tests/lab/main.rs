@@ -21,6 +21,7 @@ mod ipvs_import;
 mod ipvs_instance;
 mod ipvs_manual;
 mod ipvs_modes;
+mod ipvs_pair_discovery;
 mod ipvs_paths;
 mod ipvs_plans;
 mod ipvs_readme;

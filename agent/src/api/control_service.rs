@@ -92,8 +92,12 @@ impl Control for ControlService {
         Ok(Response::new(v1::GetResponse { stale, ..response }))
     }
 
-    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        Ok(Response::new(watch::current_status(&self.handles.fleet).await))
+    async fn status(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<StatusResponse>, Status> {
+        let status = watch::query_status(&self.handles.fleet, request.get_ref().pool_servers).await;
+        Ok(Response::new(status))
     }
 
     async fn history(

@@ -36,6 +36,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::FailoverSets,
         Feature::Suspects,
         Feature::Confirmations,
+        Feature::LocalDiscovery,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

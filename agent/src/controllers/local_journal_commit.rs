@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, LocalChange, Merge};
+use lvsmesh_core::model::Member;
 use lvsmesh_core::state::{Journal, is_drain_or_override};
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
@@ -17,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::node_status::uncommitted_discovery;
 use crate::transport::channels::one_line;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -99,8 +101,11 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
         None => known_leader,
     };
     let leader = leader.filter(|leader| *leader != fleet.identity.id);
-    let address =
-        leader.and_then(|id| Some(fleet.applied_state().member(id)?.grpc)).ok_or("no leader")?;
+    let leader =
+        leader.and_then(|id| fleet.applied_state().member(id).cloned()).ok_or("no leader")?;
+    if fleet.serving.has_uncommitted_discovery() && !has_fresh_discovery(fleet, &leader).await {
+        return Err("the leader has not committed its own discovery results".to_owned());
+    }
     let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
     if !changes.iter().all(|change| is_drain_or_override(&change.command)) {
         fleet.serving.modify_journal(Journal::forget_observations);
@@ -111,7 +116,8 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
         entry: encode_entry_at(unix_ms, &command, "", 0, 0),
     };
     let response =
-        timeout(fleet.timeouts.leader, fleet.channels.peer_client(address).merge(request)).await;
+        timeout(fleet.timeouts.leader, fleet.channels.peer_client(leader.grpc).merge(request))
+            .await;
     response.map_err(|_| "no response")?.map_err(|status| one_line(&status))?;
     if let (Command::Merge(_), Some(last)) = (&command, changes.last()) {
         // Wait until this node has applied the entry. Otherwise its kernel would briefly revert these changes.
@@ -120,6 +126,16 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
     }
     mark_committed(&changes);
     Ok(())
+}
+
+/// Whether `leader` has read every discovery source, and this node has applied the results or never will.
+async fn has_fresh_discovery(fleet: &FleetHandle, leader: &Member) -> bool {
+    fleet.query_status(leader).await.is_ok_and(|it| {
+        let is_applied = fleet.raft.status.borrow().applied >= it.applied;
+        it.has_read_sources
+            && uncommitted_discovery(&it).next().is_none()
+            && (is_applied || fleet.raft.fault().is_some())
+    })
 }
 
 /// On the leader: commits the drains and overrides that a former holder applied locally.

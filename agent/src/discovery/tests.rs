@@ -467,3 +467,17 @@ async fn pool_tracks_dns_records() {
     log.wait_for_pool("stale", &[81]).await;
     task.abort();
 }
+
+#[test]
+fn only_a_server_that_its_agent_has_not_set_up_waits_for_the_log() {
+    let found = [3, 77].map(|host| RealServer::new(crate::fixtures::ip(host), 80, 1));
+    let mut fleet = TestFleet::without_readiness(document_with_source(file_source("/a".as_ref())));
+    assert_eq!(
+        servers_awaiting_setup(&fleet.state, "web", &found),
+        [found[0].socket_addr()].into()
+    );
+    let result = lvsmesh_core::discovery::merge_discovery_result("web", Ok(found.to_vec()), None);
+    fleet.apply_command(Command::Discovered(result));
+    fleet.mark_ready(crate::fixtures::WEB_1);
+    assert_eq!(servers_awaiting_setup(&fleet.state, "web", &found), BTreeSet::new());
+}

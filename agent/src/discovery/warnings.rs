@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use lvsmesh_core::model::{Document, PoolSource};
 use tokio::sync::watch;
 
-/// Warning lines by pool name. Cheap to clone.
+/// The warning lines of each pool for which this node has submitted a result. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, Vec<String>>>>);
 
@@ -19,15 +20,15 @@ impl SourceWarnings {
     /// Replaces the warnings of `pool`. Returns whether they changed.
     pub(crate) fn set(&self, pool: &str, lines: &[String]) -> bool {
         self.0.send_if_modified(|by_pool| {
-            if by_pool.get(pool).map_or(&[][..], Vec::as_slice) == lines {
-                return false;
-            }
-            match lines {
-                [] => by_pool.remove(pool),
-                _ => by_pool.insert(pool.to_owned(), lines.to_vec()),
-            };
-            true
+            by_pool.insert(pool.to_owned(), lines.to_vec()).unwrap_or_default() != lines
         })
+    }
+
+    /// Whether this node has submitted a result for each pool of `document` that uses discovery.
+    pub(crate) fn covers(&self, document: &Document) -> bool {
+        let mut pools =
+            document.pools.iter().filter(|it| matches!(it.source, PoolSource::Discovery(_)));
+        pools.all(|pool| self.0.borrow().contains_key(&pool.name))
     }
 
     /// Keeps only the warnings of pools for which `keep` returns true.

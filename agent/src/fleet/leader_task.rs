@@ -20,6 +20,11 @@ pub(crate) trait Proposer: Clone + Send + Sync + 'static {
     fn foreign_events(&self, _state: &State) -> BTreeSet<u64> {
         BTreeSet::new()
     }
+
+    /// Whether commands reach the Raft log, and so the other nodes.
+    fn is_replicating(&self) -> bool {
+        true
+    }
 }
 
 impl Proposer for RaftHandle {
@@ -36,6 +41,10 @@ impl Proposer for ServedState {
 
     fn foreign_events(&self, state: &State) -> BTreeSet<u64> {
         self.events_of_other_holders(state)
+    }
+
+    fn is_replicating(&self) -> bool {
+        self.can_commit()
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lvsmesh_core::command::{Command, Discovered};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::ListenAddress;
 use lvsmesh_core::model::internal::SetName;
@@ -93,6 +94,14 @@ pub(crate) fn set_tracking_failure<'a>(
 pub(crate) fn uncommitted_entries(responses: &NodeResponses) -> impl Iterator<Item = Entry> {
     let holders = successful_responses(responses).filter(|(_, response)| holds_any_set(response));
     holders.flat_map(|(_, response)| &response.uncommitted).filter_map(|it| decode_entry(it).ok())
+}
+
+/// Returns the discovery results that the node serves, and that the Raft log lacks.
+pub(crate) fn uncommitted_discovery(response: &SelfResponse) -> impl Iterator<Item = Discovered> {
+    response.uncommitted.iter().filter_map(|entry| {
+        let Command::Discovered(result) = decode_entry(entry).ok()?.command else { return None };
+        Some(result)
+    })
 }
 
 impl FleetHandle {

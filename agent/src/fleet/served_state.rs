@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, HealthChange, Merge};
 use lvsmesh_core::events::Event;
+use lvsmesh_core::kernel_planner::internal::discovery_pause;
 use lvsmesh_core::state::{Journal, Pending, State};
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
@@ -199,6 +200,11 @@ impl ServedState {
     ///
     /// If the log does not commit the command and this node may not apply it locally.
     pub(crate) async fn submit(&self, command: Command) -> Result<(), ProposeError> {
+        if let Command::Discovered(result) = &command
+            && discovery_pause(&self.state(), &result.pool, true).is_some()
+        {
+            return self.raft.propose(command).await.map(|_| self.refresh());
+        }
         // Propose directly only if the journal is empty, to preserve the order of commands.
         if !self.has_uncommitted_changes() && (self.can_commit() || !self.may_apply_locally()) {
             let overdue = async {
@@ -238,6 +244,10 @@ impl ServedState {
 
     pub(crate) fn has_uncommitted_changes(&self) -> bool {
         self.lock().journal.first().is_some()
+    }
+
+    pub(crate) fn has_uncommitted_discovery(&self) -> bool {
+        self.lock().journal.has_discovery_results()
     }
 
     pub(crate) fn oldest_uncommitted_change(&self) -> Option<Pending> {
@@ -303,6 +313,7 @@ impl ServedState {
         if self.is_detached() {
             Arc::make_mut(&mut local.base_state.state).detach();
         }
+        local.journal.is_discovering = self.is_holder() || self.is_detached_holder();
         let mut view = local.base_state.clone();
         if local.journal.first().is_some() {
             view.state = Arc::new(local.journal.view(&view.state));
@@ -333,6 +344,8 @@ pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> String {
             }));
         } else if let Command::Asked { act, .. } = command {
             changes.push(act.what.clone());
+        } else if let Command::Discovered(result) = command {
+            changes.push(format!("pool {} has a new discovery result", result.pool));
         } else {
             changes.push("weight changes from health checks".to_owned());
         }

@@ -4,26 +4,32 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
+use lvsmesh_core::failover::Hold;
+use lvsmesh_core::kernel_planner::internal::discovery_pause;
 use lvsmesh_core::kernel_planner::{explain, sorry_pool_activity};
-use lvsmesh_core::model::PoolSource;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Discovery, Pool, PoolSource};
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 
 use super::sample::{Sample, labelled_sample};
+use super::{Sources, raft_status, served_state};
 
-/// Returns the health of each real server. Skips pools without health checks, where a 1 would be misleading.
+/// Returns the health of each real server. Skips pools that neither a health check nor their source can mark down,
+/// where a 1 would be misleading.
 pub(super) fn real_server_up_samples(state: &State) -> Vec<Sample> {
     let mut samples = Vec::new();
-    for pool in state.document().pools.iter().filter(|pool| !pool.checks.is_empty()) {
-        let discovered = state.discovered(&pool.name);
-        let real_servers = match &pool.source {
-            PoolSource::Listed(listed) => listed.as_slice(),
-            PoolSource::Discovery(_) => {
-                discovered.map_or(&[][..], |discovered| &discovered.real_servers)
-            }
-        };
-        for real_server in real_servers {
+    let has_health = |pool: &&Pool| {
+        !pool.checks.is_empty()
+            || matches!(
+                pool.source,
+                PoolSource::Discovery(
+                    Discovery::Consul(_) | Discovery::Kubernetes(_) | Discovery::Nacos(_)
+                )
+            )
+    };
+    for pool in state.document().pools.iter().filter(has_health) {
+        for real_server in state.real_servers(pool) {
             let address = SocketAddr::new(real_server.address, real_server.port);
             let is_up = state.fault(&pool.name, address).is_none();
             let labels = [("pool", pool.name.as_str()), ("real_server", &address.to_string())];
@@ -99,15 +105,20 @@ fn verdict_level_samples(object: (&'static str, &str), current: Level) -> Vec<Sa
         .concat()
 }
 
-/// Returns whether each pool's discovery source is failing. Skips sources that have not been queried yet.
-pub(super) fn discovery_failure_samples(state: &State) -> Vec<Sample> {
+/// Returns whether each pool's discovery is paused, or with `or_failing` not in sync for any reason. Skips sources that
+/// have not been queried yet.
+pub(super) fn discovery_samples(sources: &Sources, or_failing: bool) -> Vec<Sample> {
+    let (state, has_leader) = (served_state(sources), raft_status(sources).leader.is_some());
+    let failover = sources.observer.failover_state.borrow().clone();
+    // Only voters can tell that there is no holder.
+    let mut nodes = failover.views.values().flat_map(|view| view.nodes.values());
+    let has_holder = !raft_status(sources).is_voter() || nodes.any(|node| node.hold != Hold::No);
     let discovered = state.document().pools.iter().filter_map(|pool| state.discovered(&pool.name));
     discovered
         .flat_map(|it| {
-            labelled_sample(
-                &[("pool", &it.pool)],
-                f64::from(u8::from(it.status != SourceStatus::Synced)),
-            )
+            let is_paused = !has_leader && discovery_pause(&state, &it.pool, has_holder).is_some();
+            let is_failing = or_failing && it.status != SourceStatus::Synced;
+            labelled_sample(&[("pool", &it.pool)], f64::from(is_paused || is_failing))
         })
         .collect()
 }

@@ -127,6 +127,7 @@ impl Evidence<'_> {
                     (self.broken_links()?, Some(effect.to_owned()))
                 }
             }),
+            Topic::NeedsLeader => Some((self.lost_majority()?, whole_line())),
             Topic::NoQuorum => {
                 let voters = self.raft.voters.len();
                 let effect = format!(

@@ -90,6 +90,8 @@ pub(crate) struct LocalNode {
 impl LocalStatus for LocalNode {
     fn status(&self) -> SelfResponse {
         let applied = self.raft.state.borrow().state.clone();
+        // Read before the applied index, which must cover the results.
+        let has_read_sources = self.discovery_warnings.covers(applied.document());
         let status = self.raft.status.borrow().clone();
         let report = self.node_report.borrow().clone();
         let tenure = *self.lease.tenure.borrow();
@@ -187,7 +189,7 @@ impl LocalStatus for LocalNode {
                 self.config_differences.to_vec(),
                 self.certificate_expiry_warnings(),
                 missing_listener_warnings(&missing_listeners),
-                if status.leading { self.discovery_warnings.summary_lines() } else { vec![] },
+                self.discovery_warnings.summary_lines(),
                 self.notification_failures.notification_warnings(),
                 self.registry_failures.publish_warnings(),
             ]
@@ -204,6 +206,7 @@ impl LocalStatus for LocalNode {
         };
         SelfResponse {
             status: Some(node),
+            has_read_sources,
             claimed_groups: lease_status.claimed_groups().cloned().collect(),
             blocked_groups: lease_status.blocked.into_iter().collect(),
             external_priorities: lease_status

@@ -6,8 +6,10 @@ mod summaries;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::command::{Command, Discovered, Drain, HealthChange, Place, Readiness};
 use lvsmesh_core::health_probes::Differing;
+use lvsmesh_core::model::PoolSource;
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
 
 use lvsmesh_core::state::Parts;

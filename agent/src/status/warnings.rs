@@ -44,6 +44,8 @@ pub(super) enum Topic {
     NoQuorum,
     /// A majority of the voters is reachable, but has no leader.
     Election,
+    /// Something is paused until there is a leader.
+    NeedsLeader,
     /// No reachable director holds a VIP group.
     NoHolder {
         set: SetName,
@@ -86,6 +88,7 @@ impl Topic {
             | Self::AlsoOn { node, .. } => Some(node),
             Self::NoQuorum
             | Self::Election
+            | Self::NeedsLeader
             | Self::BrokenLink { .. }
             | Self::NoHolder { .. }
             | Self::SinglePoint { .. }

@@ -26,6 +26,11 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Queries the nodes and builds the current fleet status.
 pub(crate) async fn current_status(fleet: &FleetHandle) -> StatusResponse {
+    query_status(fleet, false).await
+}
+
+/// Like [`current_status`], and can also list the real servers of each pool.
+pub(crate) async fn query_status(fleet: &FleetHandle, with_pool_servers: bool) -> StatusResponse {
     let before_queries = fleet.applied_state();
     let responses = fleet.collect_statuses().await;
     let raft = fleet.raft.status.borrow().clone();
@@ -33,6 +38,9 @@ pub(crate) async fn current_status(fleet: &FleetHandle) -> StatusResponse {
     let mut status =
         fleet_status_at(&state, &raft, &responses, &fleet.identity.name, Some(unix_ms()));
     clear_converged_if_outdated(&mut status, &before_queries, &state);
+    if with_pool_servers {
+        super::pools::add_servers(&mut status.pools, &state);
+    }
     // A holder without a quorum records events only in the state that it serves.
     set_unreachable_times(&mut status.nodes, &fleet.serving.state());
     status.trial = change_awaiting_confirmation(&state, unix_ms());

@@ -28,7 +28,7 @@ fn channel(agent: &Agent) -> Channel {
 }
 
 const fn watch_request_after(revision: u64) -> StatusRequest {
-    StatusRequest { after: Some(revision) }
+    StatusRequest { after: Some(revision), pool_servers: false }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,3 +8,4 @@ pub use super::exclusion::{BlockedVips, Exclusion, blocked_vips};
 pub use super::full_plan::{node_needs_table, plan_node_holding};
 pub use super::holder_preference::{preferred_directors_in, set_directors};
 pub use super::holdings::{Holdings, vip_group_of};
+pub use super::local_discovery::{discovery_pause, servers_awaiting_setup};

@@ -1,8 +1,8 @@
 //! The journal of commands that the holder applied locally while the log could not commit them.
 //!
-//! *In*: health check results, drains, overrides, notification progress, and the replicated state. *Out*: a view of the
-//! state with those commands applied, and the commands in order, to be committed later. The commands are idempotent, so
-//! the view does not change while the log catches up.
+//! *In*: results of health checks and discovery, drains, overrides, notification progress, and the replicated state.
+//! *Out*: a view of the state with those commands applied, and the commands in order, to be committed later. The
+//! commands are idempotent, so the view does not change while the log catches up.
 
 #[cfg(test)]
 mod tests;
@@ -11,9 +11,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::State;
 use super::journal_merge::drain_or_override_targets;
-use crate::command::{Command, DynamicWeight, HealthChange, LocalChange, Merge};
+use crate::command::{
+    Command, Discovered, DynamicWeight, HealthChange, LocalChange, Merge, SourceStatus,
+};
 use crate::events::{Event, Fact};
 use crate::health_probes::routed_pools;
+use crate::model::PoolSource;
 
 /// Maximum number of commands before a journal is compacted to its net effect, which loses individual events.
 const MAX_COMMANDS: usize = 512;
@@ -42,6 +45,16 @@ pub struct Journal {
     id: u64,
     pending: VecDeque<Pending>,
     last_sequence_number: u64,
+    /// For each pool with a local discovery result: its source, and the replicated result that is known to be older.
+    discovery_bases: BTreeMap<String, (PoolSource, Option<Discovered>)>,
+    /// Whether this node is reading the discovery sources, so that a good local result is the current one.
+    pub is_discovering: bool,
+}
+
+impl Pending {
+    const fn discovery_result(&self) -> Option<&Discovered> {
+        if let Command::Discovered(result) = &self.command { Some(result) } else { None }
+    }
 }
 
 impl Journal {
@@ -86,6 +99,13 @@ impl Journal {
 
     fn append(&mut self, view: &mut State, unix_ms: u64, command: Command) {
         self.last_sequence_number += 1;
+        if let Command::Discovered(Discovered { pool, .. }) = &command
+            && let Some(config) = view.document().pool(pool)
+            && self.pending.iter().filter_map(Pending::discovery_result).all(|it| it.pool != *pool)
+        {
+            self.discovery_bases
+                .insert(pool.clone(), (config.source.clone(), view.discovered(pool).cloned()));
+        }
         let notified = notified_event(view, &command);
         view.apply_locally(unix_ms, command.clone());
         let base_index = view.applied();
@@ -142,9 +162,37 @@ impl Journal {
         });
     }
 
+    #[must_use]
+    pub fn has_discovery_results(&self) -> bool {
+        self.pending.iter().any(|it| it.discovery_result().is_some())
+    }
+
+    /// Drops the results of each pool whose source has changed, or for which the log may have a newer result.
+    fn forget_outdated_discovery(&mut self, replicated: &State) {
+        self.discovery_bases.retain(|pool, (source, base)| {
+            let results = || {
+                self.pending
+                    .iter()
+                    .filter_map(Pending::discovery_result)
+                    .filter(|it| it.pool == *pool)
+            };
+            let Some(latest) = results().next_back() else { return false };
+            let committed = replicated.discovered(pool);
+            // A proposal from just before the loss of the quorum commits when that returns.
+            let is_newest = std::mem::replace(base, committed.cloned()).as_ref() == committed
+                || results().any(|it| Some(it) == committed)
+                || (self.is_discovering && latest.status == SourceStatus::Synced);
+            is_newest && replicated.document().pool(pool).is_some_and(|it| it.source == *source)
+        });
+        self.pending.retain(|it| {
+            it.discovery_result().is_none_or(|it| self.discovery_bases.contains_key(&it.pool))
+        });
+    }
+
     /// Returns the replicated state with the journal's non-conflicting commands applied. Also removes the commands that
     /// are already merged from the journal.
     pub fn view(&mut self, replicated: &State) -> State {
+        self.forget_outdated_discovery(replicated);
         let mut view = replicated.clone();
         self.pending.retain(|pending| {
             let valid = pending.number > replicated.last_merged(self.id)
@@ -160,7 +208,7 @@ impl Journal {
         view
     }
 
-    /// Returns the fewest commands that give `replicated` the health, suspects, weights, drains and overrides of `view`.
+    /// Returns the fewest commands that give `replicated` the pools, health, weights, drains and overrides of `view`.
     #[must_use]
     pub fn net_effect_commands(&self, replicated: &State, view: &State) -> Vec<Command> {
         let mut health = BTreeMap::new();
@@ -178,7 +226,9 @@ impl Journal {
             }
         }
         let mut weights: BTreeMap<_, DynamicWeight> = BTreeMap::new();
-        let mut commands = Vec::new();
+        let results = self.discovery_bases.keys().filter_map(|pool| view.discovered(pool));
+        let changed = results.filter(|it| replicated.discovered(&it.pool) != Some(it));
+        let mut commands: Vec<Command> = changed.cloned().map(Command::Discovered).collect();
         for Pending { command, base_index, .. } in &self.pending {
             if let Command::Ratings(updates) = command {
                 weights.extend(
@@ -213,6 +263,8 @@ fn server_result_count(command: &Command) -> usize {
         ratings.len()
     } else if let Command::Shares(shares) = command {
         shares.len()
+    } else if let Command::Discovered(result) = command {
+        result.real_servers.len()
     } else {
         1
     }

@@ -1,5 +1,7 @@
 //! `lvsctl pool`.
 
+mod list;
+
 use super::edit_object_fields::{Add, POOL, Remove, Set};
 use crate::error::Failure;
 use crate::options::Options;
@@ -7,15 +9,18 @@ use crate::output::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
+  lvsctl pool list api
   lvsctl pool add api check.kind=tcp
   lvsctl realserver add 192.168.3.4:8080 --pool api
   lvsctl service add api vip=web port=8080 pool=api
   lvsctl pool set api slow_start=30s";
 
-/// Add, change or remove one pool.
+/// List, add, change or remove pools.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub(crate) enum Pool {
+    /// List the pools' real servers, with their source and state.
+    List(list::List),
     /// Add a pool, with keys as in the document.
     Add(Add),
     /// Change keys of a pool.
@@ -27,6 +32,7 @@ pub(crate) enum Pool {
 impl Pool {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
+            Self::List(list) => list.run(options).await,
             Self::Add(add) => add.run(POOL, options).await,
             Self::Set(set) => set.run(POOL, options).await,
             Self::Remove(remove) => remove.run(POOL, options).await,

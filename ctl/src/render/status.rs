@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::v1::{
-    DrainStatus, FailbackStatus, NodeStatus, OverrideStatus, PoolStatus, RealServerStatus,
-    ServiceStatus, SorryStatus, StatusResponse, VipStatus,
+    DrainStatus, FailbackStatus, NodeStatus, OverrideStatus, RealServerStatus, ServiceStatus,
+    SorryStatus, StatusResponse, VipStatus,
 };
 
 use super::Align::{Left, Right};
+use super::pools::pool_table;
 use super::service_health::ServiceHealth;
 use super::vip_holder::{self, format_group_table, format_pending_failback};
 use super::{
@@ -162,29 +163,6 @@ fn real_server_row(real_server: &RealServerStatus) -> [String; 4] {
         (false, reason) => format!("out: {reason}"),
     };
     [format!("  {address}"), format!("weight {weight}"), node.to_owned(), state]
-}
-
-/// Renders the pools that use service discovery, or all pools if `wide`.
-fn pool_table(pools: &[PoolStatus], wide: bool) -> String {
-    let rows: Vec<[String; 5]> = pools
-        .iter()
-        .filter(|pool| wide || !pool.state.is_empty())
-        .map(|pool| {
-            [
-                pool.name.clone(),
-                pool.source.clone(),
-                pool.real_servers.to_string(),
-                or_dash(&pool.state),
-                pool.reason.clone(),
-            ]
-        })
-        .collect();
-    if rows.is_empty() {
-        return String::new();
-    }
-    let headings =
-        [("POOL", Left), ("SOURCE", Left), ("REAL SERVERS", Right), ("STATE", Left), ("", Left)];
-    format_columns(headings, &rows, "")
 }
 
 fn drain_table(drains: &[DrainStatus]) -> String {

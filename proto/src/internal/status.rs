@@ -74,7 +74,8 @@ text_enum!(DirectorState {
 
 text_enum!(TrackResult { Passing = "passing", Failing = "failing", Pending = "pending", });
 
-text_enum!(SyncState { Synced = "synced", Stale = "stale", Lost = "lost", });
+text_enum!(SyncState { Synced = "synced", Stale = "stale", Lost = "lost",
+    Paused = "paused", });
 
 text_enum!(HopResult { Passed = "ok", Failed = "failed", Unknown = "unknown", });
 

@@ -358,3 +358,75 @@ proptest! {
         prop_assert_eq!(count_events(&log, Kind::LocalChangeDropped), dropped);
     }
 }
+
+fn discovery_command(status: SourceStatus, last_octet: u8) -> Command {
+    let servers = vec![RealServer::new(server_addr(last_octet).ip(), 80, 1)];
+    let found = crate::discovery::merge_discovery_result("web", Ok(servers), None);
+    Command::Discovered(Discovered { status, ..found })
+}
+
+impl Holder {
+    fn set_source(&mut self, path: &str) {
+        let mut document = Document::clone(self.replicated.document());
+        let file =
+            crate::model::FileSource { path: path.to_owned(), interval: Duration::from_secs(1) };
+        document.pools[0].source = PoolSource::Discovery(crate::model::Discovery::File(file));
+        let (author, message) = Default::default();
+        self.commit(
+            0,
+            Command::Apply(Apply {
+                document,
+                expected_revision: None,
+                author,
+                message,
+                unix_ms: 0,
+            }),
+        );
+    }
+
+    fn discovered_server(&self) -> SocketAddr {
+        self.view.discovered("web").unwrap().real_servers[0].socket_addr()
+    }
+}
+
+#[test]
+fn local_discovery_result_is_merged_unless_the_log_may_have_a_newer_one() {
+    let stale = || SourceStatus::Stale("timeout".into());
+    // The log has server 3, and the journal 4 and then 5. The returning log commits another result.
+    for (is_discovering, status, committed, expected) in [
+        (true, SourceStatus::Synced, 6, 5),
+        (true, stale(), 6, 6),
+        (false, SourceStatus::Synced, 6, 6),
+        (false, stale(), 4, 5),
+        (false, stale(), 3, 5),
+    ] {
+        let mut holder = Holder::new();
+        holder.set_source("/a");
+        holder.commit(0, discovery_command(SourceStatus::Synced, 3));
+        holder.push(discovery_command(SourceStatus::Synced, 4));
+        holder.push(discovery_command(status, 5));
+        holder.journal.is_discovering = is_discovering;
+        holder.commit(0, discovery_command(SourceStatus::Synced, committed));
+        assert_eq!(holder.discovered_server(), server_addr(expected));
+        holder.commit(0, Command::Merge(holder.journal.merge()));
+        assert_eq!(
+            (holder.discovered_server(), holder.journal.first()),
+            (server_addr(expected), None)
+        );
+    }
+}
+
+#[test]
+fn local_discovery_result_survives_compaction_but_not_a_change_of_the_source() {
+    let mut holder = Holder::new();
+    holder.set_source("/a");
+    holder.journal.is_discovering = true;
+    holder.push(discovery_command(SourceStatus::Synced, 9));
+    (0..=MAX_COMMANDS).for_each(|count| holder.push(health_command(9, count % 2 == 1)));
+    assert_eq!(
+        (holder.discovered_server(), holder.down_servers()),
+        (server_addr(9), vec![server_addr(9)])
+    );
+    holder.set_source("/b");
+    assert_eq!(holder.discovered_server(), server_addr(3));
+}

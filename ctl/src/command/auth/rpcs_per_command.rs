@@ -29,6 +29,7 @@ pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
     verb("edit",               &["Get", "Apply"]),
     verb("diff",               &["Get"]),
     verb("rollback",           &["History", "Get", "Apply"]),
+    verb("pool list",          &["Status"]),
     verb("pool add",           &["Get", "Apply"]),
     verb("pool set",           &["Get", "Apply"]),
     verb("pool remove",        &["Get", "Apply"]),

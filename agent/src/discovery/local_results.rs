@@ -1,0 +1,66 @@
+//! Copies the results that a holder has read without a quorum to the nodes that may succeed it. Otherwise a returning
+//! director would serve the last committed real servers until its own first read, and for as long as that fails.
+
+use std::time::Duration;
+
+use lvsmesh_core::command::{Command, SourceStatus};
+use lvsmesh_core::model::{Member, PoolSource};
+use lvsmesh_proto::internal::v1::SelfResponse;
+use tokio::time::sleep;
+
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::node_status::{holds_any_set, successful_responses, uncommitted_discovery};
+
+/// Shorter than the time for which a returning director leaves the election to the holder.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Keeps a standby's copy current while there is no leader. Never returns.
+pub(super) async fn follow_holder(fleet: &FleetHandle) {
+    let mut status = fleet.raft.status.clone();
+    while status.wait_for(|it| it.leader.is_none() && it.is_voter()).await.is_ok() {
+        let is_standby = || !fleet.serving.is_leader_or_any_holder();
+        if is_standby()
+            && fleet.applied_state().member(fleet.identity.id).is_some_and(Member::is_director)
+        {
+            adopt(fleet, |response| is_standby() && holds_any_set(response)).await;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    std::future::pending::<()>().await;
+}
+
+/// Takes the previous holder's results as the starting point of this node's reads, unless it has its own.
+pub(super) async fn take_over(fleet: &FleetHandle) {
+    if !fleet.serving.has_uncommitted_discovery() {
+        adopt(fleet, |_| true).await;
+    }
+}
+
+async fn adopt(fleet: &FleetHandle, is_source: impl Fn(&SelfResponse) -> bool) {
+    if fleet
+        .applied_state()
+        .document()
+        .pools
+        .iter()
+        .all(|it| matches!(it.source, PoolSource::Listed(_)))
+    {
+        return;
+    }
+    let (responses, state) = (fleet.query_directors().await, fleet.serving.state());
+    let sources = successful_responses(&responses)
+        .filter(|(id, it)| *id != fleet.identity.id && is_source(it));
+    let with_results =
+        sources.map(|(_, it)| it).filter(|it| uncommitted_discovery(it).next().is_some());
+    let Some(response) = with_results.max_by_key(|it| holds_any_set(it)) else { return };
+    let has_same_document =
+        response.status.as_ref().is_some_and(|it| it.revision == state.revision());
+    for result in
+        uncommitted_discovery(response).filter(|it| state.discovered(&it.pool) != Some(it))
+    {
+        // An entry that the other director has not seen may be newer than anything but a source's current answer.
+        let is_current = holds_any_set(response) && result.status == SourceStatus::Synced;
+        if has_same_document && (is_current || response.applied >= state.applied()) {
+            let _number = fleet.serving.apply_locally(Command::Discovered(result));
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The status of pools, of their discovery sources and of their real servers, whether or not a service uses them.
+
+use lvsmesh_core::command::{SourceStatus, Verdict};
+use lvsmesh_core::kernel_planner::internal::discovery_pause;
+use lvsmesh_core::model::{Pool, PoolSource, RealServer};
+use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::SyncState;
+use lvsmesh_proto::v1;
+
+pub(super) fn statuses(state: &State, has_leader: bool, has_holder: bool) -> Vec<v1::PoolStatus> {
+    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let status = |pool: &Pool| {
+        let source = match &pool.source {
+            PoolSource::Listed(_) => "listed",
+            PoolSource::Discovery(source) => source.name(),
+        };
+        let discovered = state.discovered(&pool.name);
+        let pause = if has_leader { None } else { discovery_pause(state, &pool.name, has_holder) };
+        let (sync_state, reason) = match (pause, discovered.map(|it| &it.status)) {
+            (Some(reason), _) => (SyncState::Paused.name(), reason),
+            (_, Some(SourceStatus::Synced)) => (SyncState::Synced.name(), ""),
+            (_, Some(SourceStatus::Stale(reason))) => (SyncState::Stale.name(), reason.as_str()),
+            (_, Some(SourceStatus::Lost(reason))) => (SyncState::Lost.name(), reason.as_str()),
+            _ if matches!(pool.source, PoolSource::Listed(_)) => ("", ""),
+            _ => (SyncState::Lost.name(), "no response from the discovery source yet"),
+        };
+        v1::PoolStatus {
+            name: pool.name.clone(),
+            source: source.to_owned(),
+            state: sync_state.to_owned(),
+            reason: reason.to_owned(),
+            real_servers: count(state.real_servers(pool).len()),
+            draining: discovered.map(|it| count(it.unlisted.len())).filter(|it| *it > 0),
+            servers: Vec::new(),
+        }
+    };
+    state.document().pools.iter().map(status).collect()
+}
+
+/// Adds the real servers to the result of [`statuses`].
+pub(super) fn add_servers(statuses: &mut [v1::PoolStatus], state: &State) {
+    for (status, pool) in statuses.iter_mut().zip(&state.document().pools) {
+        status.servers =
+            state.real_servers(pool).iter().map(|it| server(state, pool, it)).collect();
+    }
+}
+
+fn server(state: &State, pool: &Pool, server: &RealServer) -> v1::PoolServer {
+    let address = server.socket_addr();
+    let forced = state.overridden(server).filter(|it| !matches!(it.verdict, Verdict::Weight(_)));
+    let (label, reason) =
+        if state.discovered(&pool.name).is_some_and(|it| it.unlisted.contains(&address)) {
+            ("draining", "it has left the source".to_owned())
+        } else if let Some((_, drain)) = state.drained(server, None) {
+            ("drained", drain.to_string())
+        } else if let Some(forced) = forced {
+            (if forced.verdict == Verdict::Up { "up" } else { "down" }, forced.to_string())
+        } else if let Some(fault) = state.fault(&pool.name, address) {
+            ("down", fault.to_string())
+        } else if let Some(cause) = state.suspicion(&pool.name, address) {
+            ("suspect", cause.to_owned())
+        } else {
+            (
+                if pool.checks.iter().any(|it| it.is_for(address)) { "up" } else { "unchecked" },
+                String::new(),
+            )
+        };
+    v1::PoolServer {
+        address: address.to_string(),
+        weight: server.weight,
+        state: label.to_owned(),
+        reason,
+    }
+}

@@ -1,0 +1,50 @@
+//! `lvsctl pool list`.
+
+use lvsmesh_proto::v1::{PoolStatus, StatusRequest};
+use serde::Serialize;
+
+use crate::client::RetryPolicy;
+use crate::completion_argument_kinds::Names;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::{Outcome, format_output};
+use crate::render::pools::render_pools;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct List {
+    /// Only this pool.
+    #[arg(add = Names::Pools)]
+    name: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    pools: &'a [PoolStatus],
+}
+
+impl List {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let request = StatusRequest { pool_servers: true, ..StatusRequest::default() };
+        let mut pools = options
+            .client()?
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
+                control.status(request).await
+            })
+            .await?
+            .pools;
+        if let Some(name) = self.name {
+            pools.retain(|pool| pool.name == name);
+            if pools.is_empty() {
+                let failure = Failure::new(Exit::NotFound, format!("pool `{name}` not found"));
+                return Err(failure.with_hint("`lvsctl pool list` shows all pools"));
+            }
+        }
+        let is_old_agent =
+            pools.iter().any(|pool| pool.real_servers > 0 && pool.servers.is_empty());
+        let warning =
+            is_old_agent.then(|| "an agent before 0.5.0 cannot list a pool's servers".to_owned());
+        let text =
+            format_output(options.format(), &Json { pools: &pools }, || render_pools(&pools))?;
+        Ok(Outcome::success(text).with_warnings(warning.as_slice()))
+    }
+}

@@ -1,0 +1,38 @@
+//! The pool tables of `lvsctl status` and `lvsctl pool list`.
+
+use lvsmesh_proto::v1::{PoolServer, PoolStatus};
+
+use super::Align::{Left, Right};
+use super::{format_columns, or_dash};
+
+/// Renders the pools that use service discovery, or all pools if `wide`.
+pub(super) fn pool_table(pools: &[PoolStatus], wide: bool) -> String {
+    let row = |pool: &PoolStatus| {
+        let count = match pool.draining {
+            Some(draining) => format!("{} + {draining} draining", pool.real_servers - draining),
+            None => pool.real_servers.to_string(),
+        };
+        [pool.name.clone(), pool.source.clone(), count, or_dash(&pool.state), pool.reason.clone()]
+    };
+    let rows: Vec<_> = pools.iter().filter(|it| wide || !it.state.is_empty()).map(row).collect();
+    let headings =
+        [("POOL", Left), ("SOURCE", Left), ("REAL SERVERS", Right), ("STATE", Left), ("", Left)];
+    if rows.is_empty() { String::new() } else { format_columns(headings, &rows, "") }
+}
+
+/// Renders the pools, and then their real servers.
+pub(crate) fn render_pools(pools: &[PoolStatus]) -> String {
+    let mut rows = Vec::new();
+    for pool in pools {
+        for PoolServer { address, weight, state, reason } in pool.servers.clone() {
+            rows.push([pool.name.clone(), address, weight.to_string(), state, reason]);
+        }
+    }
+    let headings =
+        [("POOL", Left), ("REAL SERVER", Left), ("WEIGHT", Right), ("STATE", Left), ("", Left)];
+    match (pools.is_empty(), rows.is_empty()) {
+        (true, _) => "the document has no pool\n".to_owned(),
+        (false, true) => pool_table(pools, true),
+        (false, false) => pool_table(pools, true) + "\n" + &format_columns(headings, &rows, ""),
+    }
+}
