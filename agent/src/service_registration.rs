@@ -38,9 +38,8 @@ use registry_client::{ChangeOutcome, Registry};
 /// Changes within this interval are published together.
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Delay after the first failure. Doubles with each further failure, up to `MAX_BACKOFF`.
+/// Delay after the first failure. Doubles with each further failure, up to the renewal interval.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Maximum time spent deleting the fleet's entries from a registry that was removed from the document.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(600);
@@ -241,7 +240,7 @@ impl Publisher {
                 tracing::warn!(place = %registry_name, reason, "cannot publish services, retrying");
             }
             sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            backoff = (backoff * 2).min(self.publication.ttl / 3);
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use lvsmesh_core::discovery::Targets;
 use lvsmesh_core::model::{ConsulSource, RealServer};
 use serde::Deserialize;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::source::Source;
 use crate::external_clients::consul as wire;
@@ -19,8 +19,10 @@ use crate::external_clients::secret_files::Secrets;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Duration of a blocking query if nothing changes. Consul adds up to 1/16 as jitter.
-const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(60);
+/// Duration of a blocking query if nothing changes. It is short because a hung agent does not close its connection.
+const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(5);
+/// Consul adds up to 1/16 of the wait as jitter.
+const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(200);
@@ -42,6 +44,11 @@ pub(super) enum ConsulError {
     Request(#[from] ClientError),
     #[error("consul at {url}: {cause}")]
     Response { url: String, cause: ResponseError },
+    /// Consul omits the instances that a token may not see, without an error.
+    #[error(
+        "consul returned no real servers; if it has some, the token needs `service:read` and `node:read`"
+    )]
+    Empty,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -118,7 +125,7 @@ impl Consul {
         let mut timeout = REQUEST_TIMEOUT;
         if let Some(index) = after_index {
             let _ = write!(path, "index={index}&wait={}s", BLOCKING_QUERY_WAIT.as_secs());
-            timeout += BLOCKING_QUERY_WAIT + BLOCKING_QUERY_WAIT / 16;
+            timeout = BLOCKING_QUERY_TIMEOUT;
         }
         let with_url = |cause| ConsulError::Response {
             url: self.source.url.trim_end_matches('/').to_owned(),
@@ -130,6 +137,9 @@ impl Consul {
         let body = response
             .into_success_body()
             .map_err(|error| with_url(ResponseError::Unsuccessful(error)))?;
+        if after_index.is_some() && index == after_index {
+            return Ok((index, Targets::default()));
+        }
         let instances: Vec<Instance> = serde_json::from_slice(&body)
             .map_err(|error| with_url(ResponseError::InvalidJson(error)))?;
         let found = instances_to_targets(&instances);
@@ -149,8 +159,9 @@ impl Source for Consul {
         sleep(if self.last_consul_index.is_some() { MIN_QUERY_INTERVAL } else { RETRY_DELAY })
             .await;
         while let Some(last_index) = self.last_consul_index {
+            let retry_at = Instant::now() + RETRY_DELAY;
             match self.fetch_instances(Some(last_index)).await {
-                Ok((index, _)) if index == Some(last_index) => {}
+                Ok((index, _)) if index == Some(last_index) => sleep(MIN_QUERY_INTERVAL).await,
                 Ok((index, found)) => {
                     // An index that goes backwards indicates that Consul was reset (Consul documentation, "Blocking
                     // Queries").
@@ -159,20 +170,27 @@ impl Source for Consul {
                     return;
                 }
                 // The next snapshot reports the error.
-                Err(_) => self.last_consul_index = None,
+                Err(_) => {
+                    self.last_consul_index = None;
+                    sleep_until(retry_at).await;
+                }
             }
         }
     }
 
     async fn snapshot(&mut self) -> Result<Targets, ConsulError> {
         if let Some(pending) = self.unreported_targets.take() {
-            return Ok(pending);
+            return require_instances(pending);
         }
         let result = self.fetch_instances(None).await;
         self.last_consul_index =
             result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
-        result.map(|(_, found)| found)
+        require_instances(result?.1)
     }
+}
+
+fn require_instances(found: Targets) -> Result<Targets, ConsulError> {
+    if found.real_servers.is_empty() { Err(ConsulError::Empty) } else { Ok(found) }
 }
 
 /// Converts instances to real servers, weighted as in Consul DNS: an instance with a warning gets its warning weight,

@@ -14,8 +14,11 @@ use crate::external_clients::error::ClientError;
 use crate::external_clients::etcd::{EtcdClient, Pair};
 use crate::external_clients::secret_files::Secrets;
 
-/// The keys are re-read after this time without a change, because a dead server does not close its connection.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// After this time without a change, the member is tested and the watch is renewed, because a hung member does not
+/// close its connection.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The keys are re-read after this many watches, so that etcd need not search a long history for the next.
+const MAX_WATCHES: u32 = 20;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -60,9 +63,14 @@ impl Source for Etcd {
     async fn wait_until_due(&mut self) {
         let Some(revision) = self.last_etcd_revision else { return sleep(RETRY_DELAY).await };
         sleep(MIN_WATCH_INTERVAL).await;
-        if let Ok(Err(_)) = timeout(WATCH_TIMEOUT, self.client.watch(revision)).await {
-            // The next snapshot reports the error.
-            sleep(MIN_WATCH_INTERVAL).await;
+        for _ in 0..MAX_WATCHES {
+            match timeout(WATCH_TIMEOUT, self.client.watch(revision)).await {
+                Ok(Ok(())) => return,
+                Ok(Err(_)) => return sleep(RETRY_DELAY).await,
+                // The next snapshot reports the error.
+                Err(_) if self.client.select_member().await.is_err() => return,
+                Err(_) => {}
+            }
         }
     }
 
@@ -115,6 +123,23 @@ fn parse_value(key: &str, value: &str) -> Result<Targets, ValueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn refused_watch_is_not_retried_at_once() {
+        let source = EtcdSource {
+            endpoints: vec!["http://127.0.0.1:0".to_owned()],
+            prefix: "/web/".to_owned(),
+            user: None,
+            password_file: None,
+            verify: true,
+            tls: Default::default(),
+        };
+        let mut etcd = Etcd {
+            last_etcd_revision: Some(1),
+            ..Etcd::new(&source, &Secrets::below("/".as_ref()))
+        };
+        assert!(timeout(RETRY_DELAY / 2, etcd.wait_until_due()).await.is_err());
+    }
 
     #[test]
     fn target_groups_are_parsed_and_invalid_values_are_skipped() {

@@ -18,7 +18,9 @@ use api::{Api, ApiError, InClusterConfig, KubernetesError, WatchError};
 use endpoint_slices::{Slices, WatchEvent};
 
 /// The API server ends a watch after this time. The next watch resumes from the last resource version.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// A server that has not ended a watch after this time is hung.
+const HANG_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Delay after a failed list or a refused watch.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -69,7 +71,7 @@ async fn wait_for_changes(
                 Err(_) => return Ok(()),
             },
             // Time out, because a dead server does not close its connection.
-            None => timeout(WATCH_TIMEOUT + RETRY_DELAY, stream.next()).await.unwrap_or(Ok(None)),
+            None => timeout(HANG_TIMEOUT, stream.next()).await.unwrap_or(Ok(None)),
         };
         let Ok(Some(line)) = line else {
             *watch = None;

@@ -78,6 +78,14 @@ impl EtcdClient {
         self.request("kv/range", &json!({ "key": key, "range_end": end })).await
     }
 
+    /// Moves on to a member that can serve a linearizable read, unless the current one can.
+    pub(crate) async fn select_member(&mut self) -> Result<(), ClientError> {
+        let [key, _] = prefix_range(&self.source.prefix);
+        self.request::<Range>("kv/range", &json!({ "key": key, "count_only": true }))
+            .await
+            .map(drop)
+    }
+
     /// Posts JSON to each member in turn until one succeeds, starting with the member that responded last.
     ///
     /// # Errors
@@ -134,18 +142,15 @@ impl EtcdClient {
         body: &Value,
         limit: BodyLimit,
     ) -> Result<Vec<u8>, ClientError> {
-        let cached_token = self.token.take();
-        if let Some(cached_token) = cached_token
-            && let Ok(response) = self.send(path, Some(cached_token.clone()), body, limit).await
+        if self.token.is_some()
+            && let Ok(response) = self.send(path, self.token.clone(), body, limit).await
         {
-            self.token = Some(cached_token);
             return Ok(response);
         }
         // The cached token may have been rejected, so log in again.
-        let token = self.login().await?;
-        let response = self.send(path, token.clone(), body, limit).await?;
-        self.token = token;
-        Ok(response)
+        self.token = None;
+        self.token = self.login().await?;
+        self.send(path, self.token.clone(), body, limit).await
     }
 
     async fn send(

@@ -205,3 +205,16 @@ async fn only_leader_or_holder_without_lease_publishes() {
         wait_for_count(is_detached.into()).await;
     }
 }
+
+#[tokio::test]
+async fn registry_that_returns_is_retried_at_the_renewal_interval() {
+    let (_state, state_rx) = watch::channel(TestFleet::new().applied());
+    let (registry, failures) = (InMemoryRegistry::default(), DeliveryFailures::default());
+    registry.with_state(|inner| inner.is_down = true);
+    tokio::spawn(sample_publisher(Mode::Publish, &state_rx, &failures).publish(registry.clone()));
+    // An unlimited backoff would try after 1, 3, 7 and 15 s.
+    sleep(Duration::from_millis(7500)).await;
+    registry.with_state(|inner| inner.is_down = false);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(registry.with_state(|inner| inner.entries.len()), 1);
+}

@@ -69,6 +69,22 @@ fn assert_stale_pool_is_kept(
 const RS_1: &str = "192.168.3.3:80";
 const LVS_2: &str = "192.168.3.102:80";
 
+/// Drops the packets of the agents' watches, as if the member behind them had hung.
+fn hang_open_connections(fleet: &Fleet) {
+    let list = format!(
+        "ss -Htn state established 'not dst {} and not dst 127.0.0.1 and not dport = :7400'",
+        CLIENT.1
+    );
+    fleet.lab.run_on(
+        CLIENT.0,
+        &format!(
+            "for _ in $(seq 100); do sleep 0.2; ports=$({list} | sed 's/.*://' | paste -sd,); \
+         [ -z \"$ports\" ] || break; done; echo \"table ip lab {{ chain out {{ \
+         type filter hook output priority 0; tcp dport {{ $ports }} drop; }}; }}\" | nft -f -"
+        ),
+    );
+}
+
 fn assert_pool_follows<R: Registry>() {
     let fleet = Fleet::start();
     let mut registry = R::start(&fleet);
@@ -77,6 +93,9 @@ fn assert_pool_follows<R: Registry>() {
     wait_for_real_servers(&fleet, "the first set", &[(RS_1, 3)]);
     registry.publish(&[(RS_1, 3), (LVS_2, 3)]);
     wait_for_real_servers(&fleet, "one more", &[(RS_1, 3), (LVS_2, 3)]);
+    if R::IS_WATCHED {
+        hang_open_connections(&fleet);
+    }
     registry.publish(&[(RS_1, 5), (LVS_2, 3)]);
     wait_for_real_servers(&fleet, "another weight", &[(RS_1, 5), (LVS_2, 3)]);
     registry.publish(&[(LVS_2, 3)]);

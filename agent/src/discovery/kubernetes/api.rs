@@ -151,10 +151,10 @@ impl Api {
             percent_encode(version),
             duration.as_secs()
         );
+        let lines = timeout(duration, config.request(&url).lines(MAX_WATCH_EVENT_BYTES)).await;
+        let lines = lines.map_err(|_| transient_error(ClientError::Timeout(duration).into()))?;
         let lines =
-            timeout(REQUEST_TIMEOUT, config.request(&url).lines(MAX_WATCH_EVENT_BYTES)).await;
-        let lines = lines.unwrap_or_else(|_| Err(ClientError::Timeout(REQUEST_TIMEOUT)));
-        let lines = lines.map_err(|error| transient_error(error.into()))?;
+            lines.map_err(|error| WatchError { reason: error.into(), is_permanent: true })?;
         match lines.status {
             StatusCode::OK => Ok(lines),
             status => Err(WatchError {

@@ -8,6 +8,9 @@ use lvsmesh_tests::peers::{Consul, Etcd, Kubernetes, Nacos, NameServer, Nginx, P
 
 /// A discovery source that runs on the client's machine.
 pub(super) trait Registry {
+    /// Whether the agent keeps a connection open to learn of changes.
+    const IS_WATCHED: bool = false;
+
     /// Starts the source with no real servers.
     fn start(fleet: &Fleet) -> Self;
 
@@ -150,6 +153,8 @@ pub(super) struct ConsulSource {
 }
 
 impl Registry for ConsulSource {
+    const IS_WATCHED: bool = true;
+
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "consul");
         let consul = Consul::start(&fleet.lab, fleet.client(), &certificate);
@@ -189,6 +194,8 @@ pub(super) struct EtcdSource {
 }
 
 impl Registry for EtcdSource {
+    const IS_WATCHED: bool = true;
+
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let etcd = Etcd::start(&fleet.lab, fleet.client(), &certificate);
@@ -239,6 +246,8 @@ pub(super) struct KubernetesSource {
 }
 
 impl Registry for KubernetesSource {
+    const IS_WATCHED: bool = true;
+
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let kubernetes = Kubernetes::start(&fleet.lab, fleet.client(), &certificate);
