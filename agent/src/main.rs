@@ -196,8 +196,9 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
     let queued = matches!(command, Command::Run { .. }).then(stderr::queued);
     let outcome = runtime.block_on(async {
         let telemetry = match &queued {
-            Some((writer, _)) => Telemetry::start_with(
+            Some((writer, _)) => Telemetry::start_in_fleet(
                 &config.telemetry,
+                Identity::load(&config.data_dir, &config.name).ok().map(|it| it.fleet),
                 &config.name,
                 BoxMakeWriter::new(writer.clone()),
             ),

@@ -183,7 +183,9 @@ const METRICS: &[Measure] = &[
     counter("lease.received", "Lease datagrams received from members", |s| value_sample(s.lease.counters.datagrams_received.get())),
     counter("lease.unauthenticated", "Lease datagrams dropped because of an invalid HMAC or an unknown key", |s| value_sample(s.lease.counters.auth_failures.get())),
     counter("lease.malformed", "Lease datagrams dropped because they were malformed", |s| value_sample(s.lease.counters.malformed.get())),
-    counter("lease.claims", "Times that this node became holder", |s| value_sample(s.lease.counters.claims.get())),
+    counter("failovers", "Times that this director took the failover set over from another", failover_samples),
+    counter("lease.claims", "Times that this node became the default set's holder",
+        |s| value_sample(s.lease.counters.claims.get())),
     counter("lease.releases", "Times that this node stopped being the holder", |s| value_sample(s.lease.counters.releases.get())),
     counter("lease.lapses", "Times that the lease expired briefly and was renewed without a failover", |s| value_sample(s.lease.counters.lapses.get())),
     counter("lease.promises_voided", "Early lease releases that this node received from the holder or its guard process", |s| value_sample(s.lease.counters.promises_voided.get())),
@@ -310,6 +312,19 @@ fn holding_mode_samples(sources: &Sources) -> Vec<Sample> {
         labelled_sample(&[("kind", kind.map_or("lease", Unleased::name))], value)
     };
     kinds.into_iter().flat_map(sample).collect()
+}
+
+/// Every set has a sample from the start, so that its first failover shows as an increase.
+fn failover_samples(sources: &Sources) -> Vec<Sample> {
+    let (state, by_set) =
+        (served_state(sources), sources.lease.counters.failovers.borrow().clone());
+    let is_director = state.member_by_name(&sources.node).is_some_and(|it| it.is_director());
+    let sample = |set: &SetName| {
+        let mut samples = value_sample(by_set.get(set).map_or(0, |(count, _)| *count));
+        samples[0].labels.push(("set", set.to_string()));
+        samples
+    };
+    state.document().failover_sets().into_iter().filter(|_| is_director).flat_map(sample).collect()
 }
 
 fn tracked_item_samples(sources: &Sources) -> Vec<Sample> {

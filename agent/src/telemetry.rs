@@ -124,8 +124,23 @@ impl Telemetry {
         node: &str,
         writer: BoxMakeWriter,
     ) -> Result<Self, TelemetryError> {
+        Self::start_in_fleet(config, None, node, writer)
+    }
+
+    /// Like [`Self::start_with`], and names the node's `fleet` in all exported data.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub fn start_in_fleet(
+        config: &Config,
+        fleet: Option<String>,
+        node: &str,
+        writer: BoxMakeWriter,
+    ) -> Result<Self, TelemetryError> {
         let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&config.log)?);
-        let (telemetry, exporter_errors) = Self::build_providers(config, node, LogFilter(handle));
+        let (telemetry, exporter_errors) =
+            Self::build_providers(config, build_resource(fleet, node), LogFilter(handle));
         let tracer = telemetry.tracer();
         let traces =
             tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(is_traced));
@@ -155,10 +170,9 @@ impl Telemetry {
     /// agent from serving.
     fn build_providers(
         config: &Config,
-        node: &str,
+        resource: Resource,
         log_filter: LogFilter,
     ) -> (Self, Vec<TelemetryError>) {
-        let resource = build_resource(node);
         let mut errors = Vec::new();
         let spans = build_exporter(config, Signal::Traces, &mut errors, |endpoint| {
             endpoint.spans(EXPORT_TIMEOUT)
@@ -271,13 +285,16 @@ fn build_exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
 
 /// Builds the OpenTelemetry resource for this agent. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` take
 /// precedence.
-fn build_resource(node: &str) -> Resource {
+fn build_resource(fleet: Option<String>, node: &str) -> Resource {
     let environment = Resource::builder().build();
     let mut defaults = vec![
         KeyValue::new("service.name", "lvs-agent"),
         KeyValue::new("service.instance.id", node.to_owned()),
         KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
     ];
+    let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
+    defaults.extend(host.map(|host| KeyValue::new("host.name", host)));
+    defaults.extend(fleet.map(|fleet| KeyValue::new("service.namespace", fleet)));
     defaults.retain(|defaults| {
         // The SDK substitutes `unknown_service` if no name is set.
         let from_env = environment.get(&defaults.key);

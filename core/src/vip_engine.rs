@@ -46,6 +46,7 @@ mod effect;
 mod engine;
 mod group;
 mod heartbeat;
+mod holder_signs;
 mod input;
 mod leftovers;
 mod named_set;
@@ -63,6 +64,7 @@ pub mod internal {
     pub use super::engine::Engine;
     pub use super::group::{Group, GroupState, UnrelatedRouter};
     pub use super::heartbeat::Heartbeat;
+    pub use super::holder_signs::HolderSign;
     pub use super::input::{
         AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert,
     };

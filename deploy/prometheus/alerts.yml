@@ -20,7 +20,8 @@ groups:
           description: "`lvsctl status` shows the cause."
       - alert: LvsmeshFleetUnreachable
         # While any agent is up, the two alerts above report the loss of all directors.
-        expr: max by (fleet) (up{job="lvsmesh"}) == 0
+        # Only agents list the targets, so a Prometheus that starts during an outage has none.
+        expr: absent(up{job="lvsmesh"}) or max by (fleet) (up{job="lvsmesh"}) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -183,10 +184,10 @@ groups:
           summary: Services cannot be published to a registry
           description: "`lvsctl status` shows the registry and the error."
       - alert: LvsmeshHoldersChange
-        expr: sum by (fleet) (increase(lvsmesh_lease_claims_total[30m])) > 3
+        expr: sum by (fleet, set) (increase(lvsmesh_failovers_total[30m])) > 3
         labels: { severity: warning }
         annotations:
-          summary: The VIPs are flapping between directors
+          summary: "The VIPs of failover set {{ $labels.set }} are flapping between directors"
           description: A holder that is short of CPU time or loses packets cannot renew its lease.
       - alert: LvsmeshDrift
         expr: increase(lvsmesh_drift_repaired_total[15m]) > 0

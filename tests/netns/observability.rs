@@ -2,6 +2,7 @@
 
 mod bundle;
 mod doctor;
+mod failovers;
 mod stalls;
 mod trace;
 mod watching;

@@ -513,12 +513,15 @@ where
 
 /// Creates the server span of a request, as a child of the caller's span.
 fn server_span<B>(name: &'static str, request: &Request<B>) -> Span {
+    let (service, method) = request.uri().path().rsplit_once('/').unwrap_or_default();
     let span = info_span!(
         "api.call",
         otel.name = name,
         otel.kind = "server",
         otel.status_code = field::Empty,
         rpc.system = "grpc",
+        rpc.service = service.trim_start_matches('/'),
+        rpc.method = method,
         rpc.grpc.status_code = field::Empty,
     );
     let traceparent = request.headers().get("traceparent").and_then(|value| value.to_str().ok());

@@ -52,7 +52,7 @@ impl SetHandovers {
             notices.retain(|set, notice| {
                 let successor = state.member(notice.to).map(|member| member.name.as_str());
                 now.duration_since(notice.noted_at) < NOTICE_LIFETIME
-                    && reported.current_holder(set) != successor
+                    && (notice.is_unsent || reported.current_holder(set) != successor)
             });
             false
         });

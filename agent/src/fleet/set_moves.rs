@@ -34,6 +34,8 @@ impl FleetHandle {
         match result {
             Ok(()) => tracing::info!(%set, to = name, vips, "handed over the failover set"),
             Err(error) => {
+                // Replace the notice, so that a later failover does not report its reason.
+                self.record_set_handover(set, self.identity.id, String::new());
                 tracing::warn!(%set, to = name, %error, "cannot hand over the failover set");
             }
         }

@@ -1,14 +1,17 @@
 //! Counters and gauges of the lease thread, for the metrics endpoint.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::{Mono, nanos};
+use tokio::sync::watch;
 
 use super::advert_mismatch::Reason;
+use super::failover_timing::Takeover;
 use crate::telemetry::peak_gauge::Peak;
 
 /// Statistics of the lease thread since the agent started. Any thread may read them.
@@ -33,11 +36,11 @@ pub struct Counters {
     pub sightings: Counter,
     /// VIP addresses added or refreshed.
     pub address_refreshes: Counter,
-    /// Times that this node claimed VIPs, with or without a lease.
+    /// Times that this node became the default set's holder, with or without a lease.
     pub claims: Counter,
     /// VIP groups taken over without a lease.
     pub takeovers: Counter,
-    /// Times that this node released VIPs.
+    /// Times that this node stopped being the default set's holder.
     pub releases: Counter,
     /// Times that this node's lease expired and was then renewed, with no other holder in between.
     pub lapses: Counter,
@@ -60,6 +63,8 @@ pub struct Counters {
     pub promise: Length,
     /// Wake-up latency of the thread: how long after its deadline it ran.
     pub lag: Peak,
+    /// For each failover set: how often this node has taken it over from another director, and the latest timestamps.
+    pub(crate) failovers: watch::Sender<BTreeMap<SetName, (u64, Takeover)>>,
     pub(crate) probe_senders: ProbeSenders,
     pub(crate) report_inbox: super::report_inbox::ReportInbox,
 }

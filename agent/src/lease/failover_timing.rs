@@ -4,77 +4,81 @@
 
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::vip_engine::internal::{GroupEffect, HolderSign};
 
 /// The timestamps of one failover to this node, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Takeover {
     /// The previous holder.
     pub from: NodeId,
-    /// Whether the previous holder or its guard sent RELINQUISH. Otherwise its heartbeats just stopped.
+    /// Whether the previous holder or its guard released the VIPs. Otherwise its heartbeats just stopped.
     pub released: bool,
     /// When the previous holder's last heartbeat arrived.
     pub beat: Mono,
     /// When this node's promise to the previous holder ended.
     pub free: Mono,
-    /// When this node had won both the election and the lease.
+    /// When this node had won the lease, or began to take over without one.
     pub won: Mono,
     /// When this node's IPVS table was programmed and it claimed the VIPs.
     pub claimed: Mono,
-    /// When the claim's last gratuitous ARP or neighbour advertisement was sent.
+    /// When the claim's first gratuitous ARP or neighbour advertisement was sent.
     pub announced: Mono,
 }
 
-/// Collects the timestamps of the next failover.
+/// Follows this node's part in one failover set, whatever the policy.
 #[derive(Debug, Default)]
 pub(super) struct TakeoverRecorder {
-    takeover: Option<Takeover>,
-    is_announcing: bool,
+    is_holder: bool,
+    released_at: Mono,
+    /// The previous holder's last sign, from the start of a tenure until its first announcement.
+    predecessor: Option<HolderSign>,
+    prepared_at: Option<Mono>,
+    claimed_at: Option<Mono>,
+    announced_at: Option<Mono>,
 }
 
 impl TakeoverRecorder {
-    /// Restarts the recording at a holder's heartbeat. This node's promise expires at `promised_until`.
-    pub(super) fn record_heartbeat(&mut self, from: NodeId, now: Mono, promised_until: Mono) {
-        let takeover = Takeover {
-            from,
-            released: false,
-            beat: now,
-            free: promised_until,
-            won: now,
-            claimed: now,
-            announced: now,
+    pub(super) const fn is_holder(&self) -> bool {
+        self.is_holder
+    }
+
+    pub(super) const fn is_taking_over(&self) -> bool {
+        self.predecessor.is_some()
+    }
+
+    pub(super) fn record_preparing(&mut self, now: Mono) {
+        self.prepared_at.get_or_insert(now);
+    }
+
+    /// It is a failover only if another director has held the set since this one did.
+    pub(super) fn record_holding(&mut self, other_holder: Option<HolderSign>) {
+        (self.is_holder, self.predecessor) =
+            (true, other_holder.filter(|it| it.seen_at > self.released_at));
+    }
+
+    /// Ends a tenure, or an attempt to begin one.
+    pub(super) fn reset(&mut self, now: Mono) {
+        *self = Self {
+            released_at: if self.is_holder { now } else { self.released_at },
+            ..Self::default()
         };
-        *self = Self { takeover: Some(takeover), is_announcing: false };
     }
 
-    pub(super) fn record_relinquish(&mut self, now: Mono) {
-        if let Some(takeover) = &mut self.takeover {
-            (takeover.released, takeover.free) = (true, now);
+    pub(super) fn record_effect(&mut self, effect: &GroupEffect, now: impl FnOnce() -> Mono) {
+        if *effect == GroupEffect::Claim {
+            self.claimed_at.get_or_insert_with(now);
+        } else if matches!(effect, GroupEffect::Announce(_)) {
+            self.announced_at.get_or_insert_with(now);
         }
     }
 
-    pub(super) fn record_lease_won(&mut self, now: Mono) {
-        if let Some(takeover) = &mut self.takeover {
-            (takeover.free, takeover.won) = (takeover.free.min(now), now);
-        }
-    }
-
-    pub(super) fn record_claim(&mut self, now: Mono) {
-        if let Some(takeover) = &mut self.takeover {
-            takeover.claimed = now;
-            self.is_announcing = true;
-        }
-    }
-
-    /// Whether the VIPs are claimed and the recording waits for the last gratuitous ARP or neighbour advertisement.
-    pub(super) const fn is_announcing(&self) -> bool {
-        self.is_announcing
-    }
-
-    /// Ends the recording after the last announcement, and returns the failover's timestamps.
-    pub(super) fn finish_recording(&mut self, last_announced_at: Option<Mono>) -> Option<Takeover> {
-        let takeover = std::mem::take(self).takeover?;
-        let announced = last_announced_at
-            .map_or(takeover.claimed, |last_announced_at| last_announced_at.max(takeover.claimed));
-        Some(Takeover { announced, ..takeover })
+    pub(super) fn finish(&mut self, now: Mono) -> Option<Takeover> {
+        let HolderSign { holder, seen_at, expires_at, has_released } = self.predecessor.take()?;
+        let announced = self.announced_at.unwrap_or(now);
+        let claimed = self.claimed_at.unwrap_or(now).min(announced);
+        // The successor of a planned move may prepare while the holder still serves.
+        let won = self.prepared_at.unwrap_or(now).max(seen_at).min(claimed);
+        let (beat, free) = (seen_at.min(won), expires_at.min(won));
+        Some(Takeover { from: holder, released: has_released, beat, free, won, claimed, announced })
     }
 }

@@ -13,6 +13,7 @@
 //! | `socket_opener.rs`, `interface_poller.rs` | run blocking calls on other threads |
 
 mod effects;
+mod failovers;
 mod handle_commands;
 mod interface_poller;
 mod named_sets;

@@ -29,7 +29,13 @@ impl SpanProcessor for Exemplars {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
+        // The counter of claims is that of the default set.
+        let is_named_set = span
+            .attributes
+            .iter()
+            .any(|it| it.key.as_str() == "set" && it.value.as_str() != "default");
         if span.span_context.is_sampled()
+            && !is_named_set
             && let Some((_, counter)) = SPAN_COUNTERS.iter().find(|(name, _)| span.name == *name)
         {
             let exemplar = (span.span_context.trace_id(), span.start_time);

@@ -87,12 +87,6 @@ impl Engine {
         self.groups().filter(|group| group.is_in_default_set())
     }
 
-    /// Returns when the last announcement of any group was scheduled.
-    #[must_use]
-    pub fn last_announced_at(&self) -> Option<Mono> {
-        self.last_announced_at_by_ifindex.values().max().copied()
-    }
-
     /// Returns until when packets that claim the group's addresses may be sent if nothing changes, or `None` if none
     /// may be sent at `now`. Call it with a fresh clock reading before each packet (ADR 0002 rule 4).
     #[must_use]

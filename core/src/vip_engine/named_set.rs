@@ -11,6 +11,7 @@ use super::effect::Effect;
 use super::engine::Engine;
 use super::group::{Group, GroupState};
 use super::heartbeat::{Beat, Heartbeat, MAX_SETS};
+use super::holder_signs::HolderSign;
 use super::input::GroupId;
 use super::set_move::{IncomingMove, OutgoingMove};
 use super::settings::SetSettings;
@@ -71,6 +72,7 @@ pub(super) struct NamedSet {
     pub(super) outgoing: Option<OutgoingMove>,
     pub(super) incoming: Option<IncomingMove>,
     last_sent: Option<Beat>,
+    pub(super) last_sign: Option<HolderSign>,
 }
 
 impl NamedSet {
@@ -203,6 +205,12 @@ impl Engine {
                 Beat::Ready { .. } => false,
                 Beat::Yielded { to, .. } => to != own_id,
             };
+            let has_released = matches!(beat, Beat::Yielded { .. });
+            if is_from_holder || has_released {
+                let expires_at = if has_released { now } else { now.after(heartbeat.promise) };
+                set.last_sign =
+                    Some(HolderSign { holder: sender, seen_at: now, expires_at, has_released });
+            }
             if is_from_holder {
                 if set.other_holder.replace((sender, now)).is_none() {
                     out.push(Effect::StatusChanged);

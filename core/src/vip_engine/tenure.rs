@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::effect::Effect;
 use super::engine::Engine;
 use super::group::{Group, GroupState};
+use super::holder_signs::HolderSign;
 use super::input::Input;
 use crate::lease::{self, Loss, Message, Phase, Profile, Span, Standing, Timing};
 use crate::model::internal::SetName;
@@ -55,6 +56,7 @@ pub(super) struct TenureState {
     standing: Standing,
     /// The last three expiries of a lease under which this node held, the oldest first.
     expired_at: [Option<Mono>; 3],
+    pub(super) last_sign: Option<HolderSign>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -142,7 +144,15 @@ impl Engine {
             return out.push(Effect::Lease(lease::Effect::Drop(request.ticket)));
         }
         let mut effects = self.lease_effects.take().unwrap_or_default();
+        let datagram = if let lease::Input::Datagram { from, message } = input {
+            Some((from, message))
+        } else {
+            None
+        };
         self.lease.step(now, input, &mut effects);
+        if let Some((from, message)) = datagram {
+            self.record_lease_sign(now, from, message);
+        }
         // A holder without a lease releases before it promises.
         if effects.iter().any(|effect| {
             matches!(effect, lease::Effect::Send { message: Message::Ack { .. }, .. })

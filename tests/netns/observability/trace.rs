@@ -78,6 +78,7 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
     {
         assert!(spans.iter().any(|span| span.name == expected), "no span {expected} in {spans:#?}");
     }
+    assert!(spans.iter().any(|it| it.attributes.get("rpc.method").is_some_and(|it| it == "Apply")));
     for name in [RS_1.0, "rs-2", "rs-3"] {
         fleet.wait_for_status(
             &format!("the trace has all that {name} did to its kernel"),
@@ -159,7 +160,7 @@ fn assert_all_signals_arrive(endpoint: String) {
 }
 
 #[test]
-fn failover_is_one_trace_from_last_heartbeat_to_last_announcement() {
+fn failover_is_one_trace_from_last_heartbeat_to_first_announcement() {
     let lab = reference_lab();
     let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
     let options = Options {
@@ -194,7 +195,7 @@ fn failover_is_one_trace_from_last_heartbeat_to_last_announcement() {
             reached - parse_time(&step.start)
         });
         assert_eq!(reached, parse_time(&root.end));
-        assert!(steps[3] >= Duration::from_secs(5), "the last one is due after 5 s: {steps:?}");
+        assert!(steps[3] < Duration::from_secs(5), "the last one is due after 5 s: {steps:?}");
         (root, steps[0])
     };
 

@@ -18,7 +18,6 @@ use crate::raft::Directive;
 #[derive(Clone, Copy)]
 struct Before {
     lease_until: Option<Mono>,
-    has_lease: bool,
     holds_default_set: bool,
     holds_any_set: bool,
 }
@@ -30,7 +29,6 @@ impl LeaseThread {
         let (previous_bound, previous_span) = (lease.bound_until(), lease.span());
         let before = Before {
             lease_until: lease.lease_until(),
-            has_lease: self.engine.has_lease(),
             holds_default_set: self.holds_default_set(),
             holds_any_set: self.engine.is_holding(),
         };
@@ -66,6 +64,7 @@ impl LeaseThread {
                     self.perform_lease_effect(effect, before, is_persisted);
                 }
                 Effect::Group(id, effect) => {
+                    self.record_group_effect(id, &effect);
                     self.with_group(id, |group, context| group.perform(effect, context));
                 }
                 Effect::Holding(is_holding) => self.set_holding(is_holding),
@@ -110,12 +109,9 @@ impl LeaseThread {
             LeaseEffect::StepDown { term } => direct(Directive::StepDown { term }),
             LeaseEffect::HandOver { term, to } => direct(Directive::HandOver { term, to }),
             LeaseEffect::Prepare { epoch } => {
-                self.outputs.takeover_recorder.record_lease_won(self.clock.now());
                 tracing::info!(epoch, "lease acquired; programming the IPVS table");
             }
             LeaseEffect::Claim { epoch, .. } => {
-                self.outputs.counters.claims.add();
-                self.outputs.takeover_recorder.record_claim(self.clock.now());
                 let reason = "this director was elected and has the lease";
                 tracing::info!(
                     epoch,
@@ -142,9 +138,6 @@ impl LeaseThread {
                     vips = self.formatted_vips(&SetName::DEFAULT),
                     "lease lost: {why}"
                 );
-                if before.has_lease {
-                    self.outputs.counters.releases.add();
-                }
             }
         }
     }
@@ -190,6 +183,7 @@ impl LeaseThread {
 
     fn publish_tenures(&mut self, changes: Vec<(SetName, Tenure)>) {
         for (set, tenure) in changes {
+            self.record_tenure(&set, tenure);
             self.publish_status_if_changed();
             if set.is_default() {
                 self.outputs.tenure_tx.send_replace(tenure);
@@ -214,17 +208,5 @@ impl LeaseThread {
             *status = new_status;
             changed
         });
-    }
-
-    /// Publishes the timestamps of a failover to this node, once its last announcement has been sent.
-    pub(super) fn publish_takeover_timing(&mut self) {
-        let recorder = &mut self.outputs.takeover_recorder;
-        if recorder.is_announcing()
-            && !self.engine.default_groups().any(Group::is_claim_in_progress)
-        {
-            self.outputs
-                .takeover_tx
-                .send_replace(recorder.finish_recording(self.engine.last_announced_at()));
-        }
     }
 }

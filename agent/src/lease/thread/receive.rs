@@ -77,16 +77,6 @@ impl LeaseThread {
                     self.outputs.counters.datagrams_received.add();
                     let had_promise = self.has_promise_to(from);
                     self.step(Input::Lease(lease::Input::Datagram { from, message }));
-                    if let (Message::Hold { .. }, Some(promise)) =
-                        (message, self.engine.lease().promise())
-                        && promise.to == from
-                    {
-                        self.outputs.takeover_recorder.record_heartbeat(
-                            from,
-                            self.clock.now(),
-                            promise.until,
-                        );
-                    }
                     if had_promise && let Message::Relinquish { term, by, .. } = message {
                         self.record_relinquish(from, term, by);
                     }
@@ -116,7 +106,6 @@ impl LeaseThread {
         if self.has_promise_to(from) {
             return;
         }
-        self.outputs.takeover_recorder.record_relinquish(self.clock.now());
         let from_guard = by == RelinquishSender::Guard;
         tracing::info!(holder = %from, term, by_its_guard = from_guard, "the holder released its lease; an election can start");
         self.outputs.counters.promises_voided.add();

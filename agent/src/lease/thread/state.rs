@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::lease::{LeaseConfig, Timing};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_core::vip_engine::internal::{Engine, GroupId, LocalAddresses, PreviousRun};
 use lvsmesh_kernel::internal::bind_with_priority;
@@ -99,7 +100,7 @@ pub(super) struct Outputs {
     pub(super) counters: Arc<Counters>,
     /// When the lease expired, while the holder tries to renew it.
     pub(super) lapsed_since: Option<Mono>,
-    pub(super) takeover_recorder: TakeoverRecorder,
+    pub(super) takeover_recorders: BTreeMap<SetName, TakeoverRecorder>,
     pub(super) takeover_tx: watch::Sender<Option<Takeover>>,
     /// Memory shared with the guard: the thread's iteration count, and the tenure to relinquish after a crash.
     pub(super) guard_memory: Option<SharedMemory>,
@@ -193,7 +194,7 @@ impl LeaseThread {
                 is_status_outdated: false,
                 counters: Arc::new(Counters::default()),
                 lapsed_since: None,
-                takeover_recorder: TakeoverRecorder::default(),
+                takeover_recorders: BTreeMap::new(),
                 takeover_tx: watch::Sender::new(None),
                 guard_memory: config.guard.as_ref().map(Guard::page),
             },

@@ -28,7 +28,6 @@ impl VipGroup {
                 };
                 tracing::warn!(%vip, priority, addresses = addresses(), reason, "holding the VIPs without a quorum");
                 if is_takeover {
-                    counters.claims.add();
                     counters.takeovers.add();
                 }
             }
@@ -39,7 +38,6 @@ impl VipGroup {
                     reason,
                     "released the VIPs that were held without a quorum"
                 );
-                counters.releases.add();
             }
             Event::WokeLate => {
                 tracing::warn!(%vip, "woke late; probing whether another node has taken over the VIPs");

@@ -86,18 +86,6 @@ impl Claim {
             }
         }
     }
-
-    /// Whether the first announcements have yet to be sent.
-    pub(super) fn is_announcing(&self) -> bool {
-        match self {
-            Self::Released | Self::Silent(_) => false,
-            Self::Starting { .. } => true,
-            Self::Serving(sending) => {
-                sending.announcement.is_some()
-                    || sending.schedule.next_burst_announcement_at().is_some()
-            }
-        }
-    }
 }
 
 impl Group {

@@ -8,6 +8,7 @@ use super::Group;
 use crate::failover::Rival;
 use crate::model::Peers;
 use crate::time::Mono;
+use crate::vip_engine::holder_signs::HolderSign;
 use crate::vrrp::foreign_master_coexistence::Foreign;
 use crate::vrrp::no_quorum_fallback::Policy;
 
@@ -21,6 +22,8 @@ pub(super) struct Routers {
     pub(super) up_since: Mono,
     /// When another member last advertised, with its priority and address. Cleared by a priority-0 advert.
     pub(super) last_member_advert: Option<(Mono, (u8, IpAddr))>,
+    /// The last advert of a known director, of any priority.
+    pub(super) last_sign: Option<HolderSign>,
     /// Source addresses of members' adverts that the configuration does not list.
     pub(super) learned_member_sources: BTreeSet<IpAddr>,
     /// Since when an agent has advertised from each address that no director reports.
@@ -55,6 +58,7 @@ impl Routers {
             last_advert_at: None,
             up_since: now,
             last_member_advert: None,
+            last_sign: None,
             learned_member_sources: BTreeSet::new(),
             unreported_sources: BTreeMap::new(),
             unrelated: None,

@@ -9,6 +9,7 @@ use crate::model::Vip;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::Effect;
+use crate::vip_engine::holder_signs::HolderSign;
 use crate::vip_engine::input::AddressClaim;
 use crate::vrrp::foreign_master_coexistence::State as LeasedState;
 use crate::vrrp::no_quorum_fallback::State as UnleasedState;
@@ -104,10 +105,8 @@ impl Group {
             || matches!(self.claim, Claim::Starting { .. })
     }
 
-    /// Whether the claim is still probing, or has initial announcements left to send.
-    #[must_use]
-    pub fn is_claim_in_progress(&self) -> bool {
-        self.is_about_to_claim() || self.claim.is_announcing()
+    pub(in crate::vip_engine) const fn last_holder_sign(&self) -> Option<HolderSign> {
+        self.routers.last_sign
     }
 
     #[must_use]

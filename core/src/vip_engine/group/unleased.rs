@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use super::Group;
 use super::claim::{Awaiting, Claim};
+use crate::failover::internal::SenderId;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, Event, GroupEffect};
+use crate::vip_engine::holder_signs::HolderSign;
 use crate::vrrp::PRIORITY_GOODBYE;
 use crate::vrrp::address_conflicts::AddressConflicts;
 use crate::vrrp::no_quorum_fallback::{Effect, Input};
@@ -209,6 +211,11 @@ impl Group {
         if sender == Sender::Member {
             self.routers.last_member_advert =
                 (priority != PRIORITY_GOODBYE).then_some((context.now, (priority, source)));
+            let (seen_at, has_released) = (context.now, priority == PRIORITY_GOODBYE);
+            let expires_at = if has_released { seen_at } else { Mono(u64::MAX) };
+            let holder = context.settings.peers.owner(SenderId::of_source(source));
+            self.routers.last_sign =
+                holder.map(|holder| HolderSign { holder, seen_at, expires_at, has_released });
         }
         if !self.is_claimed() {
             // The address claims recorded so far came from that master, so they are not conflicts.

@@ -1,3 +1,5 @@
+use lvsmesh_proto::v1::{FailbackStatus, PoolStatus};
+
 use super::*;
 
 fn strings(items: &[&str]) -> Vec<String> {
@@ -331,6 +333,7 @@ fn failure_reasons_appear_beside_affected_objects() {
         state: "stale".into(),
         reason: "SERVFAIL for _dns._udp.example.net.".into(),
         real_servers: 4,
+        ..PoolStatus::default()
     });
     status.nodes[1].converged = false;
     status.nodes[1].warnings = strings(&["the kernel has no IPVS: install linux-image-amd64"]);

@@ -3,6 +3,11 @@ rule_files: [../../../../deploy/prometheus/alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{alertname="LvsmeshFleetUnreachable"}', value: 1 }]
+  - interval: 1m
     input_series:
       - { series: 'up{fleet="a",instance="n1",job="lvsmesh"}', values: 1+0x20 }
       - { series: 'lvsmesh_holding{fleet="a",instance="n1"}', values: 1+0x20 }
@@ -17,7 +22,7 @@ tests:
       - { series: 'lvsmesh_pool_source_failed{fleet="a",instance="n1",pool="web"}', values: 0+0x20 }
       - { series: 'lvsmesh_notifications_failing{fleet="a",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="a",instance="n1"}', values: 0+0x20 }
-      - { series: 'lvsmesh_lease_claims_total{fleet="a",instance="n1"}', values: 1+0x20 }
+      - { series: 'lvsmesh_failovers_total{set="db",fleet="a",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="a",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_certificate_expiring{fleet="a",instance="n1"}', values: 0+0x20 }
       - { series: 'up{fleet="b",instance="n1",job="lvsmesh"}', values: 1+0x20 }
@@ -33,7 +38,7 @@ tests:
       - { series: 'lvsmesh_pool_source_failed{fleet="b",instance="n1",pool="web"}', values: 0+0x20 }
       - { series: 'lvsmesh_notifications_failing{fleet="b",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="b",instance="n1"}', values: 0+0x20 }
-      - { series: 'lvsmesh_lease_claims_total{fleet="b",instance="n1"}', values: 1+0x20 }
+      - { series: 'lvsmesh_failovers_total{set="db",fleet="b",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="b",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_certificate_expiring{fleet="b",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_holding{fleet="VipsDark",instance="n1"}', values: 0+0x20 }
@@ -58,7 +63,7 @@ tests:
       - { series: 'lvsmesh_service_path_failing{fleet="DataPathFails",service="web"}', values: 1+0x20 }
       - { series: 'lvsmesh_raft_diverged_nodes{fleet="Diverged",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="PublishingFails",instance="n1"}', values: 1+0x20 }
-      - { series: 'lvsmesh_lease_claims_total{fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
+      - { series: 'lvsmesh_failovers_total{set="db",fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="Drift",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_certificate_expiring{fleet="CertificateEnds",instance="n1"}', values: 1+0x20 }
       - { series: 'up{fleet="NodeDown",instance="n2",job="lvsmesh"}', values: 1+0x20 }
