@@ -4,11 +4,17 @@
 
 pub mod endpoint;
 mod fleet_state;
+pub(crate) mod fleet_status;
 mod probes;
 mod routed_vips;
 mod sample;
 pub mod scrape_targets;
 mod traffic;
+
+/// For tests. It may change between releases.
+pub mod internal {
+    pub use super::fleet_status::{cause_samples, director_samples, state_samples};
+}
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Once};
@@ -72,14 +78,15 @@ pub struct Sources {
     pub observer: Observer,
     /// Whether the fleet would survive a failure.
     pub survival: watch::Sender<FailoverReadiness>,
+    pub(crate) status: fleet_status::LatestStatus,
 }
 
 impl Sources {
-    /// Refreshes the IPVS counters. Call this before taking samples.
+    /// Refreshes the IPVS counters and the fleet's status. Call this before taking samples.
     pub async fn refresh_traffic(&self) {
         let state = Arc::clone(&self.raft.state.borrow().state);
         let node = self.raft.status.borrow().id;
-        self.traffic.refresh(&state, node).await;
+        tokio::join!(self.traffic.refresh(&state, node), self.status.refresh());
     }
 
     /// Refreshes the IPVS counters periodically until `shutdown` is cancelled.
@@ -221,6 +228,12 @@ const METRICS: &[Measure] = &[
             .flat_map(|(name, _)| labelled_sample(&[("service", name)], 1.0)).collect()),
     gauge("vip.verdict", "1 for the VIP group's current health, with the same values and exporters as for a service",
         |s| samples_if_holder_or_leader(s, fleet_state::vip_verdict_samples)),
+    gauge("status.state", "1 for the state in the first line of `lvsctl status`; only on the leader, or else on holders",
+        |s| s.status.samples(fleet_status::state_samples)),
+    gauge("status.director", "1 for each director's state in that status",
+        |s| s.status.samples(fleet_status::director_samples)),
+    gauge("status.causes", "Causes in that status, by weight and affected nodes",
+        |s| s.status.samples(fleet_status::cause_samples)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked_item_samples),
     gauge("single_points_of_failure", "Nodes whose failure would take VIPs down, in a fleet with several directors; only on the holder and the leader", |s| s.survival.borrow().single_points.map(count_sample).unwrap_or_default()),
     gauge("takeover.obstacles", "Programs, files and kernel modules that this director lacks and would need as the holder", |s| { let found = s.survival.borrow(); count_sample(found.lacks.len() + found.missing_modules.len()) }),

@@ -172,7 +172,8 @@ pub fn add_non_member_warning(
     let v1::Concern { weight, what, command } = concern.clone();
     let cause =
         v1::Cause { weight, what, command, nodes: vec![name.clone()], ..v1::Cause::default() };
-    summary.causes.insert(0, cause);
+    // The other causes only reflect that the members reject this node.
+    summary.causes = vec![cause];
     status.concerns.insert(0, concern);
     status.warnings.insert(0, line);
     let id = identity.id.0;

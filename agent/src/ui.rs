@@ -16,6 +16,11 @@ pub(crate) mod login_link;
 pub mod sessions;
 mod view_model;
 
+/// For tests. It may change between releases.
+pub mod internal {
+    pub use super::view_model::fleet_json;
+}
+
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 

@@ -54,6 +54,13 @@ pub mod internal {
         render::status::render_status(status, wide)
     }
 
+    /// Returns the output of `lvsctl explain` for the first VIP group, with a default document.
+    #[must_use]
+    pub fn explain_first_vip(status: &StatusResponse) -> String {
+        let document = lvsmesh_core::model::Document::default();
+        render::explain_vip::VipExplanation::new(&document, status, &status.vips[0], None).render()
+    }
+
     /// Returns the output of `lvsctl node describe`.
     #[must_use]
     pub fn render_node(status: &StatusResponse, node: &NodeStatus) -> String {

@@ -1,5 +1,7 @@
 //! `lvsctl status` for a pair, from the nodes' responses through the agent's summary to the text on the screen.
 
+mod agreement;
+
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_ctl::internal::{render_node, render_status};
@@ -183,4 +185,10 @@ fn node_description_has_the_state_the_tracked_items_and_the_causes() {
     let holder = render_node(&status, &status.nodes[1]);
     assert!(holder.contains("holds        www") && !holder.contains("WARNINGS"), "{holder}");
     assert!(holder.contains("if it fails  outage: the standby is not ready"), "{holder}");
+}
+
+#[test]
+fn own_dead_link_comes_before_the_peer_that_it_hides() {
+    let screen = render_status(&pair_status::own_link_down(), false);
+    assert!(causes(&screen)[0].contains("eth0 has no carrier"), "{screen}");
 }

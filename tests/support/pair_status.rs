@@ -72,6 +72,30 @@ pub fn split() -> StatusResponse {
     status(LVS_1, Ok(SelfResponse { hears_member: true, ..cut_off_from(LVS_2) }), Err(TIMEOUT))
 }
 
+/// The only link of `lvs-1` is down. Seen from `lvs-1`.
+#[must_use]
+pub fn own_link_down() -> StatusResponse {
+    status(LVS_1, Ok(without_carrier(cut_off_from(LVS_2))), Err(TIMEOUT))
+}
+
+/// Returns the status for every combination of five conditions on each director, and with an unreachable `lvs-2`.
+pub fn all_combinations() -> impl Iterator<Item = StatusResponse> {
+    let response = |bits: u8, other: NodeId| {
+        let mut response = if bits & 1 == 0 { standby(LVS_1) } else { cut_off_from(other) };
+        response.fitness.get_or_insert_default().drained = bits & 2 != 0;
+        let changes = [
+            (4, without_haproxy as fn(_) -> _),
+            (8, without_carrier),
+            (16, |it| holding(it, FAILED_AT)),
+        ];
+        let applied = changes.into_iter().filter(|(bit, _)| bits & bit != 0);
+        (bits < 32).then(|| applied.fold(response, |it, (_, change)| change(it))).ok_or(TIMEOUT)
+    };
+    (0..32).flat_map(move |first| {
+        (0..=32).map(move |second| status(LVS_1, response(first, LVS_2), response(second, LVS_1)))
+    })
+}
+
 /// Returns the first line of each cause in the output of `lvsctl status`.
 #[must_use]
 pub fn causes(screen: &str) -> Vec<&str> {
@@ -191,4 +215,11 @@ fn without_haproxy(mut response: SelfResponse) -> SelfResponse {
     };
     response.tracked_warnings.insert("haproxy".to_owned(), warning.to_owned());
     SelfResponse { doubt: warning.to_owned(), ..response }
+}
+
+fn without_carrier(mut response: SelfResponse) -> SelfResponse {
+    let reason = "vips/www: eth0 has no carrier".to_owned();
+    response.fitness.get_or_insert_default().unclaimable.insert("www".to_owned(), reason.clone());
+    response.status.get_or_insert_default().warnings.push(reason.clone());
+    SelfResponse { eligible: false, ineligible_reason: reason, ..response }
 }

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use futures_util::{Stream, StreamExt};
 use lvsmesh_proto::v1::control_server::Control;
 use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
+use lvsmesh_proto::version::client_level;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::handler_state::Handles;
@@ -97,7 +98,7 @@ impl Control for ControlService {
         request: Request<StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
         let status = watch::query_status(&self.handles.fleet, request.get_ref().pool_servers).await;
-        Ok(Response::new(status))
+        Ok(Response::new(watch::for_client(status, client_level(request.metadata()))))
     }
 
     async fn history(
@@ -159,9 +160,11 @@ impl Control for ControlService {
         &self,
         request: Request<StatusRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        let level = client_level(request.metadata());
         let after = request.get_ref().after;
         let stream =
             watch::watch_status(self.handles.fleet.clone(), self.status_cache.clone(), after)
+                .map(move |status| status.map(|it| watch::for_client(it, level)))
                 .take_until(self.handles.shutdown.clone().cancelled_owned())
                 .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))

@@ -83,6 +83,7 @@ impl<'a> Wiring<'a> {
             undelivered: local_node.notification_failures.clone(),
             unpublished: local_node.registry_failures.clone(),
             node: config.name.clone(),
+            status: metrics::fleet_status::LatestStatus::default(),
         };
         let sources = metric_sources.clone();
         let diagnostics = Diagnostics::new(telemetry.log_buffer(), move || {
@@ -607,6 +608,10 @@ impl<'a> Wiring<'a> {
         telemetry: &Telemetry,
     ) {
         let sources = || self.metric_sources.clone();
+        spawn.spawn_task(
+            "status for metrics",
+            self.until_shutdown(sources().status.run(self.fleet())),
+        );
         if let Some(meter) = telemetry.meter() {
             metrics::export(&meter, &self.metric_sources);
             spawn.spawn_task("IPVS counters", sources().run_traffic_refresh(self.shutdown_token()));

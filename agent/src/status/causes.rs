@@ -70,7 +70,10 @@ impl Evidence<'_> {
         let mut causes = Vec::new();
         for (root, (position, mut symptoms)) in by_root {
             symptoms.sort_by_key(|(warning, _)| self.severity(warning));
-            let severity = self.severity(symptoms[0].0);
+            let (severity, position) = match self.is_own_dead_link(&root) {
+                true => (Severity::Outage, None),
+                false => (self.severity(symptoms[0].0), Some(position)),
+            };
             let weight = severity.name().to_owned();
             causes.push((
                 (severity, position),
@@ -79,6 +82,18 @@ impl Evidence<'_> {
         }
         causes.sort_by_key(|(order, _)| *order);
         causes.into_iter().map(|(_, cause)| cause).collect()
+    }
+
+    /// Whether `root` is a fault of the answering node's own interface, which may be why it reaches no other node.
+    fn is_own_dead_link(&self, root: &Root) -> bool {
+        let (own, Root::Fault { reason, .. }) = (&self.status.answered_by, root) else {
+            return false;
+        };
+        self.status.nodes.len() > 1
+            && self.status.nodes.iter().all(|node| node.reachable == (node.name == *own))
+            && self.response(own).is_some_and(|it| {
+                it.ineligible_reason == *reason && !Fitness::from(it).unclaimable.is_empty()
+            })
     }
 
     /// Whether the document could be the cause of one of the worst `warnings`.

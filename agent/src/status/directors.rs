@@ -1,6 +1,6 @@
 //! Status warnings about the directors' ability to serve.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::failover::{FleetView, Loss};
@@ -11,7 +11,7 @@ use lvsmesh_core::model::{Member, text};
 use lvsmesh_core::service_health::{Facts, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{DirectorState, Severity};
-use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::internal::v1::{Opinion, SelfResponse};
 use lvsmesh_proto::v1;
 
 use super::summary::{join_names, vips_of};
@@ -88,12 +88,12 @@ pub(super) fn add_single_point_warnings(
         let redundant = impact.views().filter(|view| set_directors(state, &view.set).len() > 1);
         let outages =
             redundant.filter_map(|view| Some((view.outage(member?.id, Loss::Crash)?, &view.set)));
-        let topic = outages.min().map_or(Topic::Other, |(outage, set)| Topic::SinglePoint {
-            set: set.clone(),
-            nodes: nodes.join(" or "),
-            outage,
+        let mut topics = BTreeSet::from_iter(outages).into_iter().map(|(outage, set)| {
+            Topic::SinglePoint { set: set.clone(), nodes: nodes.join(" or "), outage }
         });
-        warnings.push_about(topic, single_point_warning(&nodes, &reason));
+        let line = single_point_warning(&nodes, &reason);
+        warnings.push_about(topics.next().unwrap_or(Topic::Other), line.clone());
+        topics.for_each(|topic| warnings.push_cause_only(topic, line.clone()));
     }
 }
 
@@ -112,9 +112,15 @@ pub(super) fn add_director_warnings(
         add_ineligibility_warnings(warnings, state, member, response);
     }
     for (member, response) in &directors {
+        // A director need not reach the pools of a set that it may not hold.
+        let differs = |view: &Opinion| HealthView::from(view.clone()).describe().is_some();
+        let sets = response.set_opinions.iter().filter(|(_, view)| differs(view));
+        let may_hold =
+            sets.map(|(set, _)| state.document().may_hold(&SetName::new(set), member)).max();
         if let Some(difference) = response
             .opinion
             .clone()
+            .filter(|_| may_hold != Some(false))
             .and_then(|health_view| HealthView::from(health_view).describe())
         {
             warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));

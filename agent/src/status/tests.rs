@@ -390,3 +390,16 @@ fn holder_can_stop_unless_the_standby_awaits_an_advert_that_the_holder_sends() {
     edit_response(&mut responses, LVS_1, |it| it.claimed_groups = vec![group.clone()]);
     assert!(stop_outage(&responses).contains("has not shown yet"));
 }
+
+#[test]
+fn only_a_client_without_failover_sets_gets_no_authority_for_a_named_set() {
+    let vips = vec![v1::VipStatus {
+        failover_set: "db".into(),
+        authority: "vrrp-fallback".into(),
+        ..Default::default()
+    }];
+    let status = StatusResponse { vips, ..StatusResponse::default() };
+    let is_omitted =
+        |level: u32| watch::for_client(status.clone(), level).vips[0].authority.is_empty();
+    assert_eq!([3, 4, 5, 6].map(is_omitted), [false, true, true, false]);
+}

@@ -19,11 +19,8 @@ use serde_json::{Value, json};
 const MAX_LISTED_CHANGES: usize = 3;
 
 /// Returns the fleet's status at time `now`, without traffic.
-pub(super) fn fleet_json(
-    status: &StatusResponse,
-    revision: Option<&RevisionSummary>,
-    now: u64,
-) -> Value {
+#[must_use]
+pub fn fleet_json(status: &StatusResponse, revision: Option<&RevisionSummary>, now: u64) -> Value {
     let has_named_sets = status.vips.iter().any(VipStatus::is_in_named_set);
     let vips = status.vips.iter().map(|it| {
         let mut vip = json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder });

@@ -238,6 +238,16 @@ impl Undrain {
         };
         let v1::DrainResponse { real_servers: undrained, mut warnings, changed, director, .. } =
             call_drain(&client, request).await?;
+        // An agent before 0.4.0 does not say whether the name is a director's.
+        if changed.is_none()
+            && undrained.is_empty()
+            && filter.service.is_empty()
+            && !for_reboot
+            && director::exists(&client, &target).await
+            && let Ok(outcome) = director::undrain(&client, format, &target).await
+        {
+            return Ok(outcome);
+        }
         if let Some(named) = director.filter(|director| director.drained) {
             if !named.in_pool && filter.service.is_empty() && !for_reboot {
                 return director::undrain(&client, format, &target).await;

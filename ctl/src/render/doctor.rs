@@ -13,7 +13,8 @@ pub(crate) fn render_findings(reports: &[ExamineResponse]) -> String {
         for ExamineResponse { node, findings, .. } in reports {
             for finding in findings.iter().filter(|finding| finding.severity == severity.name()) {
                 let Finding { name, severity, what, remedy } = finding;
-                text += &format!("{severity}: {node}: {what}; {remedy} [{name}]\n");
+                let line = format!("{severity}: {node}: {what}; {remedy} [{name}]");
+                text += &(super::escape_to_one_line(&line) + "\n");
             }
         }
     }
@@ -51,6 +52,14 @@ fn summary_line(reports: &[ExamineResponse]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn finding_stays_on_one_line() {
+        let findings =
+            vec![Finding { severity: "fault".into(), what: "a\nb".into(), ..Finding::default() }];
+        let text = render_findings(&[ExamineResponse { findings, ..ExamineResponse::default() }]);
+        assert_eq!(text.lines().count(), 2, "{text}");
+    }
 
     fn node_report(node: &str, findings: &[(&str, &str)]) -> ExamineResponse {
         let finding = |(severity, name): &(&str, &str)| Finding {

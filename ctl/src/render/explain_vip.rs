@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::routed_vips::route_state;
 use super::service_health::ServiceHealth;
-use super::vip_holder::{format_pending_failback, is_leased};
+use super::vip_holder::{format_pending_failback, is_leased, vip_option};
 use super::{escape_to_one_line, time};
 
 const HOLDER: &str = DirectorState::Holder.name();
@@ -159,7 +159,11 @@ impl<'a> Standing<'a> {
             Some(reported) => reported == DirectorState::Standby,
         };
         let is_drained = node.director_state() == Some(DirectorState::Drained);
-        let state = DirectorState::of_non_holder(node, is_drained, is_ready).name();
+        let state = match node.state == HOLDER && set.is_none() && vip.also_on.contains(&node.name)
+        {
+            true => HOLDER,
+            false => DirectorState::of_non_holder(node, is_drained, is_ready).name(),
+        };
         let reason = match (node.reachable, node.sign_of_life.as_str()) {
             (false, "") => "its agent does not answer".to_owned(),
             (false, sign) => format!("its agent does not answer, but it {sign}"),
@@ -239,13 +243,13 @@ fn holder_reasons(
             document.fleet.no_quorum.name()
         ),
     };
-    let vip_option = if is_named { format!(" --vip {}", vip.name) } else { String::new() };
+    let vip_option = vip_option(vip);
     let group = document.vips.iter().find(|group| group.name == vip.name);
     let preferred = group.and_then(|group| group.preference.first());
     let is_standby = |name: &str| others.iter().any(|it| it.name == name && it.state == STANDBY);
     let choice = match (&vip.failback, preferred) {
         _ if others.is_empty() => "it is the only director".to_owned(),
-        (Some(failback), _) => format_pending_failback(failback),
+        (Some(failback), _) => format_pending_failback(failback, vip),
         _ if others.iter().all(|it| it.state != STANDBY) => "no other director is ready".to_owned(),
         (None, Some(name)) if *name == holder.name => "it is first in `preference`".to_owned(),
         (None, Some(name)) if is_standby(name) && document.fleet.failback == Failback::Never => {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::v1::{
-    DrainStatus, FailbackStatus, NodeStatus, OverrideStatus, RealServerStatus, ServiceStatus,
-    SorryStatus, StatusResponse, VipStatus,
+    DrainStatus, NodeStatus, OverrideStatus, RealServerStatus, ServiceStatus, SorryStatus,
+    StatusResponse, VipStatus,
 };
 
 use super::Align::{Left, Right};
@@ -97,14 +97,19 @@ fn vip_table(vips: &[VipStatus], wide: bool) -> String {
         format_group_table(headings, vips.iter().map(row).collect(), &vips)
     };
     // The groups of a failover set move together.
-    let failbacks: BTreeMap<SetName, &FailbackStatus> = vips
+    let failbacks: BTreeMap<SetName, String> = vips
         .iter()
-        .filter_map(|vip| Some((SetName::new(&vip.failover_set), vip.failback.as_ref()?)))
+        .filter_map(|vip| {
+            Some((
+                SetName::new(&vip.failover_set),
+                format_pending_failback(vip.failback.as_ref()?, vip),
+            ))
+        })
         .collect();
     let has_named_sets = vips.iter().any(|vip| vip.is_in_named_set());
     for (set, failback) in failbacks {
         let prefix = if has_named_sets { format!("set {set}: ") } else { String::new() };
-        text += &format!("  {prefix}{}\n", format_pending_failback(failback));
+        text += &format!("  {prefix}{failback}\n");
     }
     text
 }

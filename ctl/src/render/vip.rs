@@ -85,10 +85,9 @@ pub(crate) fn render_vip_status(
         text += &format!("\n{} (attach: {}{set})\n", vip.name, vip.attach.name());
         let policy = no_quorum_lines(document, status, vip);
         let policy: Vec<&str> = policy.iter().map(String::as_str).collect();
-        let failback_lines =
-            [describe_failback(document.fleet.failback, observed.failback.as_ref())];
+        let failback_lines = [describe_failback(document.fleet.failback, observed)];
         let failback_lines = failback_lines.each_ref().map(String::as_str);
-        let failover_lines = describe_failover_time(observed);
+        let failover_lines = describe_failover_time(observed, status);
         let failover_lines: Vec<&str> = failover_lines.iter().map(String::as_str).collect();
         let blocks: [(&str, &[&str]); 5] = [
             ("failover", &failover_lines),

@@ -53,8 +53,13 @@ pub(super) fn format_holder(vip: &VipStatus) -> String {
     }
 }
 
+/// Returns the option with which `lvsctl failover` moves the group's set.
+pub(super) fn vip_option(vip: &VipStatus) -> String {
+    if vip.is_in_named_set() { format!(" --vip {}", vip.name) } else { String::new() }
+}
+
 /// Formats a pending failback, such as `failback to lvs-1 in 42 s`.
-pub(super) fn format_pending_failback(failback: &FailbackStatus) -> String {
+pub(super) fn format_pending_failback(failback: &FailbackStatus, vip: &VipStatus) -> String {
     let FailbackStatus { to, waits_for, remaining_ms, reason } = failback;
     let seconds = remaining_ms.div_ceil(1000);
     match failback.awaited_condition() {
@@ -69,7 +74,9 @@ pub(super) fn format_pending_failback(failback: &FailbackStatus) -> String {
             format!("failback to {to} when it has caught up: {reason}")
         }
         Some(FailbackCondition::OperatorResumes) => format!(
-            "failback to {to} is suspended after a manual failover, until the VIPs move or {to} restarts (`lvsctl failover --to {to}` moves them back)"
+            "failback to {to} is suspended after a manual failover, until the VIPs move or {to} restarts \
+             (`lvsctl failover{} --to {to}` moves them back)",
+            vip_option(vip)
         ),
         Some(FailbackCondition::MoveFinished) => format!("failback to {to} now"),
         // A condition that only a newer agent defines.

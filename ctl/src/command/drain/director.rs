@@ -25,7 +25,7 @@ struct Json<'a> {
     changed: Option<bool>,
 }
 
-/// Whether the fleet is known to have a director `name`.
+/// Whether the fleet is known to have a director `name` that is no service's real server.
 pub(super) async fn exists(client: &Client, name: &str) -> bool {
     let request = v1::StatusRequest::default();
     let status = client
@@ -33,7 +33,10 @@ pub(super) async fn exists(client: &Client, name: &str) -> bool {
             control.status(request).await
         })
         .await;
-    status.is_ok_and(|status| status.nodes.iter().any(|it| it.name == name && it.is_director()))
+    status.is_ok_and(|status| {
+        status.nodes.iter().any(|it| it.name == name && it.is_director())
+            && status.services.iter().flat_map(|it| &it.real_servers).all(|it| it.node != name)
+    })
 }
 
 /// Drains a director. With `wait_timeout`, also waits up to that long until the director receives no packets.

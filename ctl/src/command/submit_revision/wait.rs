@@ -53,6 +53,9 @@ pub(super) async fn wait_for_rollout(
         }
         let progress = RolloutProgress::from_status(&status, revision, until);
         if progress.unmet_conditions.is_empty() {
+            if !last_printed.is_empty() && progress.summary != last_printed {
+                print_stderr(&progress.summary);
+            }
             for service in status.services.iter().filter(|_| until == WaitUntil::Ready) {
                 let warnings = service.reasons.iter().filter(|it| it.fix.is_some());
                 warnings.for_each(|it| {

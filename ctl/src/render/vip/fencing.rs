@@ -4,7 +4,7 @@
 use lvsmesh_core::model::{Attach, Failback, NoQuorum, text};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::RaftRole;
-use lvsmesh_proto::v1::{FailbackStatus, NodeStatus, StatusResponse, VipStatus};
+use lvsmesh_proto::v1::{NodeStatus, StatusResponse, VipStatus};
 
 use crate::render::vip_holder::{format_pending_failback, is_leased};
 
@@ -12,7 +12,7 @@ use crate::render::vip_holder::{format_pending_failback, is_leased};
 pub(super) fn describe_fences(attach: Attach, observed: &VipStatus) -> Vec<String> {
     let leased = is_leased(observed);
     let egress_filter = if observed.gated && !leased {
-        Some("the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface two seconds after the agent stops running".to_owned())
+        Some("the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface soon after the agent stops running".to_owned())
     } else if observed.gated {
         Some("the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface once the lease expires, even without the agent".to_owned())
     } else {
@@ -28,10 +28,10 @@ pub(super) fn describe_fences(attach: Attach, observed: &VipStatus) -> Vec<Strin
             "the holder's agent checks its lease before each announcement and advert, and removes the address before the lease expires"
         }
         (Attach::Responder, false) => {
-            "the holder's agent sends no reply, announcement or advert unless it has checked for other holders in the last 50 ms"
+            "the holder's agent sends no reply, announcement or advert unless it has just checked for other holders"
         }
         (Attach::Address, false) => {
-            "the holder's agent sends no announcement or advert unless it has checked for other holders in the last 50 ms"
+            "the holder's agent sends no announcement or advert unless it has just checked for other holders"
         }
     };
     let others: &[&str] = match (attach, observed.gated) {
@@ -42,11 +42,11 @@ pub(super) fn describe_fences(attach: Attach, observed: &VipStatus) -> Vec<Strin
         ],
         (Attach::Address, true) => &[
             "the guard process removes the address if the agent dies, and kills an agent that hangs for one second or one lease duration, whichever is longer",
-            "the kernel removes the address after 2 s unless the agent renews it, which it does twice a second",
+            "the kernel removes the address when its lifetime expires, unless the agent renews it",
         ],
         (Attach::Address, false) => &[
             "the guard process removes the address if the agent dies, and kills an agent that hangs for one lease duration",
-            "the kernel removes the address after 2 s unless the agent renews it, which it does twice a second",
+            "the kernel removes the address when its lifetime expires, unless the agent renews it",
         ],
     };
     egress_filter.into_iter().chain([first].iter().chain(others).map(ToString::to_string)).collect()
@@ -118,9 +118,23 @@ pub(super) fn resolve_no_quorum_policy(
 
 /// Describes how soon an unresponsive holder is replaced. Returns `None` if the holder has no lease, or its agent does
 /// not report how long voters wait before an election.
-pub(super) fn describe_failover_time(observed: &VipStatus) -> Option<String> {
-    (observed.promise_ms > 0)
-        .then(|| format!("an unresponsive holder is replaced after {} ms", observed.promise_ms))
+pub(super) fn describe_failover_time(
+    observed: &VipStatus,
+    status: &StatusResponse,
+) -> Option<String> {
+    let holder = status.nodes.iter().find(|node| node.name == observed.holder);
+    let voters = status
+        .nodes
+        .iter()
+        .filter(|it| matches!(it.raft_role(), Some(RaftRole::Voter | RaftRole::Witness)));
+    // The survivor of a pair cannot be elected.
+    let probes = if voters.count() == 2 { " and the standby's unanswered ARP probes" } else { "" };
+    (observed.promise_ms > 0).then(|| match holder.map_or("", |node| &node.failure_outage) {
+        "" => {
+            format!("an unresponsive holder is replaced after {} ms{probes}", observed.promise_ms)
+        }
+        outage => format!("a failure of the holder would cause an outage: {outage}"),
+    })
 }
 
 /// Describes the guarantees of the fleet's `no_quorum` policy.
@@ -153,10 +167,7 @@ pub(super) fn describe_no_quorum(policy: NoQuorum, status: &StatusResponse) -> V
 }
 
 /// Describes the failback policy, and any pending failback.
-pub(super) fn describe_failback(
-    policy: Failback,
-    pending_failback: Option<&FailbackStatus>,
-) -> String {
+pub(super) fn describe_failback(policy: Failback, vip: &VipStatus) -> String {
     let description = match policy {
         Failback::Never => "never: the VIPs stay where they are".to_owned(),
         Failback::Delayed(delay) => format!(
@@ -168,9 +179,9 @@ pub(super) fn describe_failback(
                 .to_owned()
         }
     };
-    match pending_failback {
+    match &vip.failback {
         Some(pending_failback) => {
-            format!("{description}; {}", format_pending_failback(pending_failback))
+            format!("{description}; {}", format_pending_failback(pending_failback, vip))
         }
         None => description,
     }

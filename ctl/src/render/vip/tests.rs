@@ -120,7 +120,7 @@ fn pending_failback_shows_its_condition() {
         waiting("move", 0, ""),
     ]
     .iter()
-    .map(format_pending_failback)
+    .map(|failback| format_pending_failback(failback, &VipStatus::default()))
     .collect();
     insta::assert_snapshot!(lines.join("\n"), @r"
     failback to lvs-1 in 42 s
@@ -130,9 +130,18 @@ fn pending_failback_shows_its_condition() {
     failback to lvs-1 in 20 s at the earliest: the last attempt failed
     failback to lvs-1 now
     ");
+    let failback = Some(waiting("time", 41_001, ""));
+    let vip = VipStatus {
+        name: "api".into(),
+        failover_set: "db".into(),
+        failback,
+        ..VipStatus::default()
+    };
+    let hint = format_pending_failback(&waiting("operator", 0, ""), &vip);
+    assert!(hint.contains("`lvsctl failover --vip api --to lvs-1`"), "{hint}");
     let policy = Failback::Delayed(std::time::Duration::from_secs(60));
     assert_eq!(
-        describe_failback(policy, Some(&waiting("time", 41_001, ""))),
+        describe_failback(policy, &vip),
         "delayed: the VIPs move back to a preferred director that has been eligible for 1m; failback to lvs-1 in 42 s"
     );
 }
@@ -174,4 +183,21 @@ fn split_brain_is_shown_as_possible_when_attach_address_has_no_egress_filter() {
         "{text}"
     );
     assert!(select_groups(&document, &status, Some("wbe")).is_empty());
+}
+
+#[test]
+fn pair_is_not_promised_the_failover_time_of_three_voters() {
+    let mut status = status_with_holder("lvs-1");
+    let voter =
+        |name: &str| NodeStatus { name: name.into(), raft: "voter".into(), ..Default::default() };
+    status.nodes = vec![voter("lvs-1"), voter("lvs-2")];
+    assert!(
+        describe_failover_time(&status.vips[0], &status)
+            .unwrap()
+            .contains("200 ms and the standby's")
+    );
+    status.nodes[0].failure_outage = "no majority".into();
+    assert!(
+        describe_failover_time(&status.vips[0], &status).unwrap().ends_with("outage: no majority")
+    );
 }
