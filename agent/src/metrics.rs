@@ -186,6 +186,8 @@ const METRICS: &[Measure] = &[
     counter("arp.answers", "ARP requests and neighbour solicitations for VIPs that the agent answered", |s| value_sample(s.lease.counters.answers_sent.get())),
     counter("arp.gratuitous", "Gratuitous ARP frames and unsolicited neighbour advertisements sent", |s| value_sample(s.lease.counters.garps_sent.get())),
     counter("arp.sightings", "ARP and neighbour advertisements in which another machine claimed a VIP", |s| value_sample(s.lease.counters.sightings.get())),
+    gauge("vip.address_conflicts", "VIP groups that this director holds, with an address that another host uses too",
+        |s| count_sample(s.lease.outlook.borrow().address_conflicts.len())),
     counter("lease.sent", "Lease datagrams sent", |s| value_sample(s.lease.counters.datagrams_sent.get())),
     counter("lease.received", "Lease datagrams received from members", |s| value_sample(s.lease.counters.datagrams_received.get())),
     counter("lease.unauthenticated", "Lease datagrams dropped because of an invalid HMAC or an unknown key", |s| value_sample(s.lease.counters.auth_failures.get())),

@@ -35,7 +35,9 @@ pub use crate::released_paths::aliases::doctor::*;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
-    pub use super::firewall::check_firewall;
+    pub use super::firewall::{check_conntrack_table, check_firewall};
+
+    pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";
 }
 
 /// The observed state of a machine. A field is `None` or empty if it could not be read or does not apply.

@@ -39,7 +39,7 @@ pub struct Event {
     pub author: String,
     /// For a drain, the reason that the operator gave.
     pub message: String,
-    /// The affected registry, notification target or routed VIP groups.
+    /// The affected registry, notification target or VIP groups.
     pub target: String,
     /// For [`Kind::VipsMoved`] and [`Kind::VipsLost`] in a fleet with named failover sets: the set, which may be
     /// `default`.
@@ -124,6 +124,10 @@ pub enum Kind {
     RealServerSuspect,
     /// A suspect real server passes its health checks again.
     RealServerCleared,
+    /// Another host uses an address of a held VIP group.
+    AddressConflict,
+    /// No other host uses the group's addresses any more.
+    AddressConflictEnded,
 }
 
 impl Kind {
@@ -131,7 +135,12 @@ impl Kind {
     pub(crate) const LEVEL_6: [Self; 1] = [Self::NodeReplaced];
 
     /// The kinds of feature level 7.
-    const LEVEL_7: [Self; 2] = [Self::RealServerSuspect, Self::RealServerCleared];
+    pub(crate) const LEVEL_7: [Self; 4] = [
+        Self::AddressConflict,
+        Self::AddressConflictEnded,
+        Self::RealServerSuspect,
+        Self::RealServerCleared,
+    ];
 
     /// The kinds up to feature level 5. The length is part of the released interface.
     pub const ALL: [Self; 34] = [
@@ -212,6 +221,8 @@ impl Kind {
             Self::NodeReplaced => "node-replaced",
             Self::RealServerSuspect => "real-server-suspect",
             Self::RealServerCleared => "real-server-cleared",
+            Self::AddressConflict => "address-conflict",
+            Self::AddressConflictEnded => "address-conflict-ended",
         }
     }
 
@@ -329,6 +340,10 @@ impl Event {
             Kind::LocalChangeDropped => format!(
                 "an uncommitted change to real server {real_server}{service_suffix} was dropped{reason_suffix}"
             ),
+            Kind::AddressConflict => format!("VIP group {target}{reason_suffix}"),
+            Kind::AddressConflictEnded => {
+                format!("VIP group {target} no longer has an address conflict")
+            }
             Kind::PathFailed => format!("service {service}{reason_suffix}"),
             Kind::PathRecovered => {
                 format!("service {service} no longer has failing connections or probes")

@@ -85,6 +85,8 @@ pub enum Feature {
     Confirmations,
     /// A holder's journal has discovery results.
     LocalDiscovery,
+    /// Events for address conflicts.
+    ConflictEvents,
 }
 
 impl Feature {
@@ -143,7 +145,7 @@ impl Feature {
             | Self::FitnessReports
             | Self::PathReports => 5,
             Self::ConnectionExpiry | Self::NodeReplacement | Self::FailoverSets => 6,
-            Self::Suspects | Self::Confirmations | Self::LocalDiscovery => 7,
+            Self::Suspects | Self::Confirmations | Self::LocalDiscovery | Self::ConflictEvents => 7,
         }
     }
 
@@ -182,6 +184,7 @@ impl Feature {
             Self::Suspects => "a crashed real server gets no new connections within a second",
             Self::Confirmations => "faster failover after a failed tracked item or a cut network",
             Self::LocalDiscovery => "discovery continues without a quorum",
+            Self::ConflictEvents => "events for address conflicts",
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

@@ -189,6 +189,13 @@ groups:
         annotations:
           summary: "The VIPs of failover set {{ $labels.set }} are flapping between directors"
           description: A holder that is short of CPU time or loses packets cannot renew its lease.
+      - alert: LvsmeshAddressConflict
+        expr: lvsmesh_vip_address_conflicts > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Another host uses a VIP that {{ $labels.instance }} holds"
+          description: "`lvsctl status` shows the address and the host's MAC address."
       - alert: LvsmeshDrift
         expr: increase(lvsmesh_drift_repaired_total[15m]) > 0
         labels: { severity: info }

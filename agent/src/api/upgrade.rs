@@ -37,6 +37,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::Suspects,
         Feature::Confirmations,
         Feature::LocalDiscovery,
+        Feature::ConflictEvents,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

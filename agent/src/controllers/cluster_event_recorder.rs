@@ -70,6 +70,8 @@ async fn run_event_recorder(monitor: &EventMonitor) {
     let mut partners = FailureTracker::default();
     // By node: the notify script failure in its last status response.
     let mut script_failures: BTreeMap<NodeId, Option<String>> = BTreeMap::new();
+    // By VIP group: the address conflicts that the other holders last reported.
+    let mut other_conflicts: BTreeMap<String, String> = BTreeMap::new();
     loop {
         tokio::select! {
             changed = tenure.changed() => if changed.is_err() { return },
@@ -103,6 +105,12 @@ async fn run_event_recorder(monitor: &EventMonitor) {
                 monitor.observer.notify_results.borrow().current_or_recent_failure(),
             );
             let mut failing = failing_components(monitor, &state);
+            let own_conflicts = monitor.fleet.lease.outlook.borrow().address_conflicts.clone();
+            let conflicts = own_conflicts.into_iter().chain(other_conflicts.clone());
+            let conflicts = conflicts.filter(|_| state.allows(Feature::ConflictEvents));
+            failing.extend(
+                conflicts.map(|(group, reason)| (MonitoredComponent::Addresses(group), reason)),
+            );
             failing.extend(script_failures.iter().filter_map(|(id, reason)| {
                 Some((
                     MonitoredComponent::Target(format!(
@@ -119,6 +127,7 @@ async fn run_event_recorder(monitor: &EventMonitor) {
         }
         if leads != Leadership::Own {
             monitor.other_path_faults.send_modify(BTreeMap::clear);
+            other_conflicts.clear();
         }
         if is_holder && leads != Leadership::Own {
             let holds = Fact::Holds { node: monitor.fleet.identity.id, why: String::new() };
@@ -135,9 +144,9 @@ async fn run_event_recorder(monitor: &EventMonitor) {
             queried_at = Instant::now();
             let responses = monitor.fleet.collect_statuses().await;
             let others = responses.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
-            monitor
-                .other_path_faults
-                .send_replace(path_faults_by_service(others.flat_map(|(_, response)| response)));
+            let others = others.flat_map(|(_, response)| response);
+            other_conflicts = others.clone().flat_map(|it| it.address_conflicts.clone()).collect();
+            monitor.other_path_faults.send_replace(path_faults_by_service(others));
             let responses =
                 responses.into_iter().filter_map(|(id, response)| Some((id, response.ok()?)));
             let responses = responses.inspect(|(id, response)| {

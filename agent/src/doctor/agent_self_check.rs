@@ -201,6 +201,16 @@ impl Doctor {
         findings.extend(lease_status.unserved_addresses.iter().map(|(group, reason)| {
             Finding::fault(Check::Vip, format!("vips/{group}: {reason}"), remedy)
         }));
+        let conflicts = lease_status.address_conflicts.iter();
+        for (group, conflict) in
+            conflicts.filter(|(group, _)| !lease_status.unserved_addresses.contains_key(*group))
+        {
+            findings.push(Finding::warning(
+                Check::Vip,
+                format!("vips/{group}: {conflict}"),
+                doctor::internal::STRANGER_REMEDY,
+            ));
+        }
         let remedy = "free the port, or change it in agent.toml; the agent retries every second";
         findings.extend(
             self.observer

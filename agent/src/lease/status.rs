@@ -100,6 +100,8 @@ pub struct LeaseStatus {
     pub(crate) incomplete: BTreeMap<String, String>,
     /// The MAC addresses and advert sources of the groups' interfaces.
     pub(crate) senders: BTreeSet<SenderId>,
+    /// Describes, for each claimed group, another host that uses one of its addresses.
+    pub(crate) address_conflicts: BTreeMap<String, String>,
 }
 
 impl LeaseStatus {

@@ -51,11 +51,13 @@ impl ConntrackCache {
         Ok(Observed { conntrack: self.state.clone(), ..observed })
     }
 
-    /// Ignores a single failure to read an existing table, so that one slow `nft` does not mark services as down.
+    /// Ignores timeouts and a single failure to read an existing table, so that a slow `nft` marks no service as down.
     fn record_read(&mut self, found: &ObservedConntrack) {
         let has_failed = matches!(found, ObservedConntrack::Unable(_));
         let was_present = matches!(self.state, ObservedConntrack::Present { .. });
-        if !has_failed || !was_present || self.has_last_read_failed {
+        let is_ignored =
+            *found == ObservedConntrack::TimedOut || (has_failed && !self.has_last_read_failed);
+        if !(was_present && is_ignored) {
             self.state.clone_from(found);
         }
         (self.read_at, self.has_last_read_failed) = (Some(Instant::now()), has_failed);
@@ -65,6 +67,16 @@ impl ConntrackCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn table_stays_present_while_reads_time_out() {
+        let (mut cache, present) =
+            (ConntrackCache::default(), ObservedConntrack::Present { digest: Some(1) });
+        for found in [&present, &ObservedConntrack::TimedOut, &ObservedConntrack::TimedOut] {
+            cache.record_read(found);
+            assert_eq!(cache.state, present);
+        }
+    }
 
     #[test]
     fn state_expires_after_the_check_interval() {

@@ -287,6 +287,7 @@ impl LocalStatus for LocalNode {
             reporting,
             yielding: lease_status.yielding,
             hears_member: lease_status.hears_member,
+            address_conflicts: lease_status.address_conflicts.into_iter().collect(),
             unserved_addresses: lease_status.unserved_addresses.into_iter().collect(),
             routes: routes.to_proto().collect(),
             doubt: tracked.unready_reason().unwrap_or_default(),

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::finding::{Check, Finding, Severity};
-use super::firewall_rules::{Rule, reachable_rules};
+use super::firewall_rules::{Rule, drops_forwarded_replies, reachable_rules};
 use crate::model::{Document, Forwarding, Listen, Service};
 use crate::plan::NodePlan;
 
@@ -24,6 +24,7 @@ enum Problem {
     AcceptsOnlyNew,
     UntrackedNat,
     DropsNatReplies,
+    ForwardPolicy,
 }
 
 /// Checks a director's firewall. `listings` has the output of `nft list ruleset` and of `iptables-save`.
@@ -39,6 +40,14 @@ pub fn check_firewall(
     let has_notrack = !plan.director.conntrack.notrack.is_empty();
     let drops_invalid = firewalls.iter().any(|it| it.drops_invalid);
     let mut affected: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
+    let drops_replies =
+        [false, true].map(|is_ipv6| listings.iter().any(|it| drops_forwarded_replies(it, is_ipv6)));
+    for service in document.services.iter().filter(|it| it.forwarding == Forwarding::Nat) {
+        let mut served = document.vip(&service.vip).into_iter().flat_map(|vip| service.served(vip));
+        if served.any(|address| drops_replies[usize::from(address.is_ipv6())]) {
+            affected.entry(Problem::ForwardPolicy).or_default().push(&service.name);
+        }
+    }
     for service in document.services.iter().filter(|it| !it.is_udp()) {
         let only_new = firewalls.iter().any(|it| it.accepts_only_new(service));
         let is_exempt = || firewalls.iter().any(|it| it.exempts(document, service));
@@ -65,6 +74,14 @@ pub fn check_firewall(
         .iter()
         .map(|(problem, services)| problem.to_finding(services, ipvs_conntrack))
         .collect()
+}
+
+/// Reports a connection tracking table that is nearly full. A full one drops new connections.
+#[must_use]
+pub fn check_conntrack_table(count: u64, max: u64) -> Option<Finding> {
+    let problem = format!("the connection tracking table has {count} of at most {max} entries");
+    let remedy = "raise net.netfilter.nf_conntrack_max, because a full table drops new connections";
+    (max > 0 && count >= max - max / 10).then(|| Finding::warning(Check::Firewall, problem, remedy))
 }
 
 /// The rules of one listing that matter here.
@@ -125,6 +142,10 @@ impl Problem {
                 "drops packets that connection tracking considers invalid",
                 "set `fleet.ipvs.notrack: true`, which needs the `nft` program",
             ),
+            Self::ForwardPolicy => (
+                "has a FORWARD chain with the policy `drop`, as on a Docker host",
+                "accept the real servers' packets there, as with `iptables -I DOCKER-USER -s SUBNET -j ACCEPT`",
+            ),
             Self::AcceptsOnlyNew => (
                 "opens ports only for `ct state new`",
                 "accept `ct state { new, untracked }` (iptables: `--ctstate NEW,UNTRACKED`) on these ports, and set \
@@ -135,7 +156,9 @@ impl Problem {
                 "set `conntrack` to 1 in `fleet.ipvs.sysctls.values`, together with `fleet.ipvs.notrack: true`",
             ),
         };
-        let (severity, effect) = if ipvs_conntrack || self == Self::DropsNatReplies {
+        let (severity, effect) = if self == Self::ForwardPolicy {
+            (Severity::Fault, format!("NAT replies for {names} are dropped"))
+        } else if ipvs_conntrack || self == Self::DropsNatReplies {
             (Severity::Fault, format!("clients of {names} cannot complete a handshake"))
         } else if self == Self::UntrackedNat {
             (
@@ -212,6 +235,34 @@ mod tests {
             );
             assert_eq!(findings(listing, Forwarding::Nat, false, true), "");
         }
+    }
+
+    #[test]
+    fn forward_policy_drops_nat_replies_unless_a_rule_may_accept_them() {
+        let docker =
+            "oifname \"docker0\" ct state established,related accept\niifname \"docker0\" accept";
+        let saved = "*filter\n:FORWARD DROP [0:0]\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i br-1f -j ACCEPT\n";
+        for (listing, drops) in [
+            (nft_chain("forward", docker), true),
+            (nft_chain("forward", docker).replace("inet", "ip6"), false),
+            (nft_chain("forward", "ct state established accept"), false),
+            (format!("{FIREWALLD}\n{}", nft_chain("forward", "")), true),
+            (saved.to_owned(), true),
+            (format!("{saved}-A DOCKER-USER -s 10.8.0.0/24 -j ACCEPT\n"), false),
+        ] {
+            assert_eq!(
+                findings(&listing, Forwarding::Nat, true, true).contains("FORWARD"),
+                drops,
+                "{listing}"
+            );
+            assert_eq!(findings(&listing, Forwarding::Dr, true, true), "");
+        }
+    }
+
+    #[test]
+    fn connection_tracking_table_is_reported_from_nine_tenths() {
+        let is_reported = |(count, max)| check_conntrack_table(count, max).is_some();
+        assert_eq!([(899, 1000), (900, 1000), (5, 0)].map(is_reported), [false, true, false]);
     }
 
     #[test]

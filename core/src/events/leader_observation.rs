@@ -123,6 +123,8 @@ pub enum MonitoredComponent {
     Tracked(String),
     /// The data path of the named service.
     Path(String),
+    /// The addresses of the named VIP group, which no other host may use.
+    Addresses(String),
 }
 
 impl MonitoredComponent {
@@ -130,6 +132,7 @@ impl MonitoredComponent {
     pub(crate) const fn required_feature_level(&self) -> u32 {
         match self {
             Self::Source(_) | Self::Registry(_) | Self::Target(_) => Feature::FailureEvents.level(),
+            Self::Addresses(_) => Feature::ConflictEvents.level(),
             Self::Path(_) => Feature::PathReports.level(),
             Self::Tracked(_) => Feature::FitnessReports.level(),
             Self::Replica(_) => Feature::DivergenceEvents.level(),
@@ -156,6 +159,9 @@ impl MonitoredComponent {
             Self::Source(pool) => ([Kind::SourceFailed, Kind::SourceBack], pool, String::new()),
             Self::Registry(registry) => {
                 ([Kind::PublishingFailed, Kind::PublishingBack], String::new(), registry)
+            }
+            Self::Addresses(group) => {
+                ([Kind::AddressConflict, Kind::AddressConflictEnded], String::new(), group)
             }
             Self::Target(name) => {
                 ([Kind::NotificationFailed, Kind::NotificationBack], String::new(), name)

@@ -119,6 +119,12 @@ fn subject_items(
             Kind::StateDiverged => {
                 _ = other_headlines.insert(format!("{} has DIVERGED", event.node));
             }
+            Kind::AddressConflict => {
+                other_headlines.insert(format!("address CONFLICT in {}", event.target));
+            }
+            Kind::AddressConflictEnded => {
+                other_headlines.insert(format!("the conflict in {} has ended", event.target));
+            }
             Kind::PathFailed => {
                 _ = other_headlines.insert(format!("the data path of {} FAILS", event.service));
             }

@@ -54,6 +54,8 @@ pub enum ObservedConntrack {
     Unasked,
     /// The table cannot be read. Contains a one-line reason.
     Unable(String),
+    /// Reading the table took too long.
+    TimedOut,
     Absent,
     Present {
         /// The [digest](ConntrackRules::digest) of its rules, or `None` if another program has changed the table.

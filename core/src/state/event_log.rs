@@ -99,7 +99,7 @@ impl Events {
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
         if level < Feature::Suspects.level() {
-            Arc::make_mut(&mut self.log).retain(|event| !event.kind.is_about_suspect());
+            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_7.contains(&event.kind));
         }
         if level < Feature::FailoverSets.level() {
             let log = Arc::make_mut(&mut self.log);
@@ -124,15 +124,9 @@ impl Events {
                 Kind::PathRecovered,
             ];
             Arc::make_mut(&mut self.log).retain(|event| !newer.contains(&event.kind));
-            self.reported.failing.retain(|partner| {
-                !matches!(
-                    partner,
-                    MonitoredComponent::Replica(_)
-                        | MonitoredComponent::Tracked(_)
-                        | MonitoredComponent::Path(_)
-                )
-            });
         }
+        let known = level.max(Feature::FailureEvents.level());
+        self.reported.failing.retain(|component| component.required_feature_level() <= known);
         self
     }
 

@@ -24,6 +24,7 @@ const SOURCE_NAT_CHAIN: &str = "chain postrouting {\n    type nat hook postrouti
 /// Reads the table. An error becomes part of the result, because it must not stop changes to other kernel state.
 pub(crate) async fn read_table() -> ObservedConntrack {
     match list_table(CONNTRACK_TABLE).await {
+        Err(KernelError::TimedOut { .. }) => ObservedConntrack::TimedOut,
         Err(error) => ObservedConntrack::Unable(chain(&error)),
         Ok(Listing::Unable(reason)) => ObservedConntrack::Unable(reason),
         Ok(Listing::Absent) => ObservedConntrack::Absent,

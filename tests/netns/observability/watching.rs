@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::peers::Prometheus;
 use lvsmesh_tests::pki::CertificateFiles;
 use lvsmesh_tests::{Fleet, eventually};
@@ -96,4 +96,28 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     fleet.apply(&Document { pools_and_services: rest.to_owned(), ..Document::vip_only() });
     assert!(!service_queries.is_empty());
     service_queries.into_iter().for_each(wait_for_data);
+}
+
+#[test]
+fn address_conflict_shows_in_every_view_until_it_ends() {
+    let fleet = Fleet::start();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    for (verb, event, count, state) in [
+        ("add", "another host (", 1, "degraded"),
+        ("del", "no longer has an address conflict", 0, "serving"),
+    ] {
+        fleet.lab.run_on(CLIENT.0, &format!("ip address {verb} {VIP}/32 dev eth0"));
+        eventually(event, Duration::from_secs(60), || {
+            fleet.ctl.run(&["events"]).out.contains(event).then_some(())
+        });
+        assert_eq!(fleet.ctl.run(&["doctor", LVS_1.0]).out.matches("another host").count(), count);
+        let expected = [
+            format!("lvsmesh_vip_address_conflicts {count}"),
+            format!("lvsmesh_status_state{{state=\"{state}\"}} 1"),
+        ];
+        eventually(state, Duration::from_secs(30), || {
+            expected.iter().all(|it| fleet.metrics(LVS_1.0).contains(it)).then_some(())
+        });
+    }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use lvsmesh_core::doctor::internal::STRANGER_REMEDY;
 use lvsmesh_core::doctor::network::vip_conflict_message;
 use lvsmesh_core::failover::internal::SenderId;
 use lvsmesh_core::model::{Attach, Peers};
@@ -127,6 +128,10 @@ impl VipGroup {
             let mac = mac.map(|mac| format!(" ({})", DisplayMac(mac))).unwrap_or_default();
             format!("another host answers ARP or NDP for {address}{mac}")
         });
+        let stranger = group.strangers(context.clock.now()).next().map(describe_stranger);
+        status
+            .address_conflicts
+            .extend(conflict.clone().or(stranger).map(|it| (self.vip.name.clone(), it)));
         let error =
             self.errors.iter().find(|(operation, _)| matches!(operation, Operation::AddAddress(_)));
         let reason = conflict.or_else(|| error.map(|(_, error)| error.clone()));
@@ -189,12 +194,9 @@ impl VipGroup {
             );
         }
         lines.extend(shared_vrid_warning(group));
-        lines.extend(group.strangers(now).map(|(mac, address)| {
- format!(
-                "another host ({}) uses {address} in ARP or NDP, and may draw clients to itself; remove the address \
-                 there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server",
-  DisplayMac(mac))
-}));
+        lines.extend(
+            group.strangers(now).map(|it| format!("{}; {STRANGER_REMEDY}", describe_stranger(it))),
+        );
         if let Some(claim) = group.last_address_claim().filter(|_| coexist.is_occupied()) {
             let claim = describe_claim(claim);
             lines.push(format!(
@@ -248,6 +250,11 @@ fn shared_vrid_warning(group: &Group) -> Option<String> {
         "{source} already uses VRID {} for other addresses, so {consequence}; change `vrrp.vrid`",
         vrrp.vrid
     ))
+}
+
+fn describe_stranger((mac, address): (Mac, IpAddr)) -> String {
+    let mac = DisplayMac(mac);
+    format!("another host ({mac}) uses {address} in ARP or NDP, and may draw clients to itself")
 }
 
 fn describe_claim(AddressClaim { address, mac, .. }: AddressClaim) -> String {

@@ -135,6 +135,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         Kind::NodeBack => resolves(Kind::NodeLost),
         Kind::DirectorsAgree => resolves(Kind::DirectorsDisagree),
         Kind::PathRecovered => resolves(Kind::PathFailed),
+        Kind::AddressConflictEnded => resolves(Kind::AddressConflict),
         Kind::TrackingRecovered => resolves(Kind::TrackingFailed),
         Kind::StateRepaired => resolves(Kind::StateDiverged),
         Kind::SourceBack => resolves(Kind::SourceFailed),
@@ -148,6 +149,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         | Kind::DirectorsDisagree
         | Kind::TrackingFailed
         | Kind::PathFailed
+        | Kind::AddressConflict
         | Kind::StateDiverged
         | Kind::SourceFailed
         | Kind::PublishingFailed

@@ -15,6 +15,8 @@ const EVENT_STYLES = {
   "vips-moved": ["▲", "", "VIPs"],
   "vips-lost": ["✕", "bad", "VIPs"],
   "no-quorum": ["!", "bad", "VIPs"],
+  "address-conflict": ["!", "bad", "VIPs"],
+  "address-conflict-ended": ["●", "good", "VIPs"],
   "real-server-down": ["✕", "bad", "Servers"],
   "real-server-up": ["●", "good", "Servers"],
   "real-server-suspect": ["?", "odd", "Servers"],

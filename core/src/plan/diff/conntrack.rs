@@ -17,6 +17,7 @@ pub(super) fn add_to_plan(
     let found = match observed {
         ObservedConntrack::Unasked => Found::Unasked,
         ObservedConntrack::Unable(cause) => Found::Unable(cause),
+        ObservedConntrack::TimedOut => Found::Unable("`nft` timed out"),
         ObservedConntrack::Absent => Found::Absent,
         ObservedConntrack::Present { .. } => {
             Found::Present { matches: desired.are_in_place(observed) }

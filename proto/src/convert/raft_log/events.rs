@@ -162,6 +162,7 @@ impl From<&MonitoredComponent> for internal::Partner {
             MonitoredComponent::Replica(node) => WirePartner::Replica(node),
             MonitoredComponent::Tracked(node) => WirePartner::Tracked(node),
             MonitoredComponent::Path(service) => WirePartner::Path(service),
+            MonitoredComponent::Addresses(group) => WirePartner::Addresses(group),
         };
         Self { partner: Some(partner), why: String::new() }
     }
@@ -178,6 +179,7 @@ impl TryFrom<internal::Partner> for MonitoredComponent {
             WirePartner::Replica(node) => Self::Replica(node),
             WirePartner::Tracked(node) => Self::Tracked(node),
             WirePartner::Path(service) => Self::Path(service),
+            WirePartner::Addresses(group) => Self::Addresses(group),
         })
     }
 }

@@ -64,6 +64,8 @@ tests:
       - { series: 'lvsmesh_raft_diverged_nodes{fleet="Diverged",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="PublishingFails",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_failovers_total{set="db",fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
+      - { series: 'lvsmesh_vip_address_conflicts{fleet="a",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_vip_address_conflicts{fleet="AddressConflict",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="Drift",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_certificate_expiring{fleet="CertificateEnds",instance="n1"}', values: 1+0x20 }
       - { series: 'up{fleet="NodeDown",instance="n2",job="lvsmesh"}', values: 1+0x20 }
@@ -124,6 +126,7 @@ tests:
           - { labels: '{alertname="LvsmeshDiverged",fleet="Diverged"}', value: 1 }
           - { labels: '{alertname="LvsmeshPublishingFails",fleet="PublishingFails"}', value: 1 }
           - { labels: '{alertname="LvsmeshHoldersChange",fleet="HoldersChange"}', value: 1 }
+          - { labels: '{alertname="LvsmeshAddressConflict",fleet="AddressConflict"}', value: 1 }
           - { labels: '{alertname="LvsmeshDrift",fleet="Drift"}', value: 1 }
           - { labels: '{alertname="LvsmeshCertificateEnds",fleet="CertificateEnds"}', value: 1 }
           - { labels: '{alertname="LvsmeshServiceUnknown",fleet="ServiceUnknown"}', value: 1 }
