@@ -1,8 +1,12 @@
 //! Compiles the `.proto` files.
 
+#[path = "build/to_value.rs"]
+mod to_value;
+
 use std::path::PathBuf;
 
 use protox::prost::Message as _;
+use protox::prost_reflect::DescriptorPool;
 
 /// Messages that `lvsctl` prints as JSON and YAML. Messages with passwords or private keys are excluded.
 const SERIALIZED_MESSAGES: &str = "\
@@ -67,6 +71,10 @@ fn main() -> std::io::Result<()> {
     let descriptors_path =
         PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default()).join("descriptors.bin");
     let compiled = protox::compile(files, ["."]).map_err(std::io::Error::other)?;
+    let pool = DescriptorPool::from_file_descriptor_set(compiled.clone())
+        .map_err(std::io::Error::other)?;
+    let desired = pool.get_file_by_name(files[0]).ok_or(std::io::ErrorKind::NotFound)?;
+    std::fs::write(descriptors_path.with_file_name("to_value.rs"), to_value::generate(&desired))?;
     std::fs::write(descriptors_path, compiled.encode_to_vec())?;
     let mut builder = tonic_prost_build::configure();
     for message in SERIALIZED_MESSAGES.split(' ') {

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use super::grammar::scalars::Scalar;
 use super::grammar::{
     At, Faults, Findings, Key, Kind, Map, Object, PLACEHOLDER_ADDRESS, Value, address, string,
     write_object,
@@ -18,14 +19,22 @@ pub(super) const LABEL: Object = Object { name: "AddressLabel", planned: &[], ke
 /// Valid label lengths in bytes.
 const LABEL_LEN: RangeInclusive<usize> = 1..=Vip::MAX_LABEL_LEN;
 
-pub(super) fn read(at: At<'_>, faults: &mut Faults) -> (IpAddr, String) {
-    let mut map = Map::open(at, &LABEL, faults);
-    let labelled = map.required("address", address).unwrap_or(PLACEHOLDER_ADDRESS);
-    (labelled, map.required("label", string).unwrap_or_default())
-}
+/// An address and its label.
+impl Scalar for (IpAddr, String) {
+    fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
+        let mut map = Map::open(at, &LABEL, faults);
+        let labelled = map.required("address", address).unwrap_or(PLACEHOLDER_ADDRESS);
+        (labelled, map.required("label", string).unwrap_or_default())
+    }
 
-pub(super) fn write((address, label): &(IpAddr, String)) -> Value {
-    write_object(&LABEL, [Some(address.to_string().into()), Some(label.as_str().into())])
+    fn text(&self) -> String {
+        self.1.clone()
+    }
+
+    fn value(&self) -> Value {
+        let (address, label) = self;
+        write_object(&LABEL, [Some(address.to_string().into()), Some(label.as_str().into())])
+    }
 }
 
 pub(super) fn describe((address, label): &(IpAddr, String)) -> String {

@@ -6,6 +6,8 @@ pub(super) mod warnings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::grammar::Kind;
+use super::grammar::scalars::Scalar;
 use super::grammar::{At, Faults, Findings, limits, string};
 use crate::model::internal::SetName;
 use crate::model::{
@@ -15,15 +17,21 @@ use crate::model::{
 /// Maximum number of failover sets, including the default set if it has a group.
 const MAX_SETS: usize = 64;
 
-pub(super) fn read_name(at: At<'_>, faults: &mut Faults) -> SetName {
-    let (path, fault_count) = (at.path.clone(), faults.0.len());
-    let name = string(at, faults);
-    // The model cannot tell an empty name from the default set.
-    if name.is_empty() && faults.0.len() == fault_count {
-        let (min, max) = (limits::NAME.start(), limits::NAME.end());
-        faults.add(&path, format!("is empty: expected {min} to {max} characters"));
+impl Scalar for SetName {
+    fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
+        let (path, fault_count) = (at.path.clone(), faults.0.len());
+        let name = string(at, faults);
+        // The model cannot tell an empty name from the default set.
+        if name.is_empty() && faults.0.len() == fault_count {
+            let (min, max) = (limits::NAME.start(), limits::NAME.end());
+            faults.add(&path, format!("is empty: expected {min} to {max} characters"));
+        }
+        Self::new(&name)
     }
-    SetName::new(&name)
+
+    fn text(&self) -> String {
+        self.to_string()
+    }
 }
 
 pub(super) fn validate(document: &Document, findings: &mut Findings) {

@@ -3,9 +3,9 @@
 //! An older release ignores an unknown key or stops at it. A document is therefore committed only if the cluster
 //! version covers all its keys; see [`crate::version`].
 //!
-//! Every model type is destructured here and every enum is matched, so a new field or variant does not compile until it
-//! has a level. For a new key, call `Needs::add` with the level of the next release, and handle the key in
-//! [`for_client`] and [`keep_hidden`].
+//! A key of a VIP group, its `vrrp`, a pool, a service or `fleet.ipvs` gets its level from `.since()` in its
+//! declaration. The other model types are destructured here and every enum is matched, so a new field or variant does
+//! not compile until it has a level: call `Needs::add`, and handle the key in [`for_client`] and [`keep_hidden`].
 
 mod key_levels;
 mod older_clients;
@@ -25,7 +25,7 @@ pub mod internal {
 
 use crate::model::ipvs::is_newer_sysctl;
 use crate::model::{
-    Connections, ConsulAgent, DnsZone, Document, Failback, Fleet, Ipvs, Mail, MailTls, NoQuorum,
+    Connections, ConsulAgent, DnsZone, Document, Failback, Fleet, Mail, MailTls, NoQuorum,
     Notifications, Publication, Registry, Sync, SysctlProfile, Sysctls, Timeouts, TlsFiles,
     Webhook, WebhookFormat, WebhookUrl,
 };
@@ -38,18 +38,7 @@ pub fn needs(document: &Document) -> Vec<Need> {
     let mut needs = Needs::default();
     collect_fleet_key_levels(fleet, &mut needs);
     for (index, group) in vips.iter().enumerate() {
-        for (key, value) in vip::level_4_keys(group) {
-            needs.add(4, format!("vips[{index}].{key}"), value);
-        }
-        if !group.probe {
-            needs.add(5, format!("vips[{index}].probe"), false);
-        }
-        if group.addresses.is_empty() {
-            needs.add(5, format!("vips[{index}].addresses"), "[]");
-        }
-        for (key, value) in vip::level_6_keys(group) {
-            needs.add(6, format!("vips[{index}].{key}"), value);
-        }
+        needs.0.extend(vip::group_needs(&format!("vips[{index}]"), group));
     }
     for (index, pool) in pools.iter().enumerate() {
         pool::collect_pool_key_levels(index, pool, &mut needs);
@@ -75,11 +64,8 @@ pub fn newest_unsupported_key(document: &Document, level: u32) -> Option<Need> {
 
 fn collect_fleet_key_levels(fleet: &Fleet, needs: &mut Needs) {
     let Fleet { name: _, no_quorum: _, failback: _, ipvs, notifications, publish } = fleet;
-    let Ipvs { timeouts: _, sync: _, sysctls, connections: _, notrack } = ipvs;
-    if *notrack {
-        needs.add(6, "fleet.ipvs.notrack", true);
-    }
-    for (index, name) in sysctls.values.keys().enumerate() {
+    needs.add_settings("fleet.ipvs", &super::ipvs::SETTINGS, ipvs);
+    for (index, name) in ipvs.sysctls.values.keys().enumerate() {
         if is_newer_sysctl(name) {
             needs.add(6, format!("fleet.ipvs.sysctls.values[{index}]"), name);
         }

@@ -7,25 +7,28 @@ use std::time::Duration;
 use super::feature_level::has_level_5_spelling;
 use super::grammar::limits::PORT;
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, boolean, integer,
+    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, integer,
     is_multiple_of, out_of_range_message, spelling_hint, string, validate_interface_name,
     write_list, write_object,
 };
+use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::ipvs::internal::all_settings;
 use crate::model::ipvs::setting_named;
 use crate::model::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
 
-#[rustfmt::skip]
-pub(crate) const IPVS: Object = Object { name: "Ipvs", planned: &[], keys: &[
-    Key::new("timeouts", Kind::Map(&TIMEOUTS), "Connection timeouts, in whole seconds"),
-    Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys"),
-    Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`"),
-    Key::new("connections", Kind::Word(&CONNECTIONS), "Whether established connections survive a failover").default("`drop`"),
-    Key::new("notrack", Kind::Boolean, "Lets FINs and resets pass a director's firewall that drops invalid packets, \
-        as ufw and firewalld do. Implied by `source_nat`").default("`false`"),
-] };
+settings! {
+    IPVS, SETTINGS: Ipvs { timeouts, sync, sysctls }
+    Key::new("timeouts", Kind::Map(&TIMEOUTS), "Connection timeouts, in whole seconds");
+    Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys");
+    Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`");
+    Key::new("connections", Kind::Word(&CONNECTIONS),
+        "Whether established connections survive a failover").default("`drop`") => connections;
+    Key::new("notrack", Kind::Boolean,
+        "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
+         by `source_nat`").default("`false`") => notrack.since(6);
+}
 
 settings! {
     TIMEOUTS = "IpvsTimeouts", TIMEOUT_SETTINGS: Timeouts {}
@@ -88,14 +91,15 @@ pub const SYNC_TTL: RangeInclusive<u64> = 1..=255;
 /// Valid sync message sizes in bytes, up to the maximum UDP payload over IPv4.
 pub const SYNC_MAXLEN: RangeInclusive<u64> = 1..=65_507;
 
+enum_fields!(Connections: CONNECTIONS);
+
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
     let mut map = Map::open(at, &IPVS, faults);
     Ipvs {
         timeouts: map.optional("timeouts", read_timeouts).unwrap_or_default(),
         sync: map.optional("sync", read_sync),
         sysctls: map.optional("sysctls", read_sysctls).unwrap_or_default(),
-        connections: map.optional_keyword("connections", &CONNECTIONS).unwrap_or_default(),
-        notrack: map.optional("notrack", boolean).unwrap_or_default(),
+        ..SETTINGS.read(&mut map)
     }
 }
 
@@ -151,15 +155,13 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
 }
 
 pub(super) fn write(ipvs: &Ipvs) -> Value {
-    let Ipvs { timeouts, sync: sync_daemon, sysctls: set, connections, notrack } = ipvs;
-    write_object(
-        &IPVS,
+    let Ipvs { timeouts, sync: sync_daemon, sysctls: set, .. } = ipvs;
+    SETTINGS.write(
+        ipvs,
         [
             (*timeouts != Timeouts::default()).then(|| TIMEOUT_SETTINGS.write(timeouts, [])),
             sync_daemon.as_ref().map(write_sync),
             (*set != Sysctls::default()).then(|| write_sysctls(set)),
-            Some(connections.name().into()),
-            notrack.then_some(Value::Bool(true)),
         ],
     )
 }
@@ -267,5 +269,6 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
         difference.compare_field(&format!("ipvs.sysctls.{name}"), value(old), value(new));
     }
     difference.compare_field("ipvs.connections", old.connections.name(), new.connections.name());
-    difference.compare_field("ipvs.notrack", old.notrack, new.notrack);
+    SETTINGS.diff_keys("ipvs.", "notrack", (old, new), difference);
+    SETTINGS.diff_newer_keys("ipvs.", (old, new), difference);
 }

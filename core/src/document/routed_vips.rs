@@ -5,9 +5,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::grammar::{
-    At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value, string, write_list,
-};
+use super::grammar::{At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value};
 use super::vip::format_directors;
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -17,9 +15,9 @@ use crate::model::{
 };
 
 settings! {
-    ROUTED, SETTINGS: Routed { directors }
+    ROUTED, SETTINGS: Routed {}
     Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters")
-        .default("all");
+        .default("all") => directors.omit_default();
     Key::new("unserved", Kind::Word(&UNSERVED),
         "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the \
         VIP").default("`announce`") => unserved;
@@ -56,15 +54,11 @@ pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 12] = [
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Routed {
     let mut map = Map::open(at, &ROUTED, faults);
-    let bound_fields = SETTINGS.read(&mut map);
-    Routed { directors: map.list("directors", string), ..bound_fields }
+    SETTINGS.read(&mut map)
 }
 
 pub(super) fn write(routed: &Routed) -> Value {
-    let Routed { directors, .. } = routed;
-    let directors =
-        (!directors.is_empty()).then(|| write_list(directors, |name| name.as_str().into()));
-    SETTINGS.write(routed, [directors])
+    SETTINGS.write(routed, [])
 }
 
 pub(super) fn diff(old: &Routed, new: &Routed, difference: &mut Difference) {

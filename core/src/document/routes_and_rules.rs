@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 
 use super::grammar::limits::MARK;
+use super::grammar::scalars::Scalar;
 use super::grammar::{At, Faults, Findings, Map, Value, network, number, validate_interface_name};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
@@ -48,40 +49,43 @@ const RULE_PRIORITY: RangeInclusive<u64> = 1..=32765;
 /// Routing tables reserved for the real servers' return routes. The first number is also the priority of their rules.
 const RESERVED_TABLES: RangeInclusive<u32> = 7400..=8399;
 
-pub(super) fn read_route(at: At<'_>, faults: &mut Faults) -> VipRoute {
-    let mut map = Map::open(at, &ROUTE, faults);
-    let bound_fields = ROUTE_SETTINGS.read(&mut map);
-    VipRoute {
-        to: map.required("to", network).flatten().unwrap_or_default(),
-        metric: map.optional("metric", number(&METRIC)).unwrap_or_default(),
-        ..bound_fields
+impl Scalar for VipRoute {
+    fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
+        let mut map = Map::open(at, &ROUTE, faults);
+        let bound_fields = ROUTE_SETTINGS.read(&mut map);
+        Self {
+            to: map.required("to", network).flatten().unwrap_or_default(),
+            metric: map.optional("metric", number(&METRIC)).unwrap_or_default(),
+            ..bound_fields
+        }
+    }
+
+    fn text(&self) -> String {
+        self.to_string()
+    }
+
+    fn value(&self) -> Value {
+        let metric = (self.metric > 0).then(|| self.metric.into());
+        ROUTE_SETTINGS.write(self, [Some(self.to.to_string().into()), metric])
     }
 }
 
-pub(super) fn read_rule(at: At<'_>, faults: &mut Faults) -> VipRule {
-    let mut map = Map::open(at, &RULE, faults);
-    let to = map.optional("to", network).flatten();
-    let bound_fields = RULE_SETTINGS.read(&mut map);
-    VipRule {
-        from: map.optional("from", network).flatten().unwrap_or_else(|| VipRule::any_source(to)),
-        to,
-        ..bound_fields
+impl Scalar for VipRule {
+    fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
+        let mut map = Map::open(at, &RULE, faults);
+        let to = map.optional("to", network).flatten();
+        let bound_fields = RULE_SETTINGS.read(&mut map);
+        let from = map.optional("from", network).flatten().unwrap_or_else(|| Self::any_source(to));
+        Self { from, to, ..bound_fields }
     }
-}
 
-fn string_value(value: impl ToString) -> Value {
-    value.to_string().into()
-}
+    fn text(&self) -> String {
+        self.to_string()
+    }
 
-pub(super) fn write_route(route: &VipRoute) -> Value {
-    ROUTE_SETTINGS.write(
-        route,
-        [Some(string_value(route.to)), (route.metric > 0).then(|| route.metric.into())],
-    )
-}
-
-pub(super) fn write_rule(rule: &VipRule) -> Value {
-    RULE_SETTINGS.write(rule, [Some(string_value(rule.from)), rule.to.map(string_value)])
+    fn value(&self) -> Value {
+        RULE_SETTINGS.write(self, [Some(self.from), self.to].map(|it| Some(it?.to_string().into())))
+    }
 }
 
 pub(super) fn validate(path: &str, vip: &Vip, findings: &mut Findings) {

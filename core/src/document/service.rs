@@ -449,4 +449,5 @@ pub(super) fn diff(old: &Service, new: &Service, difference: &mut Difference) {
     SETTINGS.diff_keys("", "gateway source_nat", (old, new), difference);
     persistence::diff(&old.persistence, &new.persistence, difference);
     SETTINGS.diff_keys("", "pool probe passive_check", (old, new), difference);
+    SETTINGS.diff_newer_keys("", (old, new), difference);
 }

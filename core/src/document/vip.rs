@@ -8,40 +8,60 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::grammar::{
-    At, Difference, Fault, Faults, Findings, Keywords, Map, Object, Value, address, boolean,
-    format_list, is_link_local, list, string, validate_interface_name, validate_unique_names,
-    write_addresses, write_list, write_object,
+    At, Difference, Fault, Faults, Findings, Keywords, Map, Value, address, format_list,
+    is_link_local, list, string, validate_interface_name, validate_unique_names, write_list,
 };
-use super::{address_labels, failover_sets, routed_vips, routes_and_rules, vrrp};
+use super::{address_labels, routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
-use crate::model::{Attach, Document, Garp, Member, NoQuorum, Routed, Vip, Vrrp};
+use crate::model::{Attach, Document, Garp, Member, NoQuorum, Vip, Vrrp};
 
-#[rustfmt::skip]
-pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
-    Key::new("name", Kind::Name, "Name of the VIP group").required(),
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "IPv4 and IPv6 addresses: up to 20 (the most that keepalived reads from an advert), or 1 to 200 in a routed group. With `[]`, the group only runs notify scripts and adds routes. A prefix length gives the holder a route to that network, and is not allowed in a routed group. If all addresses are IPv6, the first may be link-local: it appears in adverts, but no service listens on it").required(),
-    Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`"),
-    Key::new("interface", Kind::Text("1 to 15 bytes"), "Network interface for the VIPs on each director").default("required, unless routed"),
-    Key::new("attach", Kind::Word(&ATTACH), "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors announce them by BGP").default("`responder`"),
-    Key::new("preference", Kind::List(&Kind::Name), "Preferred directors, best first. Others follow by node ID"),
-    Key::new("garp", Kind::Map(&GARP), "Gratuitous ARP and unsolicited neighbour advertisements"),
-    Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").default("required, unless routed"),
-    Key::new("arbiters", Kind::List(&Kind::Text("address")), "Up to 8 hosts, such as routers, that directors probe to test their own connectivity. A director that reaches one of them counts as connected").default("default gateways"),
-    Key::new("unnumbered", Kind::Boolean, "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with `attach: address` and a prefix length").default("`false`"),
-    Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)), "Up to 1000 routes that the holder adds"),
-    Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)), "Up to 1000 policy rules that the holder adds"),
-    Key::new("routed", Kind::Map(&routed_vips::ROUTED), "Settings for `attach: routed`. The only other keys \
-        allowed in such a group are `name`, `addresses` and `directors`"),
-    Key::new("probe", Kind::Boolean, "Claims the addresses only if no other host answers ARP or NDP for them. Turn it \
-        off if the network answers every request. That needs `no_quorum: strict` or `sticky`").default("`true`"),
+settings! {
+    VIP, SETTINGS: Vip { name, addresses, excluded, prefixes, interface, attach, garp, vrrp = Vrrp::new(0), routed }
+    Key::new("name", Kind::Name, "Name of the VIP group").required();
+    Key::new("addresses", Kind::List(&Kind::Text("address")),
+        "IPv4 and IPv6 addresses: up to 20 (the most that keepalived reads from an advert), or 1 to 200 in a routed \
+         group. With `[]`, the group only runs notify scripts and adds routes. A prefix length gives the holder a \
+         route to that network, and is not allowed in a routed group. If all addresses are IPv6, the first may be \
+         link-local: it appears in adverts, but no service listens on it").required();
+    Key::new("excluded", Kind::List(&Kind::Text("address")),
+        "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`");
+    Key::new("interface", Kind::Text("1 to 15 bytes"),
+        "Network interface for the VIPs on each director").default("required, unless routed");
+    Key::new("attach", Kind::Word(&ATTACH),
+        "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors \
+         announce them by BGP").default("`responder`");
+    Key::new("preference", Kind::List(&Kind::Name),
+        "Preferred directors, best first. Others follow by node ID")
+        => preference.write_if(|vip| !vip.is_routed());
+    Key::new("garp", Kind::Map(&GARP), "Gratuitous ARP and unsolicited neighbour advertisements");
+    Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").default("required, unless routed");
+    Key::new("arbiters", Kind::List(&Kind::Text("address")),
+        "Up to 8 hosts, such as routers, that directors probe to test their own connectivity. A director that reaches \
+         one of them counts as connected").default("default gateways") => arbiters.omit_default();
+    Key::new("unnumbered", Kind::Boolean,
+        "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with \
+         `attach: address` and a prefix length").default("`false`") => unnumbered.since(4);
+    Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)),
+        "Up to 1000 routes that the holder adds") => routes.since(4);
+    Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)),
+        "Up to 1000 policy rules that the holder adds") => rules.since(4);
+    Key::new("routed", Kind::Map(&routed_vips::ROUTED),
+        "Settings for `attach: routed`. The only other keys allowed in such a group are `name`, `addresses` and \
+         `directors`");
+    Key::new("probe", Kind::Boolean,
+        "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
+         every request. That needs `no_quorum: strict` or `sticky`").default("`true`") => probe.since(5);
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
-        "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`"),
-    Key::new("failover_set", Kind::Name, "Groups with the same name move together, independently of other groups. A \
-        named set has no lease, and needs `no_quorum: auto` or `vrrp-fallback`").default("`default`"),
-    Key::new("directors", Kind::List(&Kind::Name), "The only directors that may hold the group, and so its failover \
-        set. In a routed group, the same as `routed.directors`").default("all"),
-] };
+        "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`")
+        => labels.since(6);
+    Key::new("failover_set", Kind::Name,
+        "Groups with the same name move together, independently of other groups. A named set has no lease, and needs \
+         `no_quorum: auto` or `vrrp-fallback`").default("`default`") => failover_set.since(6);
+    Key::new("directors", Kind::List(&Kind::Name),
+        "The only directors that may hold the group, and so its failover set. In a routed group, the same as \
+         `routed.directors`").default("all") => directors.since(6);
+}
 
 settings! {
     GARP, GARP_SETTINGS: Garp {}
@@ -128,19 +148,10 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         excluded: excluded.len(),
         interface: map.required("interface", string).unwrap_or_default(),
         attach,
-        preference: map.list("preference", string),
         garp: map.optional("garp", read_garp).unwrap_or_default(),
         vrrp: map.required("vrrp", vrrp::read).unwrap_or_else(|| Vrrp::new(0)),
-        arbiters: map.list("arbiters", address),
         prefixes,
-        unnumbered: map.optional("unnumbered", boolean).unwrap_or_default(),
-        routes: map.list("routes", routes_and_rules::read_route),
-        rules: map.list("rules", routes_and_rules::read_rule),
-        routed: Routed::default(),
-        probe: map.optional("probe", boolean).unwrap_or(true),
-        labels: map.list("labels", address_labels::read),
-        failover_set: map.optional("failover_set", failover_sets::read_name).unwrap_or_default(),
-        directors: map.list("directors", string),
+        ..SETTINGS.read(&mut map)
     }
 }
 
@@ -176,28 +187,17 @@ pub(super) fn write(vip: &Vip) -> Value {
     let has_holder = !vip.is_routed();
     let write_with_prefixes =
         |list: &[IpAddr]| write_list(list, |address| vip.format_address(*address).into());
-    write_object(
-        &VIP,
+    SETTINGS.write(
+        vip,
         [
             Some(vip.name.as_str().into()),
             Some(write_with_prefixes(vip.advertised())),
             (!excluded.is_empty()).then(|| write_with_prefixes(excluded)),
             has_holder.then(|| vip.interface.as_str().into()),
             Some(vip.attach.name().into()),
-            has_holder.then(|| write_list(&vip.preference, |name| name.as_str().into())),
             (vip.garp != Garp::default()).then(|| GARP_SETTINGS.write(&vip.garp, [])),
             has_holder.then(|| vrrp::write(&vip.vrrp)),
-            (!vip.arbiters.is_empty()).then(|| write_addresses(&vip.arbiters)),
-            vip.unnumbered.then_some(Value::Bool(true)),
-            (!vip.routes.is_empty())
-                .then(|| write_list(&vip.routes, routes_and_rules::write_route)),
-            (!vip.rules.is_empty()).then(|| write_list(&vip.rules, routes_and_rules::write_rule)),
             (!has_holder).then(|| routed_vips::write(&vip.routed)),
-            (!vip.probe).then_some(Value::Bool(false)),
-            (!vip.labels.is_empty()).then(|| write_list(&vip.labels, address_labels::write)),
-            (!vip.failover_set.is_default()).then(|| vip.failover_set.as_str().into()),
-            (!vip.directors.is_empty())
-                .then(|| write_list(&vip.directors, |name| name.as_str().into())),
         ],
     )
 }
@@ -394,16 +394,10 @@ pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
     difference.compare_list("label", &old.labels, &new.labels, address_labels::describe);
     difference.compare_list("route", &old.routes, &new.routes, ToString::to_string);
     difference.compare_list("rule", &old.rules, &new.rules, ToString::to_string);
-    difference.compare_field("unnumbered", old.unnumbered, new.unnumbered);
-    difference.compare_field("probe", old.probe, new.probe);
+    SETTINGS.diff_keys("", "unnumbered probe", (old, new), difference);
     difference.compare_field("interface", &old.interface, &new.interface);
     difference.compare_field("attach", old.attach.name(), new.attach.name());
-    difference.compare_field(
-        "preference",
-        format_list(&old.preference),
-        format_list(&new.preference),
-    );
-    difference.compare_field("failover_set", &old.failover_set, &new.failover_set);
+    SETTINGS.diff_keys("", "preference failover_set", (old, new), difference);
     difference.compare_field(
         "directors",
         format_directors(&old.directors),
@@ -415,6 +409,7 @@ pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
         vrrp::diff(&old.vrrp, &new.vrrp, difference);
     }
     routed_vips::diff(&old.routed, &new.routed, difference);
+    SETTINGS.diff_newer_keys("", (old, new), difference);
 }
 
 pub(super) fn format_directors(names: &[String]) -> String {

@@ -16,7 +16,7 @@ use crate::model::{
 };
 
 settings! {
-    VRRP, SETTINGS: Vrrp { version, auth, peers, sources }
+    VRRP, SETTINGS: Vrrp { version, auth, peers }
     Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required() => vrid;
     Key::new("version", Kind::Number(&VRRP_VERSION),
         "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`");
@@ -36,10 +36,10 @@ settings! {
         .default("`multicast`");
     Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet");
     Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`")
-        .default("`false`") => virtual_mac.omit_default();
+        .default("`false`") => virtual_mac.since(4);
     Key::new("sources", Kind::List(&Kind::Text("address")),
         "Up to 32 source addresses for adverts, one for each director. A director uses the first one that it has")
-        .default("the interface's first address");
+        .default("the interface's first address") => sources.since(6);
 }
 
 enum_fields!(Checksum: CHECKSUM, Coexist: COEXIST);
@@ -103,7 +103,6 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vrrp {
         version: map.optional("version", read_version).unwrap_or_default(),
         auth: map.optional("auth", read_auth),
         peers: read_peers(&mut map),
-        sources: map.list("sources", address),
         ..bound_fields
     }
 }
@@ -156,7 +155,6 @@ pub(super) fn write(vrrp: &Vrrp) -> Value {
             vrrp.auth.as_ref().map(auth),
             Some(vrrp.peers.name().into()),
             (!vrrp.peers.listed().is_empty()).then(|| write_addresses(vrrp.peers.listed())),
-            (!vrrp.sources.is_empty()).then(|| write_addresses(&vrrp.sources)),
         ],
     )
 }
@@ -328,6 +326,7 @@ pub(super) fn diff(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
     SETTINGS.diff_keys("vrrp.", "checksum coexist", (old, new), difference);
     difference.compare_field("vrrp.peers", old.peers.name(), new.peers.name());
     difference.compare_list("vrrp.source", &old.sources, &new.sources, ToString::to_string);
-    let (old, new) = (old.peers.listed(), new.peers.listed());
-    difference.compare_list("vrrp.unicast_peer", old, new, ToString::to_string);
+    let (old_peers, new_peers) = (old.peers.listed(), new.peers.listed());
+    difference.compare_list("vrrp.unicast_peer", old_peers, new_peers, ToString::to_string);
+    SETTINGS.diff_newer_keys("vrrp.", (old, new), difference);
 }

@@ -1,5 +1,5 @@
-//! Conversions for the desired state, with one file per document section. Each file converts protobuf messages to the
-//! document's value tree, and model types to protobuf messages.
+//! Conversions for the desired state, with one file per document section. Each file converts model types to protobuf
+//! messages. The other direction is generated: see `field_values`.
 
 mod check;
 mod discovery;
@@ -14,10 +14,10 @@ mod service_registration;
 mod tests;
 mod vip;
 
-use field_values::{list_value, map_value};
-use lvsmesh_core::document::{self, Fault, Value};
+use lvsmesh_core::document::{self, Fault};
 use lvsmesh_core::model::Document;
 
+use self::field_values::ToValue as _;
 use crate::v1;
 
 /// Validation errors of a rejected document.
@@ -37,7 +37,7 @@ impl TryFrom<&v1::Document> for Document {
 
     /// Validates the document with the same rules as a document from a file.
     fn try_from(wire: &v1::Document) -> Result<Self, Refused> {
-        document::decode(&to_value(wire)).map_err(Refused)
+        document::decode(&wire.to_value()).map_err(Refused)
     }
 }
 
@@ -51,17 +51,7 @@ impl TryFrom<v1::Document> for Document {
 
 /// Decodes a document that was already validated before it was committed.
 pub(super) fn decode_committed_document(wire: &v1::Document) -> Result<Document, Refused> {
-    document::decode_committed(&to_value(wire)).map_err(Refused)
-}
-
-/// Converts the message to the value tree that the equivalent YAML file would produce.
-fn to_value(wire: &v1::Document) -> Value {
-    map_value([
-        ("fleet", wire.fleet.as_ref().map(fleet_settings::to_value)),
-        ("vips", Some(list_value(&wire.vips, vip::to_value))),
-        ("pools", Some(list_value(&wire.pools, pool::to_value))),
-        ("services", Some(list_value(&wire.services, service::to_value))),
-    ])
+    document::decode_committed(&wire.to_value()).map_err(Refused)
 }
 
 impl From<&Document> for v1::Document {

@@ -5,18 +5,18 @@ use std::fmt::Write as _;
 use super::common::{validate_http_endpoint, validate_identifier};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list, string, write_list};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::ConsulSource;
 
 settings! {
-    CONSUL_SOURCE, SETTINGS: ConsulSource { tags, tls }
+    CONSUL_SOURCE, SETTINGS: ConsulSource { tls }
     Key::new("service", Kind::Text("name"), "Service name").required() => service;
     Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`")
         => url;
     Key::new("datacenter", Kind::Text("name"), "Datacenter").default("the Consul agent's") => datacenter;
-    Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags");
+    Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags") => tags;
     Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:read` and `node:read`")
         => token_file;
     keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));
@@ -28,15 +28,11 @@ settings! {
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> ConsulSource {
     let mut map = Map::open(at, &CONSUL_SOURCE, faults);
     let bound_fields = SETTINGS.read(&mut map);
-    ConsulSource { tags: map.list("tags", string), tls: tls::read(&mut map), ..bound_fields }
+    ConsulSource { tls: tls::read(&mut map), ..bound_fields }
 }
 
 pub(super) fn write(consul: &ConsulSource) -> Value {
-    let [ca_file, cert_file, key_file] = tls::write(&consul.tls);
-    SETTINGS.write(
-        consul,
-        [Some(write_list(&consul.tags, |tag| tag.as_str().into())), ca_file, cert_file, key_file],
-    )
+    SETTINGS.write(consul, tls::write(&consul.tls))
 }
 
 pub(super) fn validate(path: &str, consul: &ConsulSource, findings: &mut Findings) {

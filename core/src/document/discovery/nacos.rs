@@ -5,20 +5,20 @@ use std::fmt::Write as _;
 use super::common::{validate_credentials, validate_identifier, validate_url};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list, string, write_list};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::{NacosSource, text};
 
 settings! {
-    NACOS_SOURCE, SETTINGS: NacosSource { clusters, tls }
+    NACOS_SOURCE, SETTINGS: NacosSource { tls }
     Key::new("service", Kind::Text("name"), "Service name").required() => service;
     Key::new("url", Kind::Text("URL"), "Base URL of the Nacos HTTP API, including the context path")
         .default("`http://127.0.0.1:8848/nacos`") => url;
     Key::new("group", Kind::Text("name"), "Service group").default("`DEFAULT_GROUP`") => group;
     Key::new("namespace", Kind::Text("ID"), "Namespace ID").default("public") => namespace;
     Key::new("clusters", Kind::List(&Kind::Text("name")), "Use only service instances of these Nacos clusters")
-        .default("all");
+        .default("all") => clusters;
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;
     keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));
@@ -31,20 +31,11 @@ settings! {
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> NacosSource {
     let mut map = Map::open(at, &NACOS_SOURCE, faults);
     let bound_fields = SETTINGS.read(&mut map);
-    NacosSource { clusters: map.list("clusters", string), tls: tls::read(&mut map), ..bound_fields }
+    NacosSource { tls: tls::read(&mut map), ..bound_fields }
 }
 
 pub(super) fn write(nacos: &NacosSource) -> Value {
-    let [ca_file, cert_file, key_file] = tls::write(&nacos.tls);
-    SETTINGS.write(
-        nacos,
-        [
-            Some(write_list(&nacos.clusters, |cluster| cluster.as_str().into())),
-            ca_file,
-            cert_file,
-            key_file,
-        ],
-    )
+    SETTINGS.write(nacos, tls::write(&nacos.tls))
 }
 
 pub(super) fn validate(path: &str, nacos: &NacosSource, findings: &mut Findings) {

@@ -1,5 +1,8 @@
 //! Types and a macro that record the feature level of keys.
 
+use crate::document::grammar::simple_fields::Settings;
+use crate::version::OLDEST;
+
 /// A key or value that requires a minimum feature level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
@@ -18,6 +21,13 @@ pub(super) struct Needs(pub(super) Vec<Need>);
 impl Needs {
     pub(super) fn add(&mut self, level: u32, path: impl Into<String>, value: impl ToString) {
         self.0.push(Need { path: path.into(), word: value.to_string(), level });
+    }
+
+    /// Records the keys of `model` whose declarations have a level.
+    pub(super) fn add_settings<T>(&mut self, path: &str, settings: &Settings<T>, model: &T) {
+        for setting in settings.settings_used_above_level(OLDEST, model) {
+            self.add(setting.level, format!("{path}.{}", setting.key.name), setting.example(model));
+        }
     }
 
     /// Records that each TLS file key in `files` needs feature level 4.

@@ -8,10 +8,10 @@ use std::mem::take;
 
 use super::pool::is_ipv6_loopback;
 use super::sysctl_profile::{fit_sysctl_profile, restore_sysctl_profile};
-use super::vip::level_4_keys;
+use super::vip::group_needs;
 use crate::document::grammar::simple_fields::Settings;
 use crate::document::pool::{SETTINGS, check_path};
-use crate::document::service;
+use crate::document::{ipvs, service, vip, vrrp};
 use crate::model::ipvs::is_newer_sysctl;
 use crate::model::{Attach, Vip};
 use crate::model::{
@@ -42,10 +42,7 @@ pub fn for_client(document: &Document, level: u32) -> Document {
         // Older clients reject a group without `interface` and `vrrp`.
         visible.services.retain(|service| document.routed_group(service).is_none());
         visible.vips.retain(|vip| !vip.is_routed());
-        for vip in &mut visible.vips {
-            (vip.unnumbered, vip.vrrp.virtual_mac) = (false, false);
-            (vip.prefixes, vip.routes, vip.rules) = Default::default();
-        }
+        visible.vips.iter_mut().for_each(|vip| vip.prefixes.clear());
         visible
             .pools
             .iter_mut()
@@ -53,18 +50,15 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     }
     if level < 5 {
         visible.vips.retain(|vip| !vip.addresses.is_empty());
-        visible.vips.iter_mut().for_each(|vip| vip.probe = true);
     }
-    if level < 6 {
-        for vip in &mut visible.vips {
-            (vip.vrrp.sources, vip.labels) = Default::default();
-            (vip.failover_set, vip.directors) = Default::default();
-        }
+    for group in &mut visible.vips {
+        vip::SETTINGS.hide(level, group);
+        vrrp::SETTINGS.hide(level, &mut group.vrrp);
     }
     hide_ipv6_loopback_servers(&mut visible, level);
-    visible.fleet.ipvs.notrack &= level >= 6;
-    hide_newer_settings(&SETTINGS, &mut visible.pools, level);
-    hide_newer_settings(&service::SETTINGS, &mut visible.services, level);
+    ipvs::SETTINGS.hide(level, &mut visible.fleet.ipvs);
+    visible.pools.iter_mut().for_each(|pool| SETTINGS.hide(level, pool));
+    visible.services.iter_mut().for_each(|it| service::SETTINGS.hide(level, it));
     visible
 }
 
@@ -90,8 +84,11 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
             restored.push(format!("fleet.ipvs.sysctls.values[{index}]"));
         }
     }
+    if level < 5 {
+        restore_hidden_vip_groups(sent, current, level, &mut restored);
+    }
+    restore_vip_keys(sent, current, level, &mut restored);
     if level < 4 {
-        restore_level_4_vip_keys(sent, current, &mut restored);
         restore_hidden_checks(sent, current, &mut restored);
         let mut hidden = take_level_4_keys(&mut current.clone());
         for mut owner in objects_with_level_4_keys(sent) {
@@ -102,17 +99,13 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
             }
         }
     }
-    if level < 5 {
-        restore_hidden_vip_groups(sent, current, level, &mut restored);
-    }
-    if level < 6 {
-        restore_level_6_vip_keys(sent, current, &mut restored);
-    }
     restore_ipv6_loopback_servers(sent, current, level, &mut restored);
-    if level < 6 && current.fleet.ipvs.notrack && !sent.fleet.ipvs.notrack {
-        sent.fleet.ipvs.notrack = true;
-        restored.push("fleet.ipvs.notrack".to_owned());
-    }
+    restored.extend(ipvs::SETTINGS.restore(
+        level,
+        "fleet.ipvs",
+        &current.fleet.ipvs,
+        &mut sent.fleet.ipvs,
+    ));
     restored.extend(restore_newer_settings(
         &SETTINGS,
         "pools",
@@ -188,54 +181,35 @@ fn restore_ipv6_loopback_servers(
     }
 }
 
-fn restore_level_4_vip_keys(sent: &mut Document, current: &Document, restored: &mut Vec<String>) {
-    for (index, vip) in current.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed()) {
-        let sent_vip = sent.vips.iter_mut().find(|sent_vip| sent_vip.name == vip.name);
-        let Some(sent_vip) = sent_vip.filter(|sent_vip| level_4_keys(sent_vip).is_empty()) else {
-            continue;
-        };
-        (sent_vip.unnumbered, sent_vip.vrrp.virtual_mac) = (vip.unnumbered, vip.vrrp.virtual_mac);
-        (sent_vip.prefixes, sent_vip.routes, sent_vip.rules) =
-            (vip.prefixes.clone(), vip.routes.clone(), vip.rules.clone());
-        sent_vip.prefixes.retain(|address, _| sent_vip.addresses.contains(address));
-        restored
-            .extend(level_4_keys(sent_vip).iter().map(|(key, _)| format!("vips[{index}].{key}")));
-    }
-}
-
-/// Restores the level 6 keys of VIP groups. Drops `vrrp.sources` if the client has changed the adverts' family, and a
-/// label if it has removed the address.
-fn restore_level_6_vip_keys(sent: &mut Document, current: &Document, restored: &mut Vec<String>) {
-    for (index, vip) in current.vips.iter().enumerate() {
-        let sent_vip = sent.vips.iter_mut().find(|sent_vip| sent_vip.name == vip.name);
-        let Some(sent_vip) = sent_vip.filter(|sent_vip| !sent_vip.is_routed()) else { continue };
-        if sent_vip.vrrp.sources.is_empty() && sent_vip.is_ipv6_only() == vip.is_ipv6_only() {
-            sent_vip.vrrp.sources.clone_from(&vip.vrrp.sources);
-            restored
-                .extend(vip.vrrp.sources.first().map(|_| format!("vips[{index}].vrrp.sources")));
+/// Restores the keys of held VIP groups. Drops `vrrp.sources` if the client has changed the adverts' family, and a
+/// prefix length or a label if it has removed the address.
+fn restore_vip_keys(
+    sent: &mut Document,
+    current: &Document,
+    level: u32,
+    restored: &mut Vec<String>,
+) {
+    for (index, group) in current.vips.iter().enumerate().filter(|(_, it)| !it.is_routed()) {
+        let same_name = sent.vips.iter_mut().find(|it| it.name == group.name);
+        let Some(sent) = same_name.filter(|it| !it.is_routed()) else { continue };
+        let (path, mut group) = (format!("vips[{index}]"), group.clone());
+        // A generic gRPC client that sends one key of level 4 knows them all.
+        let knows_level_4 = group_needs(&path, sent).iter().any(|need| need.level == 4);
+        let level = if knows_level_4 { level.max(4) } else { level };
+        group.prefixes.retain(|address, _| sent.addresses.contains(address));
+        group
+            .labels
+            .retain(|(it, _)| sent.attach == Attach::Address && sent.addresses.contains(it));
+        if sent.is_ipv6_only() != group.is_ipv6_only() {
+            group.vrrp.sources.clear();
         }
-        if sent_vip.labels.is_empty() && sent_vip.attach == Attach::Address {
-            sent_vip.labels.clone_from(&vip.labels);
-            sent_vip.labels.retain(|(address, _)| sent_vip.addresses.contains(address));
-            restored.extend(sent_vip.labels.first().map(|_| format!("vips[{index}].labels")));
+        if level < 4 && !group.prefixes.is_empty() {
+            sent.prefixes = take(&mut group.prefixes);
+            restored.push(format!("{path}.addresses"));
         }
-        if sent_vip.failover_set.is_default() && !vip.failover_set.is_default() {
-            sent_vip.failover_set.clone_from(&vip.failover_set);
-            restored.push(format!("vips[{index}].failover_set"));
-        }
-        if sent_vip.directors.is_empty() && !vip.directors.is_empty() {
-            sent_vip.directors.clone_from(&vip.directors);
-            restored.push(format!("vips[{index}].directors"));
-        }
-    }
-}
-
-fn hide_newer_settings<T>(settings: &Settings<T>, objects: &mut [T], level: u32) {
-    for object in objects {
-        settings
-            .settings_used_above_level(level.max(UNDECLARED), object)
-            .iter()
-            .for_each(|it| it.reset_to_default(object));
+        let vrrp_path = format!("{path}.vrrp");
+        restored.extend(vrrp::SETTINGS.restore(level, &vrrp_path, &group.vrrp, &mut sent.vrrp));
+        restored.extend(vip::SETTINGS.restore(level, &path, &group, sent));
     }
 }
 
@@ -250,19 +224,16 @@ fn restore_newer_settings<T>(
 ) -> Vec<String> {
     let mut restored = Vec::new();
     for (index, object) in current.iter().enumerate() {
-        for setting in settings.settings_used_above_level(level.max(UNDECLARED), object) {
-            if let Some(sent_object) = sent.iter_mut().find(|sent_object| {
-                name(sent_object) == name(object) && setting.is_default(sent_object)
-            }) {
-                setting.copy_field(object, sent_object);
-                restored.push(format!("{list}[{index}].{}", setting.key.name));
-            }
+        if !settings.settings_used_above_level(level.max(UNDECLARED), object).is_empty()
+            && let Some(sent) = sent.iter_mut().find(|it| name(it) == name(object))
+        {
+            restored.extend(settings.restore(level, &format!("{list}[{index}]"), object, sent));
         }
     }
     restored
 }
 
-/// Copies into `sent` the VIP groups that an older client cannot see, their services, and `probe: false`.
+/// Copies into `sent` the VIP groups that an older client cannot see, and their services.
 fn restore_hidden_vip_groups(
     sent: &mut Document,
     current: &Document,
@@ -271,16 +242,9 @@ fn restore_hidden_vip_groups(
 ) {
     let is_hidden = |vip: &Vip| vip.addresses.is_empty() || (level < 4 && vip.is_routed());
     for (index, vip) in current.vips.iter().enumerate() {
-        let mut sent_vip = sent.vips.iter_mut().find(|sent_vip| sent_vip.name == vip.name);
-        if let Some(sent_vip) = sent_vip
-            .as_mut()
-            .filter(|sent_vip| !vip.probe && sent_vip.probe && !sent_vip.is_routed())
-        {
-            sent_vip.probe = false;
-            restored.push(format!("vips[{index}].probe"));
-        }
+        let sent_vip = sent.vips.iter().find(|sent_vip| sent_vip.name == vip.name);
         // A generic gRPC client may send the group itself.
-        if !is_hidden(vip) || sent_vip.is_some_and(|sent_vip| is_hidden(sent_vip)) {
+        if !is_hidden(vip) || sent_vip.is_some_and(is_hidden) {
             continue;
         }
         sent.vips.insert(index.min(sent.vips.len()), vip.clone());

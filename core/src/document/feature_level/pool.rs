@@ -9,7 +9,6 @@ use crate::model::{
     Method, NacosSource, Pool, PoolSource, RealServer, RecordType, Sorry, Statuses, Through,
     TlsFiles, text,
 };
-use crate::version::OLDEST;
 
 pub(super) fn collect_pool_key_levels(index: usize, pool: &Pool, needs: &mut Needs) {
     // The other fields are bound in `SETTINGS`, whose declaration is exhaustive.
@@ -32,9 +31,7 @@ pub(super) fn collect_pool_key_levels(index: usize, pool: &Pool, needs: &mut Nee
         }
         Some(Sorry { pool: None, quorum, hysteresis: _ }) => needs.add(3, path("quorum"), quorum),
     }
-    for setting in SETTINGS.settings_used_above_level(OLDEST, pool) {
-        needs.add(setting.level, path(setting.key.name), setting.display_value(pool));
-    }
+    needs.add_settings(&format!("pools[{index}]"), &SETTINGS, pool);
     if checks.len() > 1 {
         needs.add(3, path("check"), "a list");
     }
@@ -74,10 +71,10 @@ fn collect_discovery_key_levels(path: &str, source: &Discovery, guard: Guard, ne
     }
 }
 
-fn collect_check_key_levels(path: &str, check: &Check, needs: &mut Needs) {
+fn collect_check_key_levels(parent: &str, check: &Check, needs: &mut Needs) {
     // `health_check::SETTINGS` is exhaustive. Keys without a level were added together with their check kind.
     let Check { kind, source, only, .. } = check;
-    let path = |key: &str| format!("{path}.{key}");
+    let path = |key: &str| format!("{parent}.{key}");
     match kind {
         CheckKind::Tcp => {}
         CheckKind::Tls
@@ -92,9 +89,7 @@ fn collect_check_key_levels(path: &str, check: &Check, needs: &mut Needs) {
         | CheckKind::Grpcs
         | CheckKind::Ping => needs.add(3, path("kind"), kind.name()),
     }
-    for setting in health_check::SETTINGS.settings_used_above_level(OLDEST, check) {
-        needs.add(setting.level, path(setting.key.name), setting.display_value(check));
-    }
+    needs.add_settings(parent, &health_check::SETTINGS, check);
     if let Some(source) = source {
         needs.add(3, path("source"), source);
     }

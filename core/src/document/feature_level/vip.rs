@@ -1,87 +1,37 @@
 //! Levels of the keys of VIP groups and their services.
 
-use super::key_levels::{Needs, as_old_as_its_parent};
-use crate::document::service::SETTINGS;
+use super::key_levels::{Need, Needs, as_old_as_its_parent};
+use crate::document::{service, vip, vrrp};
 use crate::model::{
     Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
     Peers, Persistence, PortRange, Protocol, Routed, Scheduler, SchedulerFlag, Service,
-    TunnelChecksum, Unserved, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
+    TunnelChecksum, Unserved, Vip, VipRoute, VipRule, VrrpVersion,
 };
-use crate::version::OLDEST;
 
 pub(super) fn collect_service_key_levels(index: usize, service: &Service, needs: &mut Needs) {
-    for setting in SETTINGS.settings_used_above_level(OLDEST, service) {
-        needs.add(
-            setting.level,
-            format!("services[{index}].{}", setting.key.name),
-            setting.display_value(service),
-        );
-    }
+    needs.add_settings(&format!("services[{index}]"), &service::SETTINGS, service);
     if let Some(address) = service.addresses.first() {
         needs.add(3, format!("services[{index}].addresses"), address);
     }
 }
 
-/// Returns the level 4 keys that a VIP group uses, each with a value.
-pub(super) fn level_4_keys(vip: &Vip) -> Vec<(&'static str, String)> {
-    let Vip {
-        prefixes,
-        unnumbered,
-        routes,
-        rules,
-        vrrp,
-        attach,
-        routed: _,
-        // Level 5.
-        probe: _,
-        // Level 6.
-        labels: _,
-        failover_set: _,
-        directors: _,
-        name: _,
-        addresses: _,
-        excluded: _,
-        interface: _,
-        preference: _,
-        garp: _,
-        arbiters: _,
-    } = vip;
-    let Vrrp {
-        virtual_mac,
-        // Level 6.
-        sources: _,
-        vrid: _,
-        version: _,
-        advert_interval: _,
-        priority: _,
-        auth: _,
-        checksum: _,
-        coexist: _,
-        peers: _,
-    } = vrrp;
-    let routed = match attach {
-        Attach::Routed => Some(attach.name().to_owned()),
-        Attach::Address | Attach::Responder => None,
-    };
-    let keys = [
-        ("attach", routed),
-        ("addresses", prefixes.keys().next().map(|address| vip.format_address(*address))),
-        ("vrrp.virtual_mac", virtual_mac.then(|| true.to_string())),
-        ("unnumbered", unnumbered.then(|| true.to_string())),
-        ("routes", routes.first().map(ToString::to_string)),
-        ("rules", rules.first().map(ToString::to_string)),
-    ];
-    keys.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
-}
-
-/// Returns the level 6 keys that a VIP group uses, each with a value.
-pub(super) fn level_6_keys(vip: &Vip) -> impl Iterator<Item = (&'static str, String)> {
-    let source = vip.vrrp.sources.first().map(|source| ("vrrp.sources", source.to_string()));
-    let label = vip.labels.first().map(|(_, label)| ("labels", label.clone()));
-    let set =
-        (!vip.failover_set.is_default()).then(|| ("failover_set", vip.failover_set.to_string()));
-    let director = vip.directors.first().map(|name| ("directors", name.clone()));
-    [source, label, set, director].into_iter().flatten()
+/// Returns the keys of the VIP group at `path` that have a level, the oldest first.
+pub(super) fn group_needs(path: &str, group: &Vip) -> Vec<Need> {
+    let mut needs = Needs::default();
+    match group.attach {
+        Attach::Routed => needs.add(4, format!("{path}.attach"), group.attach.name()),
+        Attach::Address | Attach::Responder => {}
+    }
+    if let Some(address) = group.prefixes.keys().next() {
+        needs.add(4, format!("{path}.addresses"), group.format_address(*address));
+    }
+    needs.add_settings(&format!("{path}.vrrp"), &vrrp::SETTINGS, &group.vrrp);
+    needs.add_settings(path, &vip::SETTINGS, group);
+    if group.addresses.is_empty() {
+        needs.add(5, format!("{path}.addresses"), "[]");
+    }
+    needs.0.sort_by_key(|need| need.level);
+    needs.0
 }
 
 as_old_as_its_parent! {

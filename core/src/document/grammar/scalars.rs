@@ -3,14 +3,15 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::compare::format_list;
 use super::object_declarations::Kind;
-use super::read::{At, address, boolean, duration, number, string};
+use super::read::{At, address, boolean, duration, list, number, string};
 use super::validation_error::Faults;
 use super::validation_rules::Findings;
 use super::value::Value;
 use crate::model::text;
 
-/// A type that is stored in a document as a single string, number or boolean.
+/// A type that is stored in a document as one value.
 pub(crate) trait Scalar {
     fn parse(at: At<'_>, faults: &mut Faults, kind: Kind) -> Self;
     fn text(&self) -> String;
@@ -20,13 +21,40 @@ pub(crate) trait Scalar {
     fn check(&self, _path: &str, _kind: Kind, _findings: &mut Findings) {}
 }
 
-/// A model field that maps to one document key: a [`Scalar`], or an `Option` of one.
+/// A model field that maps to one document key: a [`Scalar`], or an `Option` or a list of them.
 pub(crate) trait Field {
     fn read(&mut self, at: At<'_>, faults: &mut Faults, kind: Kind);
     fn clear(&mut self) {}
     fn write(&self) -> Option<Value>;
-    fn validate(&self, path: &str, kind: Kind, findings: &mut Findings);
+    fn validate(&self, _path: &str, _kind: Kind, _findings: &mut Findings) {}
     fn display_value(&self) -> String;
+
+    /// Returns the value, or a list's first item, for a message about the key.
+    fn example(&self) -> String {
+        self.display_value()
+    }
+}
+
+impl<T: Scalar> Field for Vec<T> {
+    fn read(&mut self, at: At<'_>, faults: &mut Faults, kind: Kind) {
+        *self = list(at, faults, |at, faults| T::parse(at, faults, kind));
+    }
+
+    fn clear(&mut self) {
+        *self = Self::new();
+    }
+
+    fn write(&self) -> Option<Value> {
+        (!self.is_empty()).then(|| Value::List(self.iter().map(T::value).collect()))
+    }
+
+    fn display_value(&self) -> String {
+        format_list(&self.iter().map(T::text).collect::<Vec<_>>())
+    }
+
+    fn example(&self) -> String {
+        self.first().map(T::text).unwrap_or_default()
+    }
 }
 
 impl<T: Scalar> Field for T {

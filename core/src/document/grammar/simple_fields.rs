@@ -2,13 +2,13 @@
 //! read, written, validated and diffed.
 
 use super::compare::Difference;
-use super::object_declarations::{Key, Object};
+use super::object_declarations::{Key, Kind, Object};
 use super::read::{At, Map};
 use super::scalars::Field;
 use super::validation_error::Faults;
 use super::validation_rules::Findings;
 use super::value::Value;
-use crate::version::OLDEST;
+use crate::version::{OLDEST, UNDECLARED};
 
 /// Declares the keys of a document map. `=> FIELD` binds a key to a model field, optionally followed by [`Setting`]
 /// method calls. The braces list the fields that are read by hand, with a placeholder if the type has no default. A new
@@ -92,6 +92,10 @@ impl<T> Setting<T> {
         (self.get)(model).display_value()
     }
 
+    pub(crate) fn example(&self, model: &T) -> String {
+        (self.get)(model).example()
+    }
+
     pub(crate) fn reset_to_default(&self, model: &mut T) {
         self.set_field(model, self.default_value());
     }
@@ -156,7 +160,11 @@ impl<T> Settings<T> {
                 {
                     None
                 }
-                Some(setting) => (setting.get)(model).write(),
+                Some(setting) => {
+                    let empty =
+                        matches!(setting.key.kind, Kind::List(_)).then(|| Value::List(Vec::new()));
+                    (setting.get)(model).write().or(empty)
+                }
                 None => unbound.next().flatten(),
             };
             Some((name.to_owned(), value?))
@@ -207,6 +215,33 @@ impl<T> Settings<T> {
                 setting.display_value(new),
             );
         }
+    }
+
+    /// Diffs the keys from level 7 on, in the order of their declaration. It follows the calls of [`Self::diff_keys`].
+    pub(crate) fn diff_newer_keys(
+        &self,
+        prefix: &str,
+        models: (&T, &T),
+        difference: &mut Difference,
+    ) {
+        for setting in self.bound.iter().filter(|it| it.level >= 7) {
+            self.diff_keys(prefix, setting.key.name, models, difference);
+        }
+    }
+
+    /// Resets the keys that a client at `level` cannot read.
+    pub(crate) fn hide(&self, level: u32, model: &mut T) {
+        for setting in self.settings_used_above_level(level.max(UNDECLARED), model) {
+            setting.reset_to_default(model);
+        }
+    }
+
+    /// Copies those keys from `current`, unless the client has `sent` them itself. Returns their paths.
+    pub(crate) fn restore(&self, level: u32, path: &str, current: &T, sent: &mut T) -> Vec<String> {
+        let mut hidden = self.settings_used_above_level(level.max(UNDECLARED), current);
+        hidden.retain(|setting| setting.is_default(sent));
+        hidden.iter().for_each(|setting| setting.copy_field(current, sent));
+        hidden.iter().map(|setting| format!("{path}.{}", setting.key.name)).collect()
     }
 
     /// Returns the settings that are non-default in `model` and unsupported at feature level `level`.

@@ -1,58 +1,11 @@
 //! Conversions for a pool's `check`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{
     By, Check, CheckKind, Header, HeaderValue, Method, RecordType, Statuses, Through,
 };
 
-use super::field_values::{
-    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
-    string_if_non_empty, string_list, to_millis,
-};
+use super::field_values::to_millis;
 use crate::v1;
-
-pub(super) fn to_value(wire: &v1::Check) -> Value {
-    map_value([
-        ("kind", enum_keyword(wire.kind, "CHECK_KIND_", v1::CheckKind::as_str_name)),
-        ("port", number_if_non_zero(wire.port)),
-        ("only", (!wire.only.is_empty()).then(|| string_list(&wire.only))),
-        ("through", enum_keyword(wire.through, "CHECK_THROUGH_", v1::CheckThrough::as_str_name)),
-        ("by", enum_keyword(wire.by, "CHECK_BY_", v1::CheckBy::as_str_name)),
-        ("source", string_if_non_empty(&wire.source)),
-        ("fwmark", number_if_non_zero(wire.fwmark)),
-        ("interval", duration_if_non_zero(wire.interval_ms)),
-        ("timeout", duration_if_non_zero(wire.timeout_ms)),
-        ("retries", wire.retries.map(Value::from)),
-        ("delay_before_retry", duration_if_non_zero(wire.delay_before_retry_ms)),
-        ("rise", number_if_non_zero(wire.rise)),
-        ("host", string_if_non_empty(&wire.host)),
-        ("verify", wire.verify.map(Value::Bool)),
-        ("path", string_if_non_empty(&wire.path)),
-        ("method", enum_keyword(wire.method, "HTTP_METHOD_", v1::HttpMethod::as_str_name)),
-        ("http2", wire.http2.then_some(Value::Bool(true))),
-        ("headers", (!wire.headers.is_empty()).then(|| list_value(&wire.headers, header_value))),
-        ("status", (!wire.status.is_empty()).then(|| string_list(&wire.status))),
-        ("body", string_if_non_empty(&wire.body)),
-        ("digest", string_if_non_empty(&wire.digest)),
-        ("command", string_if_non_empty(&wire.command)),
-        ("dynamic", wire.dynamic.then_some(Value::Bool(true))),
-        ("file", string_if_non_empty(&wire.file)),
-        ("name", string_if_non_empty(&wire.name)),
-        ("record", enum_keyword(wire.record, "RECORD_TYPE_", v1::RecordType::as_str_name)),
-        ("helo", string_if_non_empty(&wire.helo)),
-        ("payload", string_if_non_empty(&wire.payload)),
-        ("reply", wire.reply.as_deref().map(Value::from)),
-        ("service", string_if_non_empty(&wire.service)),
-    ])
-}
-
-fn header_value(wire: &v1::Header) -> Value {
-    map_value([
-        ("name", string_if_non_empty(&wire.name)),
-        ("value", wire.value.as_deref().map(Value::from)),
-        ("value_file", string_if_non_empty(&wire.value_file)),
-    ])
-}
 
 impl From<&Header> for v1::Header {
     fn from(header: &Header) -> Self {

@@ -1,50 +1,45 @@
-//! Converts protobuf fields to values of a document tree. Protobuf defaults (0, the empty string, enum value 0) become
-//! `None`, because they are indistinguishable from unset fields.
+//! Converts messages to the value tree that the equivalent YAML file would produce. `proto/build/to_value.rs` generates
+//! the conversion of each message.
 
 use std::time::Duration;
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::text;
 
-pub(super) fn map_value<const N: usize>(entries: [(&str, Option<Value>); N]) -> Value {
+use crate::v1;
+
+pub(super) trait ToValue {
+    fn to_value(&self) -> Value;
+}
+
+include!(concat!(env!("OUT_DIR"), "/to_value.rs"));
+
+/// A default value cannot be told from an unset field.
+fn non_default<T: Default + PartialEq>(value: &T) -> Option<&T> {
+    (*value != T::default()).then_some(value)
+}
+
+/// Returns the document keyword for an enum value. An unknown value stays a number, so that validation rejects it.
+fn keyword(number: i32, keywords: &[(i32, &str)]) -> Value {
+    let known = keywords.iter().find(|(known, _)| *known == number);
+    known.map_or(Value::Integer(number.into()), |(_, keyword)| (*keyword).into())
+}
+
+fn map_value(entries: Vec<(&str, Option<Value>)>) -> Value {
     let present = entries.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
     Value::Map(present.collect())
 }
 
-pub(super) fn list_value<T>(items: &[T], convert: impl Fn(&T) -> Value) -> Value {
-    Value::List(items.iter().map(convert).collect())
+/// Protobuf cannot distinguish an empty list from an absent one.
+fn pool_real_servers(wire: &v1::Pool) -> Option<Value> {
+    let has_static_list = wire.discovery.is_none() || !wire.real_servers.is_empty();
+    has_static_list.then(|| Value::List(wire.real_servers.iter().map(ToValue::to_value).collect()))
 }
 
-pub(super) fn string_list(items: &[String]) -> Value {
-    list_value(items, |text| text.as_str().into())
-}
-
-pub(super) fn string_if_non_empty(text: &str) -> Option<Value> {
-    (!text.is_empty()).then(|| text.into())
-}
-
-pub(super) fn number_if_non_zero(number: u32) -> Option<Value> {
-    (number != 0).then(|| number.into())
-}
-
-pub(super) fn duration_if_non_zero(millis: u64) -> Option<Value> {
-    (millis != 0).then(|| text::duration(Duration::from_millis(millis)).into())
-}
-
-/// Returns the document keyword for an enum value: `NO_QUORUM_VRRP_FALLBACK` becomes `vrrp-fallback`. An unknown value
-/// stays a number, so that validation rejects it.
-pub(super) fn enum_keyword<E: TryFrom<i32>>(
-    number: i32,
-    prefix: &str,
-    name: impl Fn(&E) -> &'static str,
-) -> Option<Value> {
-    if number == 0 {
-        return None;
-    }
-    let Ok(variant) = E::try_from(number) else { return Some(Value::Integer(number.into())) };
-    let name = name(&variant);
-    let keyword = name.strip_prefix(prefix).unwrap_or(name);
-    Some(keyword.to_ascii_lowercase().replace('_', "-").into())
+/// Merges `check` and `more_checks`. They are separate fields because older versions support only one check.
+fn pool_check(wire: &v1::Pool) -> Option<Value> {
+    let mut checks = wire.check.iter().chain(&wire.more_checks).map(ToValue::to_value);
+    if wire.more_checks.is_empty() { checks.next() } else { Some(Value::List(checks.collect())) }
 }
 
 pub(super) fn to_millis(duration: Duration) -> u64 {

@@ -1,21 +1,8 @@
 //! Conversions for `forwarding` and `tunnel` of services and real servers.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Encapsulation, Forwarding, TunnelChecksum};
 
-use super::field_values::{enum_keyword, map_value, number_if_non_zero};
 use crate::v1;
-
-pub(super) fn tunnel_value(wire: &v1::Tunnel) -> Value {
-    map_value([
-        ("kind", enum_keyword(wire.kind, "TUNNEL_KIND_", v1::TunnelKind::as_str_name)),
-        ("port", number_if_non_zero(wire.port)),
-        (
-            "checksum",
-            enum_keyword(wire.checksum, "TUNNEL_CHECKSUM_", v1::TunnelChecksum::as_str_name),
-        ),
-    ])
-}
 
 pub(super) fn encode_forwarding_method(forwarding: Forwarding) -> v1::Forwarding {
     match forwarding {

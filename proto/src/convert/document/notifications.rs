@@ -1,48 +1,9 @@
 //! Conversions for `fleet.notifications`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl};
 
-use super::field_values::{
-    duration_if_non_zero, enum_keyword, list_value, map_value, string_if_non_empty, string_list,
-    to_millis,
-};
+use super::field_values::to_millis;
 use crate::v1;
-
-pub(super) fn to_value(wire: &v1::Notifications) -> Value {
-    let webhook = |hook: &v1::Webhook| {
-        map_value([
-            ("url", string_if_non_empty(&hook.url)),
-            ("token_file", string_if_non_empty(&hook.token_file)),
-            ("verify", hook.verify.map(Value::Bool)),
-            ("url_file", string_if_non_empty(&hook.url_file)),
-            (
-                "format",
-                enum_keyword(hook.format, "WEBHOOK_FORMAT_", v1::WebhookFormat::as_str_name),
-            ),
-            ("ca_file", string_if_non_empty(&hook.ca_file)),
-            ("cert_file", string_if_non_empty(&hook.cert_file)),
-            ("key_file", string_if_non_empty(&hook.key_file)),
-        ])
-    };
-    let mail = |mail: &v1::Mail| {
-        map_value([
-            ("to", Some(string_list(&mail.to))),
-            ("from", string_if_non_empty(&mail.from)),
-            ("server", string_if_non_empty(&mail.server)),
-            ("tls", enum_keyword(mail.tls, "MAIL_TLS_", v1::MailTls::as_str_name)),
-            ("verify", mail.verify.map(Value::Bool)),
-            ("user", string_if_non_empty(&mail.user)),
-            ("password_file", string_if_non_empty(&mail.password_file)),
-            ("helo", string_if_non_empty(&mail.helo)),
-            ("timeout", duration_if_non_zero(mail.timeout_ms)),
-        ])
-    };
-    map_value([
-        ("mail", wire.mail.as_ref().map(mail)),
-        ("webhooks", Some(list_value(&wire.webhooks, webhook))),
-    ])
-}
 
 impl From<&Notifications> for v1::Notifications {
     fn from(notifications: &Notifications) -> Self {

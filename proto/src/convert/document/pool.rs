@@ -1,60 +1,10 @@
 //! Conversions for pools and their real servers.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{NewServers, OnFailure, Pool, PoolSource, RealServer};
 
-use super::field_values::{
-    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
-    string_if_non_empty, to_millis,
-};
-use super::{check, discovery, forwarding};
+use super::field_values::to_millis;
+use super::forwarding;
 use crate::v1;
-
-pub(super) fn to_value(wire: &v1::Pool) -> Value {
-    // Protobuf cannot distinguish an empty list from an absent one.
-    let has_static_list = wire.discovery.is_none() || !wire.real_servers.is_empty();
-    map_value([
-        ("name", string_if_non_empty(&wire.name)),
-        (
-            "real_servers",
-            has_static_list.then(|| list_value(&wire.real_servers, real_server_value)),
-        ),
-        ("discovery", wire.discovery.as_ref().map(discovery::to_value)),
-        ("check", checks_value(wire)),
-        ("min_healthy", number_if_non_zero(wire.min_healthy)),
-        ("sorry", string_if_non_empty(&wire.sorry)),
-        ("quorum", number_if_non_zero(wire.quorum)),
-        ("hysteresis", number_if_non_zero(wire.hysteresis)),
-        ("on_failure", enum_keyword(wire.on_failure, "ON_FAILURE_", v1::OnFailure::as_str_name)),
-        (
-            "new_servers",
-            enum_keyword(wire.new_servers, "NEW_SERVERS_", v1::NewServers::as_str_name),
-        ),
-        ("slow_start", duration_if_non_zero(wire.slow_start_ms)),
-        ("suspect", wire.suspect.map(Value::Bool)),
-    ])
-}
-
-/// Merges `check` and `more_checks`. They are separate fields because older versions support only one check.
-fn checks_value(wire: &v1::Pool) -> Option<Value> {
-    match (&wire.check, wire.more_checks.as_slice()) {
-        (None, []) => None,
-        (Some(check), []) => Some(check::to_value(check)),
-        (first, more) => Some(Value::List(first.iter().chain(more).map(check::to_value).collect())),
-    }
-}
-
-fn real_server_value(wire: &v1::RealServer) -> Value {
-    map_value([
-        ("address", string_if_non_empty(&wire.address)),
-        ("port", wire.port.map(Value::from)),
-        ("weight", wire.weight.map(Value::from)),
-        ("upper_threshold", number_if_non_zero(wire.upper_threshold)),
-        ("lower_threshold", number_if_non_zero(wire.lower_threshold)),
-        ("forwarding", enum_keyword(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
-        ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel_value)),
-    ])
-}
 
 impl From<&Pool> for v1::Pool {
     fn from(pool: &Pool) -> Self {

@@ -1,51 +1,12 @@
 //! Conversions for services.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{
     Engine, Listen, Marking, Persistence, Protocol, Scheduler, SchedulerFlag, Service,
 };
 
-use super::field_values::{
-    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
-    string_if_non_empty, string_list, to_millis,
-};
+use super::field_values::to_millis;
 use super::forwarding;
 use crate::v1;
-
-pub(super) fn to_value(wire: &v1::Service) -> Value {
-    let flag_value = |number: &i32| {
-        enum_keyword(*number, "SCHEDULER_FLAG_", v1::SchedulerFlag::as_str_name)
-            .unwrap_or(Value::Integer(0))
-    };
-    let non_empty_list = |list: Value| (list != Value::List(Vec::new())).then_some(list);
-    let engine = v1::PersistenceEngine::as_str_name;
-    map_value([
-        ("name", string_if_non_empty(&wire.name)),
-        ("vip", string_if_non_empty(&wire.vip)),
-        ("addresses", non_empty_list(string_list(&wire.addresses))),
-        ("port", wire.port.map(Value::from)),
-        ("protocol", enum_keyword(wire.protocol, "PROTOCOL_", v1::Protocol::as_str_name)),
-        ("fwmark", number_if_non_zero(wire.fwmark)),
-        ("ports", non_empty_list(string_list(&wire.ports))),
-        ("scheduler", enum_keyword(wire.scheduler, "SCHEDULER_", v1::Scheduler::as_str_name)),
-        ("flags", non_empty_list(list_value(&wire.flags, flag_value))),
-        ("probe", wire.probe.map(Value::Bool)),
-        ("passive_check", wire.passive_check.map(Value::Bool)),
-        ("one_packet", wire.one_packet.then_some(Value::Bool(true))),
-        ("forwarding", enum_keyword(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
-        ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel_value)),
-        ("gateway", string_if_non_empty(&wire.gateway)),
-        ("source_nat", wire.source_nat.then_some(Value::Bool(true))),
-        ("persistence", duration_if_non_zero(wire.persistence_ms)),
-        ("persistence_netmask", string_if_non_empty(&wire.persistence_netmask)),
-        ("persistence_prefix", number_if_non_zero(wire.persistence_prefix)),
-        (
-            "persistence_engine",
-            enum_keyword(wire.persistence_engine, "PERSISTENCE_ENGINE_", engine),
-        ),
-        ("pool", string_if_non_empty(&wire.pool)),
-    ])
-}
 
 impl From<&Service> for v1::Service {
     fn from(service: &Service) -> Self {

@@ -1,58 +1,11 @@
 //! Conversions for VIP groups, including `garp` and `vrrp`.
 
-use std::time::Duration;
-
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{
     Attach, Auth, Checksum, Coexist, Garp, Peers, Routed, Unserved, Vip, VipRoute, VipRule, Vrrp,
-    text,
 };
 
-use super::field_values::{
-    duration_if_non_zero, enum_keyword, list_value, map_value, number_if_non_zero,
-    string_if_non_empty, string_list, to_millis,
-};
+use super::field_values::to_millis;
 use crate::v1;
-
-pub(super) fn to_value(wire: &v1::Vip) -> Value {
-    map_value([
-        ("name", string_if_non_empty(&wire.name)),
-        ("addresses", Some(string_list(&wire.addresses))),
-        ("excluded", (!wire.excluded.is_empty()).then(|| string_list(&wire.excluded))),
-        ("interface", string_if_non_empty(&wire.interface)),
-        ("attach", enum_keyword(wire.attach, "ATTACH_", v1::Attach::as_str_name)),
-        ("preference", (!wire.preference.is_empty()).then(|| string_list(&wire.preference))),
-        ("garp", wire.garp.as_ref().map(garp_value)),
-        ("vrrp", wire.vrrp.as_ref().map(vrrp_value)),
-        ("arbiters", (!wire.arbiters.is_empty()).then(|| string_list(&wire.arbiters))),
-        ("unnumbered", wire.unnumbered.then_some(Value::Bool(true))),
-        ("routes", (!wire.routes.is_empty()).then(|| list_value(&wire.routes, route_value))),
-        ("rules", (!wire.rules.is_empty()).then(|| list_value(&wire.rules, rule_value))),
-        ("routed", wire.routed.as_ref().map(routed_value)),
-        ("probe", wire.probe.map(Value::Bool)),
-        ("labels", (!wire.labels.is_empty()).then(|| list_value(&wire.labels, label_value))),
-        ("failover_set", string_if_non_empty(&wire.failover_set)),
-        ("directors", (!wire.directors.is_empty()).then(|| string_list(&wire.directors))),
-    ])
-}
-
-fn label_value(wire: &v1::AddressLabel) -> Value {
-    map_value([
-        ("address", string_if_non_empty(&wire.address)),
-        ("label", string_if_non_empty(&wire.label)),
-    ])
-}
-
-fn routed_value(wire: &v1::Routed) -> Value {
-    map_value([
-        ("directors", Some(string_list(&wire.directors))),
-        ("unserved", enum_keyword(wire.unserved, "UNSERVED_", v1::Unserved::as_str_name)),
-        (
-            "warm_up",
-            wire.warm_up_ms.map(|millis| text::duration(Duration::from_millis(millis)).into()),
-        ),
-    ])
-}
 
 impl From<&Routed> for v1::Routed {
     fn from(routed: &Routed) -> Self {
@@ -66,29 +19,6 @@ impl From<&Routed> for v1::Routed {
             warm_up_ms: routed.warm_up.map(to_millis),
         }
     }
-}
-
-fn route_value(wire: &v1::VipRoute) -> Value {
-    map_value([
-        ("to", string_if_non_empty(&wire.to)),
-        ("via", string_if_non_empty(&wire.via)),
-        ("interface", string_if_non_empty(&wire.interface)),
-        ("source", string_if_non_empty(&wire.source)),
-        ("metric", number_if_non_zero(wire.metric)),
-        ("table", number_if_non_zero(wire.table)),
-        ("blackhole", wire.blackhole.then_some(Value::Bool(true))),
-    ])
-}
-
-fn rule_value(wire: &v1::VipRule) -> Value {
-    map_value([
-        ("priority", number_if_non_zero(wire.priority)),
-        ("from", string_if_non_empty(&wire.from)),
-        ("to", string_if_non_empty(&wire.to)),
-        ("fwmark", number_if_non_zero(wire.fwmark)),
-        ("interface", string_if_non_empty(&wire.interface)),
-        ("table", number_if_non_zero(wire.table)),
-    ])
 }
 
 fn to_string_or_empty(value: Option<impl ToString>) -> String {
@@ -120,35 +50,6 @@ impl From<&VipRule> for v1::VipRule {
             table: rule.table,
         }
     }
-}
-
-fn garp_value(wire: &v1::Garp) -> Value {
-    let refresh = |millis| text::duration(Duration::from_millis(millis)).into();
-    map_value([
-        ("repeat", number_if_non_zero(wire.repeat)),
-        ("refresh", wire.refresh_ms.map(refresh)),
-        ("interval", duration_if_non_zero(wire.interval_ms)),
-    ])
-}
-
-fn vrrp_value(wire: &v1::Vrrp) -> Value {
-    let auth = |auth: &v1::Auth| map_value([("pass", Some(auth.pass.as_str().into()))]);
-    map_value([
-        ("vrid", number_if_non_zero(wire.vrid)),
-        ("version", number_if_non_zero(wire.version)),
-        ("advert_interval", duration_if_non_zero(wire.advert_interval_ms)),
-        ("priority", number_if_non_zero(wire.priority)),
-        ("auth", wire.auth.as_ref().map(auth)),
-        ("checksum", enum_keyword(wire.checksum, "CHECKSUM_", v1::Checksum::as_str_name)),
-        ("coexist", enum_keyword(wire.coexist, "COEXIST_", v1::Coexist::as_str_name)),
-        ("peers", enum_keyword(wire.peers, "PEERS_", v1::Peers::as_str_name)),
-        (
-            "unicast_peers",
-            (!wire.unicast_peers.is_empty()).then(|| string_list(&wire.unicast_peers)),
-        ),
-        ("virtual_mac", wire.virtual_mac.then_some(Value::Bool(true))),
-        ("sources", (!wire.sources.is_empty()).then(|| string_list(&wire.sources))),
-    ])
 }
 
 impl From<&Vip> for v1::Vip {
