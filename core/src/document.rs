@@ -10,6 +10,7 @@
 //! it. `grammar/` contains the shared code.
 
 mod address_labels;
+mod change_rules;
 mod discovery;
 mod failover_sets;
 pub mod feature_level;
@@ -48,6 +49,7 @@ use crate::model::Document;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
+    pub use super::change_rules::added_violations;
     pub use super::failover_sets::members::{
         failover_set_faults, failover_set_warnings, sets_without_voter, sync_loop,
     };
@@ -77,9 +79,9 @@ pub mod limits {
 /// The top-level map.
 pub const DOCUMENT: Object = Object { name: "Document", planned: &[], keys: &[
     Key::new("fleet", Kind::Map(&fleet_settings::FLEET), "Fleet-wide settings").required(),
-    Key::new("vips", Kind::List(&Kind::Map(&vip::VIP)), "VIP groups"),
-    Key::new("pools", Kind::List(&Kind::Map(&pool::POOL)), "Pools of real servers"),
-    Key::new("services", Kind::List(&Kind::Map(&service::SERVICE)), "Virtual services"),
+    Key::new("vips", Kind::List(&Kind::Map(&vip::VIP)), "VIP groups").up_to(10_000),
+    Key::new("pools", Kind::List(&Kind::Map(&pool::POOL)), "Pools of real servers").up_to(100_000),
+    Key::new("services", Kind::List(&Kind::Map(&service::SERVICE)), "Virtual services").up_to(100_000),
 ] };
 
 /// Returns each kind of map that can occur in a document, starting with the top-level map.

@@ -138,8 +138,13 @@ pub(crate) fn render_document_reference() -> String {
     let (mut page, mut tables) = (String::new(), KeyTableRenderer::default());
     for key in DOCUMENT.keys {
         let Some(object) = key.kind.object() else { continue };
+        let limit = if key.max_items > 0 {
+            format!("A list of up to {}.\n\n", key.max_items)
+        } else {
+            String::new()
+        };
         page += &format!(
-            "\n## {}\n\n| key | values | default | meaning |\n|---|---|---|---|\n{}",
+            "\n## {}\n\n{limit}| key | values | default | meaning |\n|---|---|---|---|\n{}",
             key.name,
             tables.render_rows(&nested_path("", key), object)
         );
@@ -168,6 +173,11 @@ impl KeyTableRenderer {
             let values = described_at
                 .as_ref()
                 .map_or_else(|| describe_values(key.kind), |at| format!("as `{at}`"));
+            let values = if key.max_items > 0 {
+                format!("{values}, up to {}", key.max_items)
+            } else {
+                values
+            };
             let default = if key.required { "required" } else { key.default };
             rows += &format!(
                 "| `{path}.{}` | {values} | {default} | {} |\n",

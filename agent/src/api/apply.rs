@@ -2,7 +2,7 @@
 
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
-use lvsmesh_core::document::feature_level::internal::fit_sysctl_profile;
+use lvsmesh_core::document::feature_level::internal::{check_dropped_keys, fit_sysctl_profile};
 use lvsmesh_core::document::feature_level::{Need, keep_hidden, newest_unsupported_key};
 use lvsmesh_core::document::internal::{failover_set_faults, failover_set_warnings};
 use lvsmesh_core::kernel_planner::implied_sysctls;
@@ -150,6 +150,9 @@ pub(super) fn restore_hidden_keys_and_validate(
 ) -> Result<Vec<String>, CallError> {
     let kept = keep_hidden(document, state.document(), context.level);
     let mut faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
+    let dropped = check_dropped_keys(document, state.document(), context.level);
+    let dropped = dropped.map_err(|fault| faults.push(fault)).unwrap_or_default();
+    faults.extend(document::internal::added_violations(document, state.document()));
     faults.extend(document.added_member_addresses(state.document(), state.members()));
     faults.extend(document::routing_loops(document, state.members()));
     faults.extend(document::abandoned_groups(document, state.document(), state.members()));
@@ -161,7 +164,12 @@ pub(super) fn restore_hidden_keys_and_validate(
     let warning = |path| {
         format!("{path} keeps its current value: this client is too old to show or change it")
     };
-    Ok(kept.into_iter().map(warning).chain(store_sysctl_profile(document, state)).collect())
+    Ok(kept
+        .into_iter()
+        .map(warning)
+        .chain(dropped)
+        .chain(store_sysctl_profile(document, state))
+        .collect())
 }
 
 /// Applies a document on the leader. If `within_ms` is set, the change is rolled back unless it is confirmed in time.

@@ -7,6 +7,7 @@
 //! declaration. The other model types are destructured here and every enum is matched, so a new field or variant does
 //! not compile until it has a level: call `Needs::add`, and handle the key in [`for_client`] and [`keep_hidden`].
 
+mod dropped_keys;
 mod key_levels;
 mod older_clients;
 mod pool;
@@ -20,6 +21,7 @@ pub(crate) use sysctl_profile::has_level_5_spelling;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
+    pub use super::dropped_keys::check_dropped_keys;
     pub use super::sysctl_profile::fit_sysctl_profile;
 }
 

@@ -25,7 +25,7 @@ settings! {
         .default("`60s`");
     Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Mail and webhook notifications of events");
     Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)),
-        "Up to 16 registries in which services are published");
+        "Up to 16 registries in which services are published").up_to(16);
 }
 
 enum_fields!(NoQuorum: NO_QUORUM);

@@ -19,8 +19,8 @@ pub(super) use compare::{Difference, diff_named_objects, format_list};
 pub use object_declarations::{Enumeration, Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{
-    Keywords, PLACEHOLDER_ADDRESS, address, duration, integer, network, number, read_keyword,
-    read_range, report_wrong_type, secret_string, spelling_hint,
+    Keywords, PLACEHOLDER_ADDRESS, address, duration, integer, network, non_empty, number,
+    read_keyword, read_range, report_wrong_type, secret_string, spelling_hint,
 };
 pub use validation_error::{Fault, Faults, nearest};
 pub(super) use validation_rules::{

@@ -26,6 +26,7 @@ settings! {
     Key::new("port", Kind::Number(&PORT), "Port to probe; not for `ping` and `file`").default("the real server's")
         => port;
     Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to")
+        .up_to(100_000)
         .default("all");
     Key::new("through", Kind::Word(&THROUGH),
         "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; \
@@ -55,8 +56,10 @@ settings! {
     Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").default("`/`");
     Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").default("`get`");
     Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").default("`false`");
-    Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers");
+    Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers")
+        .up_to(16);
     Key::new("status", Kind::List(&Kind::Range), "`http`, `https`: healthy status codes. Redirects are not followed")
+        .up_to(1000)
         .default("200-299");
     Key::new("body", Kind::Text("regular expression"),
         "`http`, `https`: regular expression that must match in the first 1 MiB of the body");

@@ -8,8 +8,8 @@ use super::feature_level::has_level_5_spelling;
 use super::grammar::limits::PORT;
 use super::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, integer,
-    is_multiple_of, out_of_range_message, spelling_hint, string, validate_interface_name,
-    write_list, write_object,
+    is_multiple_of, non_empty, out_of_range_message, spelling_hint, string,
+    validate_interface_name, write_list, write_object,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -54,7 +54,7 @@ settings! {
 #[rustfmt::skip]
 pub(crate) const SYSCTLS: Object = Object { name: "IpvsSysctls", planned: &[], keys: &[
     Key::new("profile", Kind::Word(&PROFILE), "Preset of IPVS sysctls. `kernel` keeps the kernel's values. `recommended` sets `backup_only`, `expire_nodest_conn`, `expire_quiescent_template` and `ignore_tunneled` to 1").default("only `expire_nodest_conn` is set"),
-    Key::new("values", Kind::List(&Kind::Map(&SYSCTL)), "Sysctls that override the profile"),
+    Key::new("values", Kind::List(&Kind::Map(&SYSCTL)), "Sysctls that override the profile").up_to(100),
 ] };
 
 /// An item of `fleet.ipvs.sysctls.values`.
@@ -130,7 +130,7 @@ fn read_sysctls(at: At<'_>, faults: &mut Faults) -> Sysctls {
 fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str, i64)>) {
     let path = at.path.clone();
     let mut map = Map::open(at, &SYSCTL, faults);
-    let name = map.required("name", string).unwrap_or_default();
+    let name = map.required("name", non_empty(string)).unwrap_or_default();
     let has_value = map.contains_key("value");
     let value = map.required("value", integer).flatten();
     let Some(setting) = setting_named(&name) else {

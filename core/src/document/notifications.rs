@@ -19,12 +19,13 @@ use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, Webhook
 #[rustfmt::skip]
 pub(crate) const NOTIFICATIONS: Object = Object { name: "Notifications", planned: &[], keys: &[
     Key::new("mail", Kind::Map(&MAIL), "SMTP delivery"),
-    Key::new("webhooks", Kind::List(&Kind::Map(&WEBHOOK)), "Up to 16 webhooks"),
+    Key::new("webhooks", Kind::List(&Kind::Map(&WEBHOOK)), "Up to 16 webhooks").up_to(*WEBHOOK_COUNT.end()),
 ] };
 
 settings! {
     MAIL, SETTINGS: Mail { to, server, port }
-    Key::new("to", Kind::List(&Kind::Text("mail address")), "1 to 50 recipients").required();
+    Key::new("to", Kind::List(&Kind::Text("mail address")), "1 to 50 recipients")
+        .up_to(*RECIPIENT_COUNT.end()).required();
     Key::new("from", Kind::Text("mail address"), "Sender").required() => from;
     Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"),
         "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required();

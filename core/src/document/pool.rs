@@ -25,11 +25,11 @@ settings! {
     POOL, SETTINGS: Pool { name, source = PoolSource::Listed(Vec::new()), guard, checks, sorry }
     Key::new("name", Kind::Name, "Name of the pool").required();
     Key::new("real_servers", Kind::List(&Kind::Map(&real_server::REAL_SERVER)),
-        "Static real servers. `[]` is an empty pool").default("required, or `discovery`");
+        "Static real servers. `[]` is an empty pool").up_to(250_000).default("required, or `discovery`");
     Key::new("discovery", Kind::Map(&discovery::DISCOVERY), "One discovery source");
     Key::new("check", Kind::OneOrList(&Kind::Map(&health_check::CHECK)),
         "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without \
-        one counts as up");
+        one counts as up").up_to(1024);
     Key::new("min_healthy", Kind::Number(&MIN_HEALTHY),
         "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy;
     Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");

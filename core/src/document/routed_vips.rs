@@ -17,6 +17,7 @@ use crate::model::{
 settings! {
     ROUTED, SETTINGS: Routed {}
     Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters")
+        .up_to(1000)
         .default("all") => directors.omit_default();
     Key::new("unserved", Kind::Word(&UNSERVED),
         "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the \

@@ -6,7 +6,9 @@ use ipnet::IpNet;
 
 use super::grammar::limits::MARK;
 use super::grammar::scalars::Scalar;
-use super::grammar::{At, Faults, Findings, Map, Value, network, number, validate_interface_name};
+use super::grammar::{
+    At, Faults, Findings, Map, Value, network, non_empty, number, validate_interface_name,
+};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Vip, VipRoute, VipRule};
@@ -54,7 +56,7 @@ impl Scalar for VipRoute {
         let mut map = Map::open(at, &ROUTE, faults);
         let bound_fields = ROUTE_SETTINGS.read(&mut map);
         Self {
-            to: map.required("to", network).flatten().unwrap_or_default(),
+            to: map.required("to", non_empty(network)).flatten().unwrap_or_default(),
             metric: map.optional("metric", number(&METRIC)).unwrap_or_default(),
             ..bound_fields
         }

@@ -31,18 +31,18 @@ settings! {
     Key::new("vip", Kind::Name, "Its VIP group").required();
     Key::new("addresses", Kind::List(&Kind::Text("address")),
         "Addresses of the VIP group to listen on. Other services can use the same port on the group's other \
-        addresses").default("all");
+        addresses").up_to(220).default("all");
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`")
         .default("required, or `fwmark`");
     Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`");
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port");
     Key::new("ports", Kind::List(&Kind::Range),
         "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set \
-        the mark");
+        the mark").up_to(64);
     Key::new("scheduler", Kind::Word(&SCHEDULER),
         "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not")
         .default("`wlc`");
-    Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags");
+    Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags").up_to(7);
     Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`")
         => one_packet.omit_default();
     Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`");

@@ -23,29 +23,31 @@ settings! {
         "IPv4 and IPv6 addresses: up to 20 (the most that keepalived reads from an advert), or 1 to 200 in a routed \
          group. With `[]`, the group only runs notify scripts and adds routes. A prefix length gives the holder a \
          route to that network, and is not allowed in a routed group. If all addresses are IPv6, the first may be \
-         link-local: it appears in adverts, but no service listens on it").required();
+         link-local: it appears in adverts, but no service listens on it").up_to(200).required();
     Key::new("excluded", Kind::List(&Kind::Text("address")),
-        "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`");
+        "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`")
+        .up_to(*EXCLUDED.end());
     Key::new("interface", Kind::Text("1 to 15 bytes"),
         "Network interface for the VIPs on each director").default("required, unless routed");
     Key::new("attach", Kind::Word(&ATTACH),
         "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors \
          announce them by BGP").default("`responder`");
     Key::new("preference", Kind::List(&Kind::Name),
-        "Preferred directors, best first. Others follow by node ID")
+        "Preferred directors, best first. Others follow by node ID").up_to(1000)
         => preference.write_if(|vip| !vip.is_routed());
     Key::new("garp", Kind::Map(&GARP), "Gratuitous ARP and unsolicited neighbour advertisements");
     Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").default("required, unless routed");
     Key::new("arbiters", Kind::List(&Kind::Text("address")),
         "Up to 8 hosts, such as routers, that directors probe to test their own connectivity. A director that reaches \
-         one of them counts as connected").default("default gateways") => arbiters.omit_default();
+         one of them counts as connected")
+        .up_to(*ARBITERS.end()).default("default gateways") => arbiters.omit_default();
     Key::new("unnumbered", Kind::Boolean,
         "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with \
          `attach: address` and a prefix length").default("`false`") => unnumbered.since(4);
     Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)),
-        "Up to 1000 routes that the holder adds") => routes.since(4);
+        "Up to 1000 routes that the holder adds").up_to(1000) => routes.since(4);
     Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)),
-        "Up to 1000 policy rules that the holder adds") => rules.since(4);
+        "Up to 1000 policy rules that the holder adds").up_to(1000) => rules.since(4);
     Key::new("routed", Kind::Map(&routed_vips::ROUTED),
         "Settings for `attach: routed`. The only other keys allowed in such a group are `name`, `addresses` and \
          `directors`");
@@ -53,14 +55,14 @@ settings! {
         "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
          every request. That needs `no_quorum: strict` or `sticky`").default("`true`") => probe.since(5);
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
-        "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`")
+        "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`").up_to(220)
         => labels.since(6);
     Key::new("failover_set", Kind::Name,
         "Groups with the same name move together, independently of other groups. A named set has no lease, and needs \
          `no_quorum: auto` or `vrrp-fallback`").default("`default`") => failover_set.since(6);
     Key::new("directors", Kind::List(&Kind::Name),
         "The only directors that may hold the group, and so its failover set. In a routed group, the same as \
-         `routed.directors`").default("all") => directors.since(6);
+         `routed.directors`").up_to(1000).default("all") => directors.since(6);
 }
 
 settings! {
@@ -350,10 +352,11 @@ impl Document {
 }
 
 fn validate_director_names(path: &str, names: &[String], findings: &mut Findings) {
+    let mut seen = BTreeSet::new();
     for (index, name) in names.iter().enumerate() {
         let path = format!("{path}[{index}]");
         findings.validate_name(&path, name);
-        if names[..index].contains(name) {
+        if !seen.insert(name) {
             findings.add(path, format!("`{name}` is listed twice"));
         }
     }
@@ -370,10 +373,11 @@ fn validate_garp(path: &str, garp: &Garp, findings: &mut Findings) {
 fn validate_arbiters(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Findings) {
     let path = format!("{path}.arbiters");
     findings.validate_count(&path, "arbiters", vip.arbiters.len(), &ARBITERS);
+    let mut seen = BTreeSet::new();
     for (index, &arbiter) in vip.arbiters.iter().enumerate() {
         let path = format!("{path}[{index}]");
         findings.validate_unicast(&path, arbiter);
-        if vip.arbiters[..index].contains(&arbiter) {
+        if !seen.insert(arbiter) {
             findings.add(path.clone(), format!("{arbiter} is listed twice"));
         }
         if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&arbiter)) {

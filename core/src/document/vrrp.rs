@@ -1,5 +1,6 @@
 //! A VIP group's `vrrp` key: the settings of its VRRP adverts.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -34,11 +35,13 @@ settings! {
         .default("`yield`") => coexist;
     Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`")
         .default("`multicast`");
-    Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet");
+    Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet")
+        .up_to(*UNICAST_PEERS.end());
     Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`")
         .default("`false`") => virtual_mac.since(4);
     Key::new("sources", Kind::List(&Kind::Text("address")),
         "Up to 32 source addresses for adverts, one for each director. A director uses the first one that it has")
+        .up_to(*SOURCES.end())
         .default("the interface's first address") => sources.since(6);
 }
 
@@ -288,10 +291,11 @@ fn validate_router_addresses(
     findings: &mut Findings,
 ) {
     let (addresses_path, path) = (format!("{path}.addresses"), format!("{path}.vrrp.{key}"));
+    let mut seen = BTreeSet::new();
     for (index, &router) in listed.iter().enumerate() {
         let path = format!("{path}[{index}]");
         findings.validate_unicast(&path, router);
-        if listed[..index].contains(&router) {
+        if !seen.insert(router) {
             findings.add(path.clone(), format!("{router} is listed twice"));
         }
         if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&router)) {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use lvsmesh_core::document;
+use lvsmesh_core::model::Document;
 use serde::Serialize;
 
 use crate::error::Failure;
@@ -30,6 +31,10 @@ impl Lint {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let document = manifest::read(&self.file)?;
         super::submit_revision::check_request_len(&lvsmesh_proto::v1::Document::from(&document))?;
+        let faults = document::internal::added_violations(&document, &Document::default());
+        if !faults.is_empty() {
+            return Err(Failure::from_faults(&self.file.display().to_string(), &faults));
+        }
         let warnings = document::lint(&document);
         let json = Json { warnings: &warnings };
         let table = || {

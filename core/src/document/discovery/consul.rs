@@ -16,7 +16,7 @@ settings! {
     Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`")
         => url;
     Key::new("datacenter", Kind::Text("name"), "Datacenter").default("the Consul agent's") => datacenter;
-    Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags") => tags;
+    Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags").up_to(1000) => tags;
     Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:read` and `node:read`")
         => token_file;
     keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));

@@ -15,6 +15,7 @@ settings! {
     ETCD_SOURCE, SETTINGS: EtcdSource { endpoints, tls }
     Key::new("prefix", Kind::Text("1 to 255 bytes"), "Key prefix").required() => prefix;
     Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 etcd client URLs, tried in order")
+        .up_to(*ENDPOINT_COUNT.end())
         .default("`[\"http://127.0.0.1:2379\"]`");
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;

@@ -18,6 +18,7 @@ settings! {
     Key::new("group", Kind::Text("name"), "Service group").default("`DEFAULT_GROUP`") => group;
     Key::new("namespace", Kind::Text("ID"), "Namespace ID").default("public") => namespace;
     Key::new("clusters", Kind::List(&Kind::Text("name")), "Use only service instances of these Nacos clusters")
+        .up_to(1000)
         .default("all") => clusters;
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;

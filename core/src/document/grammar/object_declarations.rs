@@ -37,13 +37,27 @@ pub struct Key {
     pub default: &'static str,
     /// A key that may be written instead of this one.
     pub alternative: Option<&'static Self>,
+    /// The longest list that a change may give the key; 0 if it is no list.
+    pub max_items: usize,
 }
 
 impl Key {
     /// An optional key without a default.
     #[must_use]
     pub const fn new(name: &'static str, kind: Kind, description: &'static str) -> Self {
-        Self { name, kind, description, required: false, default: "", alternative: None }
+        Self {
+            name,
+            kind,
+            description,
+            required: false,
+            default: "",
+            alternative: None,
+            max_items: 0,
+        }
+    }
+
+    pub(crate) const fn up_to(self, max_items: usize) -> Self {
+        Self { max_items, ..self }
     }
 
     pub(crate) const fn required(self) -> Self {

@@ -227,6 +227,18 @@ pub fn string(at: At<'_>, faults: &mut Faults) -> String {
     }
 }
 
+/// Returns `read` for a key whose empty string would vanish from the model, so that no later check could find it.
+pub(crate) fn non_empty<T>(
+    read: impl Fn(At<'_>, &mut Faults) -> T,
+) -> impl Fn(At<'_>, &mut Faults) -> T {
+    move |at, faults| {
+        if *at.value == Value::from("") {
+            faults.add(&at.path, "must not be empty");
+        }
+        read(at, faults)
+    }
+}
+
 /// Like [`string`], but never includes the value in a fault.
 pub(crate) fn secret_string(at: At<'_>, faults: &mut Faults) -> String {
     if let Value::Text(text) = at.value {

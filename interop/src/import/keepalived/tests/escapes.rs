@@ -24,7 +24,7 @@ fn script_arguments_are_escaped_for_both_of_keepaliveds_passes() {
     );
     let context = ExportContext { agent: imported.agents[0].1.clone(), ..ExportContext::default() };
     let exported = export(&imported.document, None, &context).text;
-    assert!(exported.contains(&format!("notify_master {written}\n")), "{exported}");
+    assert!(exported.contains(&format!("notify_master {written} root\n")), "{exported}");
 }
 
 #[test]
