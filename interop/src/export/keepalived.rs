@@ -337,9 +337,13 @@ impl Writer {
                     for address in addresses {
                         let host_prefix_len = if address.is_ipv4() { 32 } else { 128 };
                         let prefix = vip.prefixes.get(&address).unwrap_or(&host_prefix_len);
-                        let label = vip
-                            .label(address)
-                            .map(|label| format!(" label {}", quote_if_needed(label)));
+                        let mut label = vip.label(address);
+                        if label.take_if(|label| quote_if_needed(label) != **label).is_some() {
+                            out.add_note(format!(
+                                "the label of {address} is omitted: keepalived cannot read it"
+                            ));
+                        }
+                        let label = label.map(|label| format!(" label {label}"));
                         out.write_line(format_args!(
                             "{address}/{prefix}{}",
                             label.unwrap_or_default()

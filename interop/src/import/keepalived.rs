@@ -62,6 +62,9 @@ pub fn import(
         let reader = preprocess::Reader::new(files, id, next_id, &mut preprocessor_report);
         let (nodes, opened_files, end_id) = reader.read(&source.text);
         next_id = end_id;
+        if nodes.is_empty() {
+            preprocessor_report.add_error(&format!("{} has no statements", source.text.name));
+        }
         trees.push(nodes);
         file_order.extend(
             opened_files.into_iter().filter(|file| !file_order.contains(file)).collect::<Vec<_>>(),

@@ -2,6 +2,7 @@
 //! `lab/ipvs_differential.rs`.
 
 mod sources_and_labels;
+mod tracking;
 
 use lvsmesh_tests::differential::Event::{Dies, On, Returns, Switch};
 use lvsmesh_tests::differential::{Scenario, Testbed};

@@ -67,6 +67,10 @@ pub(super) fn write_new_files(
 pub(super) struct LocalFiles;
 
 impl Files for LocalFiles {
+    fn is_small_regular_file(&self, path: &Path) -> bool {
+        fs::metadata(path).is_ok_and(|it| it.is_file() && it.len() <= 1 << 20)
+    }
+
     fn matching(&self, directory: &Path, pattern: &str) -> Result<Vec<Text>, String> {
         let mut paths: Vec<PathBuf> = Vec::new();
         for pattern in expand_braces(pattern) {

@@ -11,6 +11,7 @@ use crate::agent_config::{Entries, Entry, Section, User};
 
 const APPENDED_NOTIFY_ARGS: [&str; 4] = ["INSTANCE", "{instance}", "{state}", "{priority}"];
 
+const DEFAULT_USERS: [&str; 2] = ["keepalived_script", "root"];
 const NOTIFY_STATES: [&str; 5] = ["master", "backup", "fault", "stop", "deleted"];
 
 /// Formats a command as a single quoted value, with its placeholders substituted. keepalived resolves quotes and
@@ -29,14 +30,13 @@ fn format_command(words: &[String], substitutions: &[(&str, &str)]) -> String {
     quote_if_needed(&words.iter().map(word).collect::<Vec<_>>().join(" "))
 }
 
-/// Formats a script's user as `USER [GROUP]`. Returns an empty string for keepalived's default user.
+/// Formats a script's user as `USER [GROUP]`. With script security, keepalived drops a script without one unless the
+/// account `keepalived_script` exists, which Debian's package does not create.
 fn format_user(entry: &Entry) -> String {
     let name = match &entry.user {
         None => "nobody",
         Some(User::One(name)) => name,
-        Some(User::First(names)) if names == &["keepalived_script", "root"] => {
-            return String::new();
-        }
+        Some(User::First(names)) if names == &DEFAULT_USERS => "root",
         Some(User::First(names)) => names.first().map_or("nobody", String::as_str),
     };
     [Some(name), entry.group.as_deref()]
@@ -175,12 +175,19 @@ impl Writer {
         }
     }
 
-    fn write_script_user(&mut self, entry: &Entry) {
-        let user = format_user(entry);
-        if !user.is_empty() {
-            self.write_line(format_args!("user {user}"));
+    fn script_user(&mut self, entry: &Entry) -> String {
+        if matches!(&entry.user, Some(User::First(names)) if names == &DEFAULT_USERS) {
+            let note =
+                "scripts run as root; name `keepalived_script` instead if that account exists";
+            self.add_note(note.to_owned());
         }
-        if !matches!(user.as_str(), "" | "root") {
+        format_user(entry)
+    }
+
+    fn write_script_user(&mut self, entry: &Entry) {
+        let user = self.script_user(entry);
+        self.write_line(format_args!("user {user}"));
+        if user != "root" {
             self.add_note("`keepalived -t` 2.2.7 kills itself if a script's `user` is not root; 2.2.8 does not".to_owned());
         }
     }
@@ -292,7 +299,8 @@ impl Writer {
     ) {
         let Some(entry) = scripts.next() else { return };
         let command = format_command(entry.command.as_deref().unwrap_or_default(), substitutions);
-        self.write_line(format!("{keyword} {command} {}", format_user(entry)).trim_end());
+        let user = self.script_user(entry);
+        self.write_line(format_args!("{keyword} {command} {user}"));
         if scripts.next().is_some() {
             self.add_note(format!(
                 "keepalived allows one {keyword} script per block: only the first is exported"

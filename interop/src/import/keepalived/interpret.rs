@@ -4,6 +4,7 @@ mod check;
 mod check_targets;
 mod forwarding;
 mod garp;
+mod global_effects;
 mod http_check;
 mod inherited_flags;
 mod listen;
@@ -115,6 +116,7 @@ pub(super) fn parse_director_config(
     director.mail_settings.discard_if_alerts_disabled(nodes, outcomes);
     collect_scripts_and_tracking(nodes, &mut director, outcomes);
     report_unused_groups(nodes, outcomes);
+    global_effects::report(nodes, &director.instances, outcomes);
     director
 }
 

@@ -39,6 +39,11 @@ pub struct Text {
 pub trait Files {
     /// Returns the files that match `pattern` relative to `directory`, in order. The error is a one-line message.
     fn matching(&self, directory: &Path, pattern: &str) -> Result<Vec<Text>, String>;
+
+    /// Whether `path` could be a script, and not a pipe, a device or a large log.
+    fn is_small_regular_file(&self, _path: &Path) -> bool {
+        true
+    }
 }
 
 /// Reads one director's files.

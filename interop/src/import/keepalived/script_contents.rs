@@ -120,6 +120,9 @@ impl Scripts<'_> {
         let (files, vips) = (self.files, &self.vips);
         self.effects_by_path.entry(path.to_owned()).or_insert_with(|| {
             let mut effects = Effects::default();
+            if !files.is_small_regular_file(Path::new(path)) {
+                return effects;
+            }
             let found = files.matching(Path::new("/"), path).unwrap_or_default();
             for file in found.iter().filter(|file| !file.text.contains('\0')) {
                 effects.add_text(&file.text, vips);
@@ -175,8 +178,7 @@ fn called_programs(line: &str) -> Vec<&str> {
 /// Whether `path` may be a user's script: absolute, not a glob, not one of keepalived's own files, and unlikely to be a
 /// device or pipe, which could block a read.
 fn may_be_script(path: &str) -> bool {
-    let is_special =
-        ["/dev/", "/proc/", "/sys/", "/run/", "/var/"].iter().any(|it| path.starts_with(it));
+    let is_special = ["/dev/", "/proc/", "/sys/"].iter().any(|it| path.starts_with(it));
     path.starts_with('/')
         && !is_special
         && !path.contains(['*', '?', '[', '{'])

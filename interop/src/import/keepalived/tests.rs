@@ -1,5 +1,6 @@
 mod check_sources;
 mod escapes;
+mod exact_tracking;
 mod failover_sets;
 mod floating_ip;
 mod full_nat;

@@ -126,22 +126,36 @@ pub(super) fn parse_tracking(
                     continue;
                 };
                 if entry.weight.is_some() {
-                    report_weight_behaviour_change(line, instance, group, outcomes);
+                    // A sync group applies the weights of its own lists.
+                    let is_own = block.children.iter().any(|it| it.id == list.id);
+                    report_weight_behaviour_change(
+                        line,
+                        instance,
+                        group.filter(|_| is_own),
+                        outcomes,
+                    );
                 }
                 items.push(TrackedItem { kind, name: line.keyword().to_owned(), entry });
             }
         }
-        // keepalived enters FAULT when any interface of an instance, or of its sync group, is down.
-        let first =
-            *first_interfaces.entry(group.unwrap_or(block).id).or_insert(&instance.interface);
-        let sync_group_interfaces =
-            [first, &instance.interface].into_iter().filter(|_| *first != instance.interface);
+        // keepalived enters FAULT when any interface of an instance, or of its sync group, is down. Only an interface with
+        // all of their VIPs needs no item.
+        let own = (&instance.interface, block.child("dont_track_primary").is_none());
+        let first = *first_interfaces.entry(group.unwrap_or(block).id).or_insert(own);
+        let has_no_vip = !instance.addresses.is_empty()
+            && instance.addresses.iter().all(|it| it.interface.is_some());
+        let primaries =
+            [(first != own).then_some(first), (first != own || has_no_vip).then_some(own)];
+        let primaries = primaries
+            .into_iter()
+            .flatten()
+            .filter_map(|(name, is_tracked)| is_tracked.then_some(name));
         let other_interfaces = instance.addresses.iter().flat_map(|it| &it.interface);
         let other_interfaces =
             other_interfaces.chain(instance.routes.iter().flat_map(|route| &route.interface));
         for name in other_interfaces
             .filter(|name| **name != instance.interface)
-            .chain(sync_group_interfaces)
+            .chain(primaries)
             .map(String::as_str)
         {
             let entry = Entry { interface: Some(name.to_owned()), ..polling_entry(0, 0) };

@@ -169,6 +169,12 @@ pub(super) fn parse_instance(
     // The first address determines the address family, as in keepalived.
     let is_ipv6 =
         addresses.first().is_some_and(|address: &VirtualAddress| address.address.is_ipv6());
+    let mut advertised = addresses.iter().filter(|it| !it.is_excluded);
+    let family = advertised.next().map(|it| it.address.is_ipv6());
+    for ignored in advertised.filter(|it| Some(it.address.is_ipv6()) != family) {
+        let note = "keepalived ignores an address of the other family here, but lvsmesh serves it";
+        outcomes.mark_behaviour_change(ignored.statement_id, note);
+    }
     let version = if is_ipv6 { VrrpVersion::V3 } else { version.unwrap_or_default() };
     let advert_interval = interval.map_or(Duration::from_secs(1), |(duration, id)| {
         let adjusted = fit_advert_interval(duration, version);

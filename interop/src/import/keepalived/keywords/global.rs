@@ -146,7 +146,7 @@ pub(super) const GLOBAL_DEFS: &[Keyword] = &[
     not_needed("vrrp_higher_prio_send_advert", ADVERTS_NOTE),
     not_needed("vrrp_check_unicast_src", ADVERTS_NOTE),
     not_needed("vrrp_skip_check_adv_addr", ADVERTS_NOTE),
-    not_needed("vrrp_strict", ADVERTS_NOTE),
+    not_needed("vrrp_strict", "reported as a difference where it implies `no_accept`"),
     not_needed("vrrp_owner_ignore_adverts", ADVERTS_NOTE).newer_versions_only(),
     not_needed("log_unknown_vrids", ADVERTS_NOTE),
     unsupported("vrrp_iptables", FIREWALL_NOTE),

@@ -82,7 +82,10 @@ pub(super) const INSTANCE: &[Keyword] = &[
     imported("virtual_routes", "`vips[].routes`").with_list(),
     imported("virtual_rules", "`vips[].rules`").with_list(),
     not_needed("promote_secondaries", "VIPs are /32 addresses, so none is a secondary address"),
-    not_needed("dont_track_primary", TRACKING_NOTE),
+    changed(
+        "dont_track_primary",
+        "without this link the other VIPs stay up, but a director that has it is preferred",
+    ),
     not_needed("linkbeat_use_polling", "applies only to keepalived's link monitoring"),
     changed("lvs_sync_daemon_interface", "`fleet.ipvs.sync`; the holder is the sync master"),
     not_needed("kernel_rx_buf_size", "applies only to keepalived's own sockets"),
@@ -101,7 +104,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
     not_needed("lower_prio_no_advert", ADVERTS_NOTE),
     not_needed("higher_prio_send_advert", ADVERTS_NOTE),
     not_needed("skip_check_adv_addr", ADVERTS_NOTE),
-    not_needed("strict_mode", ADVERTS_NOTE),
+    not_needed("strict_mode", "as `vrrp_strict`, for one instance"),
     not_needed("owner_ignore_adverts", ADVERTS_NOTE).newer_versions_only(),
     changed(
         "garp_master_delay",

@@ -349,7 +349,11 @@ fn sets_survive_an_export() {
     let service = virtual_server("10.0.2.1 80", "DR", "10.9.0.3");
     let (all, only_web) = (active_active() + &service, instance("web", 1, "HIGH", ""));
     for imported in [
-        import_pair(&(tracking_conf() + &inside + &weighted)),
+        // An export names each script's user.
+        import_pair(&format!(
+            "global_defs {{\n script_user root\n}}\n{}{inside}{weighted}",
+            tracking_conf()
+        )),
         import_files(&[&all, &all, &only_web], true),
     ] {
         let texts = export_all(&imported);

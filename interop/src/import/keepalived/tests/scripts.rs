@@ -167,7 +167,8 @@ fn scripts_tracking_and_routes_survive_an_export() {
              virtual_routes {\n default via 10.0.0.9 table 10\n }\n virtual_rules {\n to 10.2.0.0/16 table 10\n }",
         )
         + &virtual_server_with_misc_check(80, "/opt/alive -h10.0.1.RS");
-    let imported = import_conf(&text);
+    // An export names each script's user.
+    let imported = import_conf(&format!("global_defs {{\n script_user root\n}}\n{text}"));
     assert!(!imported.report.has_loss() && !imported.report.differs, "{}", imported.report.text());
     let context = ExportContext { agent: imported.agents[0].1.clone(), ..ExportContext::default() };
     let reimported = import_conf(&export(&imported.document, None, &context).text);
