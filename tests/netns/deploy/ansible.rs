@@ -259,6 +259,31 @@ fn role_restarts_a_tracked_primary_only_when_allow_primary_restart_is_set() {
     Traffic::start(&site).wait_until_served_by(A);
 }
 
+/// Runs one task on this machine, with the role's variables and these.
+fn run_task(task: &serde_json::Value, variables: &serde_json::Value) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let files = [format!("{REPOSITORY_ROOT}/deploy/ansible/roles/lvsmesh/vars/main.yml")];
+    let play = json!([{ "hosts": "localhost", "gather_facts": false, "vars_files": files, "tasks": [task] }]);
+    fs::write(directory.path().join("play.yml"), play.to_string()).expect("the play is written");
+    let mut ansible = Command::new("ansible-playbook");
+    ansible.args(["play.yml", "-e", &variables.to_string()]).env("LC_ALL", "C.UTF-8");
+    let output = ansible.current_dir(directory.path()).output().expect("ansible-playbook runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_primary_is_recognized_beside_a_set_on_the_other_director() {
+    let node = |name: &str, unready: &str| json!({ "name": name, "roles": ["director"], "reachable": true, "unready": unready });
+    let status = json!({
+        "quorum": true, "vips": [{ "holder": "a" }, { "holder": "b" }],
+        "nodes": [node("a", ""), node("b", "the mandatory tracked script primary fails")],
+    });
+    for (name, that) in [("a", "lvsmesh_is_sole_primary"), ("b", "not lvsmesh_is_sole_primary")] {
+        let variables = json!({ "lvsmesh_fleet_status": status, "lvsmesh_name": name });
+        run_task(&json!({ "assert": { "that": that } }), &variables);
+    }
+}
+
 /// Tests the role's final check with a mock status, because these states need IPVS or a router.
 #[test]
 fn final_check_accepts_intended_states_and_rejects_failing_services() {
@@ -285,12 +310,7 @@ fn final_check_accepts_intended_states_and_rejects_failing_services() {
         format!("{REPOSITORY_ROOT}/deploy/ansible/roles/lvsmesh/templates/problems.yml.j2");
     let task =
         json!({ "template": { "src": template, "dest": directory.path().join("problems") } });
-    let play = json!([{ "hosts": "localhost", "gather_facts": false, "tasks": [task] }]);
-    fs::write(directory.path().join("play.yml"), play.to_string()).unwrap();
-    let mut ansible = Command::new("ansible-playbook");
-    ansible.args(["play.yml", "-e", &variables.to_string()]).env("LC_ALL", "C.UTF-8");
-    let output = ansible.current_dir(directory.path()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    run_task(&task, &variables);
     let text = fs::read_to_string(directory.path().join("problems")).unwrap();
     let problems: Vec<String> = serde_json::from_str(text.trim_start_matches("---")).unwrap();
     let expected = [

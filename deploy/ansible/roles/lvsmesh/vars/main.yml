@@ -29,7 +29,7 @@ lvsmesh_other_directors: >-
 lvsmesh_is_sole_primary: >-
   {{ lvsmesh_fleet_status.quorum
      and lvsmesh_fleet_status.nodes | rejectattr('reachable') | length == 0
-     and lvsmesh_fleet_status.vips | map(attribute='holder') | unique == [lvsmesh_name]
+     and lvsmesh_name in lvsmesh_fleet_status.vips | map(attribute='holder')
      and lvsmesh_other_directors | length > 0
      and lvsmesh_other_directors | map(attribute='unready', default='') | reject('search', 'mandatory tracked.* fails')
          | length == 0 }}
