@@ -87,6 +87,8 @@ pub enum Feature {
     LocalDiscovery,
     /// Events for address conflicts.
     ConflictEvents,
+    /// A join token records that it is for several machines.
+    SharedTokens,
 }
 
 impl Feature {
@@ -145,7 +147,11 @@ impl Feature {
             | Self::FitnessReports
             | Self::PathReports => 5,
             Self::ConnectionExpiry | Self::NodeReplacement | Self::FailoverSets => 6,
-            Self::Suspects | Self::Confirmations | Self::LocalDiscovery | Self::ConflictEvents => 7,
+            Self::Suspects
+            | Self::Confirmations
+            | Self::LocalDiscovery
+            | Self::ConflictEvents
+            | Self::SharedTokens => 7,
         }
     }
 
@@ -185,6 +191,7 @@ impl Feature {
             Self::Confirmations => "faster failover after a failed tracked item or a cut network",
             Self::LocalDiscovery => "discovery continues without a quorum",
             Self::ConflictEvents => "events for address conflicts",
+            Self::SharedTokens => "the last use of a token for several machines replaces no node",
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

@@ -34,16 +34,19 @@ pub(super) const fn join_mode(automatic: bool, replace: bool) -> JoinMode {
 
 impl Admission<'_> {
     /// Commits `command`, which admits the candidate, and returns the new node's ID. The replacement of a member is
-    /// checked first, and recorded in the audit log.
+    /// checked first, recorded in the audit log, and returned as a warning.
     pub(super) async fn commit(
         &self,
         fleet: &FleetHandle,
         joins: &JoinTracker,
         command: Command,
-    ) -> Result<NodeId, CallError> {
+    ) -> Result<(NodeId, Option<String>), CallError> {
         let Candidate { name, grpc, .. } = self.candidate;
         let _name_lock = joins.lock_name(name).await;
         let replaced = fleet.applied_state().member_by_name(name).cloned();
+        let warning = replaced.as_ref().map(|Member { id, grpc, .. }| {
+            format!("this machine has replaced node {name} (ID {id}, {grpc})")
+        });
         let outcome = match replaced {
             None => fleet.leader.propose(command).await?,
             Some(member) => {
@@ -60,7 +63,7 @@ impl Admission<'_> {
         // The next join under this name must see the new member.
         let mut state = fleet.raft.state.clone();
         let is_applied = state.wait_for(|applied| applied.state.next_id() > id).await.is_ok();
-        if is_applied { Ok(id) } else { Err(CallError::Stopping) }
+        if is_applied { Ok((id, warning)) } else { Err(CallError::Stopping) }
     }
 
     async fn check_replacement(

@@ -154,9 +154,12 @@ impl PeerService {
         )?;
         let mode = join_mode(message.automatic, message.replace);
         let admission = Admission { candidate, mode, token: None, from };
-        let id = admission.commit(fleet, joins, Command::Admit(candidate.clone())).await?;
+        let (id, warning) =
+            admission.commit(fleet, joins, Command::Admit(candidate.clone())).await?;
         tracing::info!(%name, %id, "node admitted");
-        self.handles.pki.build_join_response(id).await
+        let mut joined = self.handles.pki.build_join_response(id).await?;
+        joined.warnings.extend(warning);
+        Ok(joined)
     }
 }
 

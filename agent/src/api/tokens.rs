@@ -190,6 +190,7 @@ fn parse_token_template(message: &v1::CreateTokenRequest) -> Result<Token, CallE
         hash: [0; 32],
         roles,
         uses: message.uses,
+        is_shared: false,
         end_ms: 0,
         names: message.names.clone(),
         from,

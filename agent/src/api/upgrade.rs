@@ -38,6 +38,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::Confirmations,
         Feature::LocalDiscovery,
         Feature::ConflictEvents,
+        Feature::SharedTokens,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

@@ -60,6 +60,7 @@ pub(super) fn create_ca_and_tokens(
             hash: join_token.secret.hash(),
             roles: BTreeSet::from([role]),
             uses: INITIAL_TOKEN_USES,
+            is_shared: false,
             end_ms: millis(now + INITIAL_TOKEN_LIFETIME),
             names: String::new(),
             from: None,

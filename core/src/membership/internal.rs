@@ -27,10 +27,13 @@ pub fn may_replace(
     mode: JoinMode,
     token: Option<&Token>,
 ) -> bool {
+    let is_for_one = |token: &Token| token.uses == 1 && !token.is_shared;
     member.grpc == candidate.grpc
         || match mode {
-            JoinMode::Automatic => token.is_some_and(|it| it.uses == 1 && it.names == member.name),
-            JoinMode::Command => token.is_none_or(|it| it.uses == 1),
+            JoinMode::Automatic => {
+                token.is_some_and(|it| is_for_one(it) && it.names == member.name)
+            }
+            JoinMode::Command => token.is_none_or(is_for_one),
             JoinMode::Replace => true,
         }
 }
@@ -57,6 +60,7 @@ mod tests {
             hash: [0; 32],
             roles: member.roles.clone(),
             uses,
+            is_shared: false,
             end_ms: 0,
             names: names.into(),
             from: None,
@@ -80,6 +84,11 @@ mod tests {
             let token = limits.map(token_with);
             let is_allowed = |at| may_replace(&member, &candidate_at(at), mode, token.as_ref());
             assert_eq!((is_allowed(1), is_allowed(2)), (true, expected), "{mode:?} {limits:?}");
+            let last_use = Token { is_shared: true, ..token_with((1, "lvs-1")) };
+            assert_eq!(
+                may_replace(&member, &candidate_at(2), mode, Some(&last_use)),
+                mode == JoinMode::Replace
+            );
         }
     }
 }

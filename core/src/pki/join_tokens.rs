@@ -21,6 +21,8 @@ pub struct Token {
     pub roles: BTreeSet<Role>,
     /// Number of remaining uses.
     pub uses: u32,
+    /// Whether the token has admitted a machine and had uses left. Recorded from cluster version 7.
+    pub is_shared: bool,
     /// Expiry time in Unix milliseconds.
     pub end_ms: u64,
     /// Pattern that the machine's name must match, with `*` as a wildcard. Empty allows any name.
@@ -134,6 +136,13 @@ impl JoinTokens {
         }
         token.uses -= 1;
         Ok(())
+    }
+
+    /// Follows [`Self::redeem`], so that the last use of a token for several machines can be told from a one-use token.
+    pub(crate) fn record_sharing(&mut self, id: &str) {
+        if let Some(token) = self.tokens.get_mut(id) {
+            token.is_shared |= token.uses > 0;
+        }
     }
 
     /// Records a member's key fingerprint.
@@ -276,6 +285,7 @@ mod tests {
             hash: [7; 32],
             roles: BTreeSet::from([Role::RealServer]),
             uses: 1,
+            is_shared: false,
             end_ms: 1000,
             names: "web-*".into(),
             from: Some("192.0.2.0/24".parse().unwrap()),

@@ -69,6 +69,9 @@ impl State {
         let replaced = self.member_by_name(&candidate.name).map(|member| member.roles.clone());
         let bearer = Bearer { name: &candidate.name, roles: &candidate.roles, from };
         self.join_tokens.redeem(&token, bearer, replaced.as_ref(), unix_ms)?;
+        if self.allows(Feature::SharedTokens) {
+            self.join_tokens.record_sharing(&token);
+        }
         let id = self.admit_member(candidate);
         self.join_tokens.record_key(id, key);
         Ok(Outcome::Admitted { id })

@@ -3,18 +3,23 @@
 use super::*;
 use crate::command::Enrol;
 
-#[test]
-fn single_use_token_admits_one_node_whose_key_is_kept_until_removal() {
-    let token = Token {
-        id: "abcd".into(),
+fn token(id: &str, uses: u32, end_ms: u64) -> Token {
+    Token {
+        id: id.into(),
         hash: [7; 32],
         roles: [Role::Director].into(),
-        uses: 1,
-        end_ms: 1000,
+        uses,
+        is_shared: false,
+        end_ms,
         names: String::new(),
         from: None,
         author: "local/a".into(),
-    };
+    }
+}
+
+#[test]
+fn single_use_token_admits_one_node_whose_key_is_kept_until_removal() {
+    let token = token("abcd", 1, 1000);
     let mut state = State::init("blue", candidate("a", 1));
     let enrol = |name, unix_ms| {
         let token = "abcd".to_owned();
@@ -158,20 +163,25 @@ fn expired_or_used_tokens_make_room_for_new_ones_when_cluster_version_is_5() {
             State::from_parts(Parts { version, ..State::init("blue", candidate("a", 1)).parts() })
                 .unwrap();
         let mut create = |index: u64| {
-            let (roles, (names, author)) = ([Role::Director].into(), Default::default());
-            let token = Token {
-                id: index.to_string(),
-                hash: [7; 32],
-                roles,
-                uses,
-                end_ms,
-                names,
-                from: None,
-                author,
-            };
+            let token = token(&index.to_string(), uses, end_ms);
             state.apply(index, Command::CreateToken { token, unix_ms: 10 }) == Outcome::Noted
         };
         assert!((1..=100).all(&mut create));
         assert_eq!(create(101), accepted);
+    }
+}
+
+#[test]
+fn token_for_several_machines_is_marked_at_its_first_use_from_version_7() {
+    for (version, uses, expected) in [(7, 2, true), (7, 1, false), (6, 2, false)] {
+        let parts = Parts { version, ..State::init("blue", candidate("a", 1)).parts() };
+        let mut state = State::from_parts(parts).unwrap();
+        state.apply(1, Command::CreateToken { token: token("abcd", uses, 1000), unix_ms: 0 });
+        let (token, candidate) = ("abcd".to_owned(), candidate("b", 2));
+        state.apply(
+            2,
+            Command::Enrol(Enrol { token, candidate, key: [3; 32], from: None, unix_ms: 0 }),
+        );
+        assert_eq!(state.join_tokens().token("abcd").unwrap().is_shared, expected);
     }
 }
