@@ -95,6 +95,7 @@ async fn real_server_is_rejected_when_it_claims_a_later_fleet_epoch() {
     n1.control().remove_node(RemoveNodeRequest { name: "n3".into() }).await.unwrap();
     n3.wait_for_status("it is told", |status| {
         has_warning_with(status, &["n3 is not a fleet member (removed)"])
+            && status.summary.as_ref().is_some_and(|it| it.causes.len() == 1)
     })
     .await;
     for (weight, agent) in [(2, &n1), (3, &n2)] {

@@ -268,3 +268,27 @@ async fn simulate_without_a_file_asks_the_agent() {
     assert!(ignored.code == 1 && ignored.stderr.contains("too old"), "{}", ignored.stderr);
     assert_eq!(fleet.run("simulate --node lvs-1=192.0.2.1").await.code, 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undrain_finds_the_director_if_an_older_agent_does_not_name_it() {
+    let fleet = Fleet::start().await;
+    fleet.agent.script.respond(v1::DrainResponse::default());
+    fleet.agent.script.respond(director_response(true));
+    assert!(fleet.succeed("undrain lvs-1").await.starts_with("director lvs-1 is back in service"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_ends_with_the_final_progress() {
+    let fleet = Fleet::start().await;
+    for converged in [false, true] {
+        let node = v1::NodeStatus { reachable: true, converged, revision: 4, ..Default::default() };
+        fleet.agent.script.respond(v1::StatusResponse {
+            revision: 4,
+            nodes: vec![node],
+            ..Default::default()
+        });
+    }
+    let (_directory, path) = write_temp_file(DOCUMENT);
+    let progress = fleet.run(&format!("apply -f {path} --wait applied")).await.stderr;
+    assert!(progress.ends_with("0 of 1 nodes\nrevision 4 applied on 1 of 1 nodes\n"), "{progress}");
+}

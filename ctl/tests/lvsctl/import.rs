@@ -69,3 +69,32 @@ async fn bindto_without_an_output_directory_gets_a_hint() {
     assert_eq!(imported.code, 0, "{}", imported.stderr);
     assert!(imported.stderr.contains("`bindto` need an `agent.toml`"), "{}", imported.stderr);
 }
+
+#[tokio::test]
+async fn script_under_var_is_inspected() {
+    let directory = tempfile::tempdir_in("/var/tmp").unwrap();
+    let script = directory.path().join("check.sh");
+    let text = format!("vrrp_script S {{\n script \"/bin/sh {}\"\n}}\n", script.display())
+        + &INSTANCE.replace(" interface", " track_script {\n S\n }\n interface");
+    let (_directory, path) = write_temp_file(&text);
+    for (content, code) in [("true\n", 0), ("systemctl stop keepalived\n", 3)] {
+        std::fs::write(&script, content).unwrap();
+        let out = directory.path().join(code.to_string()).display().to_string();
+        let imported =
+            run_lvsctl(&["import", "keepalived", "--strict", "--out", &out, &path]).await;
+        assert_eq!(imported.code, code, "{}", imported.stderr);
+    }
+}
+
+#[tokio::test]
+async fn label_that_keepalived_cannot_read_is_exported_as_a_note() {
+    let (_directory, path) = write_temp_file(&INSTANCE.replace("2.1", "2.1 label eth0:1"));
+    let document = run_lvsctl(&["import", "keepalived", &path]).await.stdout;
+    for (label, is_kept) in [("eth0:1", true), ("a}", false)] {
+        let (_directory, path) = write_temp_file(&document.replace("eth0:1", label));
+        let exported = run_lvsctl(&["export", "keepalived", "--file", &path]).await;
+        let output = exported.stdout + &exported.stderr;
+        assert_eq!(output.contains("/32 label"), is_kept, "{output}");
+        assert_eq!(output.contains("keepalived cannot read it"), !is_kept, "{output}");
+    }
+}

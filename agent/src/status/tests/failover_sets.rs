@@ -163,3 +163,20 @@ fn past_status_has_the_holder_of_each_set() {
     assert_eq!([0, 1].map(|index| status.services[index].verdict.as_str()), ["down", "serving"]);
     assert_eq!(status.warnings[0], "no node held the VIPs of failover set default");
 }
+
+#[test]
+fn director_need_not_reach_the_pools_of_a_set_that_it_may_not_hold() {
+    let missed = Differing { count: 1, first: "192.168.3.3:80: refused".into() };
+    let view = HealthView { probed: 2, missed, ..HealthView::default() };
+    for (directors, is_reported) in [(vec![], true), (vec!["lvs-2".into()], false)] {
+        let (fleet, mut responses) = fleet_with(|it| it.vips[1].directors = directors);
+        edit_response(&mut responses, LVS_1, |it| {
+            it.opinion = Some((&view).into());
+            it.set_opinions.insert("db".into(), (&view).into());
+        });
+        assert_eq!(
+            has_warning(&build_status(&fleet, &responses), "lvs-1 does not reach"),
+            is_reported
+        );
+    }
+}
