@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-24.04
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: deploy/release audit
 
   build:
@@ -26,11 +26,11 @@ jobs:
       # mmdebstrap and podman mount file systems.
       options: --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       # The checkout belongs to another user, and the build reads its commit to embed it in the binaries.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: deploy/release build "$GITHUB_REF_NAME"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: target/dist
@@ -46,8 +46,8 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v7
         with:
           path: target/dist
           merge-multiple: true
