@@ -53,7 +53,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Split brain: more than one director holds the VIPs"
-          description: This is possible only without a quorum, under a `no_quorum` other than `strict`.
+          description: See "Two holders" in docs/troubleshooting.md.
       - alert: LvsmeshSetHasTwoHolders
         expr: sum by (fleet, set) (lvsmesh_set_holding{set!="default"}) > 1
         for: 10s
