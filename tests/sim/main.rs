@@ -267,11 +267,11 @@ fn same_seed_gives_identical_run() {
     }
 }
 
-/// Runs seeds with an injected bug until one fails or panics, and returns the message. Suits bugs that a few hundred
+/// Runs seeds with an injected bug until one fails or panics with the `expected` text. Suits bugs that a few hundred
 /// seeds expose. Bugs that need a rarer interleaving are injected in `lease_exhaustive`, which searches all states.
 #[track_caller]
-fn find_violation(name: &str, buggy_config: RunConfig) -> String {
-    let found = seeds_starting_at(buggy_config.seed).find_map(|seed| {
+fn assert_detected(name: &str, buggy_config: RunConfig, expected: &str) {
+    let mut violations = seeds_starting_at(buggy_config.seed).filter_map(|seed| {
         let config = RunConfig { seed, ..buggy_config };
         match std::panic::catch_unwind(|| run_simulation(config)) {
             Ok(Ok(_)) => None,
@@ -282,15 +282,15 @@ fn find_violation(name: &str, buggy_config: RunConfig) -> String {
             }
         }
     });
+    // One bug can break several invariants, and the seed decides which breaks first.
+    let found = violations.find(|(_, violation)| violation.contains(expected));
     let (seed, violation) = found.unwrap_or_else(|| panic!("{name}: no seed noticed"));
     println!("{name}: seed {seed}: {violation}");
-    violation
 }
 
 #[track_caller]
 fn assert_causes_split_brain(name: &str, faults: Faults) {
-    let violation = find_violation(name, RunConfig { faults, ..default_config(0) });
-    assert!(violation.contains(MARKER), "{name}: {violation}");
+    assert_detected(name, RunConfig { faults, ..default_config(0) }, MARKER);
 }
 
 #[test]
@@ -313,8 +313,7 @@ fn split_brain_is_detected_when_a_lease_outlives_its_promise() {
 /// Asserts that a node detects the loss of an entry that it had acknowledged to the leader.
 #[track_caller]
 fn assert_lost_entries_detected(name: &str, disk_bug: DiskBug) {
-    let violation = find_violation(name, RunConfig { disk_bug, ..default_config(0) });
-    assert!(violation.contains("has lost entries"), "{name}: {violation}");
+    assert_detected(name, RunConfig { disk_bug, ..default_config(0) }, "has lost entries");
 }
 
 #[test]
@@ -329,18 +328,13 @@ fn opening_a_log_that_lost_its_last_entry_is_detected() {
 
 #[test]
 fn read_served_without_a_lease_is_detected() {
-    let violation = find_violation(
-        "read unvouched",
-        RunConfig { reads_without_lease: true, ..default_config(166) },
-    );
-    assert!(violation.contains("answered a read"), "{violation}");
+    let config = RunConfig { reads_without_lease: true, ..default_config(166) };
+    assert_detected("read unvouched", config, "answered a read");
 }
 
 #[test]
 fn change_applied_twice_after_a_lost_response_is_detected() {
-    let violation =
-        find_violation("renamed", RunConfig { rekeys_retries: true, ..default_config(0) });
-    assert!(violation.contains("change-"), "{violation}");
+    assert_detected("renamed", RunConfig { rekeys_retries: true, ..default_config(0) }, "change-");
 }
 
 /// Seeds for the scripted scenarios, in which a clean stop may still be interrupted.
