@@ -86,6 +86,16 @@ fn failed_real_server_gets_weight_0_and_recovers_with_slow_start() {
     wait_for_weight(&deployment, "the whole weight", &|weight| weight == 30);
     drop(deployment.web_servers.remove(RS_1.0));
     wait_for_weight(&deployment, "no new connections", &|weight| weight == 0);
+    // A server that was only suspect returns without slow start.
+    eventually("it is down", Duration::from_secs(60), || {
+        deployment
+            .fleet
+            .ctl
+            .run(&["events", "-o", "json"])
+            .out
+            .contains("real-server-down")
+            .then_some(())
+    });
     let restarted_server = WebServer::start(deployment.fleet.lab.node(RS_1.0), 80);
     deployment.web_servers.insert(RS_1.0.to_owned(), restarted_server);
     wait_for_weight(&deployment, "a part of the weight", &|weight| (1..30).contains(&weight));
