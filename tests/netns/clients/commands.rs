@@ -28,6 +28,8 @@ const COMMAND_LINES: &str = "
     ! diff 99
     get pools web
     ! get pools wbe
+    pool list web
+    ! pool list wbe
     rollback 1 --confirm-within 1h --wait
     ! rollback 99
     ~ confirm
