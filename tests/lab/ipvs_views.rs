@@ -93,7 +93,8 @@ fn wait_for_matching_output(
 #[test]
 fn all_views_match_ipvsadm_and_saved_table_is_restored_completely() {
     let deployment = ReferenceDeployment::start();
-    deployment.apply_document("50s");
+    // The standby's probes would keep the byte rate above zero.
+    deployment.apply_document("50s, probe: false");
     for command in FOREIGN_SERVICE_COMMANDS {
         ipvsadm(&deployment, LVS_1.0, command);
     }
