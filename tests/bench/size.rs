@@ -118,7 +118,7 @@ fn lose_half(machines: u8) {
         (machines - lost + 1..=machines).map(|it| format!("link set port{} nomaster\n", it - 1));
     fleet.lab.run_on_switch(&format!("echo '{}' | ip -batch -", ports.collect::<String>()));
     std::thread::sleep(SETTLE_TIME);
-    let events = fleet.ctl.run(&["events"]).expect_success();
+    let events = fleet.ctl.run(&["events", "--limit", "1000"]).expect_success();
     let [suspect, down] = ["is suspect", "is down"].map(|text| events.matches(text).count());
     let elections = fleet.metric("lvsmesh_raft_term") - term;
     println!(
