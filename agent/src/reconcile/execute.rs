@@ -1,4 +1,4 @@
-//! Executes a plan's operations in batches. Operations within a batch are independent.
+//! Executes a plan's operations in batches.
 
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::plan::internal::ConntrackAction;
@@ -24,6 +24,14 @@ pub(super) struct Failure {
     pub(super) finding: Option<Finding>,
 }
 
+impl Failure {
+    fn skipped(op: &Op, cause: &Action) -> Self {
+        let description =
+            format!("{}: skipped because an earlier operation failed: {cause}", op.action);
+        Self { description, may_have_taken_effect: false, finding: None }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct ExecutionResult {
     pub(super) success_count: u64,
@@ -34,17 +42,15 @@ pub(super) struct ExecutionResult {
 pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> ExecutionResult {
     let mut out = ExecutionResult::default();
     let mut failed = Failed::default();
-    for batch in batches(ops) {
+    for batch in kernel_batches(ops) {
         let mut ready: Vec<&Op> = Vec::with_capacity(batch.len());
         for op in batch {
-            let Some(cause) = failed.cause(&op.action) else {
+            if let Some(cause) = failed.cause(&op.action) {
+                out.failures.push(Failure::skipped(op, cause));
+                failed.record(&op.action);
+            } else {
                 ready.push(op);
-                continue;
-            };
-            let description =
-                format!("{}: skipped because an earlier operation failed: {cause}", op.action);
-            out.failures.push(Failure { description, may_have_taken_effect: false, finding: None });
-            failed.record(&op.action);
+            }
         }
         let outcomes = execute_batch(kernel, &ready).await;
         for (op, outcome) in ready.into_iter().zip(outcomes) {
@@ -52,16 +58,38 @@ pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Execut
                 Ok(()) => out.success_count += 1,
                 Err(error) if is_already_removed(&op.action, &error) => {}
                 Err(error) => {
-                    let may_have_taken_effect = error.is_uncertain();
-                    let (description, finding) =
-                        (describe_error(&error), Some(error_to_finding(&error)));
-                    out.failures.push(Failure { description, may_have_taken_effect, finding });
+                    out.failures.push(match failed.cause(&op.action) {
+                        Some(cause) if !error.is_uncertain() => Failure::skipped(op, cause),
+                        _ => Failure {
+                            description: describe_error(&error),
+                            may_have_taken_effect: error.is_uncertain(),
+                            finding: Some(error_to_finding(&error)),
+                        },
+                    });
                     failed.record(&op.action);
                 }
             }
         }
     }
     out
+}
+
+/// Like [`batches`], but each new service is followed at once by its real servers, because IPVS refuses connections to
+/// an empty service. If the kernel rejects the service, it rejects those real servers too.
+fn kernel_batches(ops: &[Op]) -> Vec<Vec<&Op>> {
+    let adds_service = |op: &&Op| matches!(op.action, Action::Table(TableAction::AddService(..)));
+    let adds_server = |op: &Op| matches!(op.action, Action::Table(TableAction::AddDestination(..)));
+    let mut merged: Vec<Vec<&Op>> = Vec::new();
+    for batch in batches(ops) {
+        match merged.last_mut() {
+            Some(last) if last.iter().any(adds_service) && batch.iter().any(adds_server) => {
+                last.extend(batch);
+                last.sort_by_key(|op| op.action.service());
+            }
+            _ => merged.push(batch.iter().collect()),
+        }
+    }
+    merged
 }
 
 /// Whether an address removal failed because the address no longer exists. A VIP left by a dead agent has a lifetime
@@ -71,7 +99,7 @@ fn is_already_removed(action: &Action, error: &KernelError) -> bool {
         && error.errno() == Some(Errno::EADDRNOTAVAIL)
 }
 
-/// Executes a batch of independent operations, and logs and traces the outcomes.
+/// Executes a batch, and logs and traces the outcomes.
 async fn execute_batch<K: Kernel>(kernel: &mut K, ops: &[&Op]) -> Vec<Result<(), KernelError>> {
     let Some(first) = ops.first() else { return vec![] };
     let actions: Vec<&Action> = ops.iter().map(|op| &op.action).collect();

@@ -41,6 +41,21 @@ async fn dual_role_node_has_ipvs_services_only_as_holder() {
     }
 }
 
+/// The old holder still forwards to this node, and an empty service would refuse those connections.
+#[tokio::test]
+async fn successor_adds_each_service_together_with_its_real_servers() {
+    let mut document = reference_document();
+    document.vips.push(Vip::new("shop", "eth0", 52, vec![ip(110)]));
+    document.services.push(Service::new("shop", "shop", 80, "web"));
+    let mut machine = Machine::new(LVS_2);
+    machine.fleet = TestFleet::with_document(document);
+    machine.run_round(Tenure::Preparing { epoch: 7 }).await;
+    let actions = machine.take_executed_actions();
+    let table_actions = actions.iter().filter(|action| action.contains(":80"));
+    let objects: Vec<&str> = table_actions.filter_map(|action| action.split(' ').nth(1)).collect();
+    assert_eq!(objects, ["service", "real", "real"].repeat(2), "{actions:#?}");
+}
+
 #[tokio::test]
 async fn dual_role_standby_keeps_its_entries_when_another_service_loses_a_real_server() {
     let document_with = |last_octets: &[u8]| {
