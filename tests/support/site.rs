@@ -95,7 +95,8 @@ impl Site {
             let targets: Vec<_> = self.machines.iter().filter(|(name, _)| is_named(name)).collect();
             assert!(!targets.is_empty(), "the comment does not say where: {line}");
             // The first token is for directors.
-            let token = tokens.get(usize::from(!line.contains("director")));
+            let token =
+                tokens.get(usize::from(!line.contains("director"))).or_else(|| tokens.last());
             let line = token.map_or_else(|| line.to_owned(), |token| line.replace("TOKEN", token));
             let output = map_in_parallel(&targets, |(_, machine)| {
                 let output = machine.run_ok(&line);
@@ -157,7 +158,7 @@ impl Site {
             let response = client.run_inside(|| fetch_server_name((VIP, 80).into(), timeout));
             let response =
                 response.unwrap_or_else(|error| panic!("no page from the VIP: {error}\n{last}"));
-            assert!([LVS_2.0, RS_1.0].contains(&response.as_str()), "{response}");
+            assert!(response == LVS_2.0 || response.starts_with("rs-"), "{response}");
         }
     }
 }

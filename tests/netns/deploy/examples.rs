@@ -20,7 +20,7 @@ fn example_output_in_each_guide_matches_actual_command_output() {
         "changes",
         "health-checks",
         "discovery",
-        "scripts",
+        "tracking",
         "failover",
         "monitoring",
         "maintenance",
