@@ -36,6 +36,26 @@ jobs:
           path: target/dist
           if-no-files-found: error
 
+  site:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - run: cargo install --locked mdbook@0.5.2
+      - run: deploy/site
+      - uses: actions/upload-pages-artifact@v5
+        with:
+          path: target/site
+
+  publish-site:
+    needs: [site, publish]
+    runs-on: ubuntu-24.04
+    permissions:
+      pages: write
+      id-token: write
+    environment: github-pages
+    steps:
+      - uses: actions/deploy-pages@v5
+
   publish:
     needs: [audit, build]
     runs-on: ubuntu-24.04
@@ -50,6 +70,7 @@ jobs:
       - uses: actions/download-artifact@v7
         with:
           path: target/dist
+          pattern: ubuntu-*
           merge-multiple: true
       - run: deploy/release publish "$GITHUB_REF_NAME" "ghcr.io/$GITHUB_REPOSITORY"
         env:

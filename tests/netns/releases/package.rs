@@ -11,6 +11,8 @@ use lvsmesh_tests::probe::{Echo, Prober};
 use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::site::Site;
 
+use super::readme::markdown::link_targets;
+
 const INSTALL_COMMAND: &str = "apt install ./lvsmesh_*.deb";
 
 fn repository_root() -> &'static Path {
@@ -302,6 +304,25 @@ fn the_package_has_the_proto_files_and_the_licence_notices() {
     ] {
         assert!(notices.contains(text), "{text} is missing");
     }
+}
+
+#[test]
+fn the_packaged_manual_has_no_dead_link() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let listing = Command::new("dpkg").arg("-X").arg(package_path()).arg(root.path()).output();
+    let listing = String::from_utf8(listing.expect("dpkg starts").stdout).expect("it is text");
+    let pages =
+        listing.lines().filter(|file| file.contains("/doc/")).map(|it| root.path().join(it));
+    let mut targets: Vec<PathBuf> = Vec::new();
+    for page in pages.filter(|file| file.extension().is_some_and(|it| it == "md")) {
+        let links = link_targets(&std::fs::read_to_string(&page).expect("it was unpacked"));
+        let files =
+            links.iter().filter(|it| !it.contains("://")).filter_map(|it| it.split('#').next());
+        targets.extend(files.map(|file| page.with_file_name(file)));
+    }
+    assert!(targets.len() > 100, "only {} links were found", targets.len());
+    targets.retain(|target| !target.exists());
+    assert!(targets.is_empty(), "{targets:#?}");
 }
 
 #[test]
