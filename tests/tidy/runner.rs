@@ -33,7 +33,8 @@ fn tests_are_selected_by_tier_or_name_with_their_needs() {
     for (selectors, expected) in [
         ("default", [unit, fast].concat()),
         ("shard1", slow.to_owned()),
-        ("all", [unit, fast, slow].concat()),
+        ("default shard1", [unit, fast, slow].concat()),
+        ("all", [unit, ". /netns-2b vrrp::fast root peers \n", slow].concat()),
         ("netns::vrrp", [fast, slow].concat()),
         ("port slow shard1", [unit, slow].concat()),
     ] {
