@@ -24,6 +24,16 @@ fn random_faults_leave_one_holder_for_every_kind_of_vip() {
     assert_passes(holders::random_faults, 1000);
 }
 
+/// In these seeds, a pair's holder gets its first lease while it reports the stranger.
+#[test]
+fn warning_about_a_stranger_survives_a_renewed_claim() {
+    let script = scenarios::stranger_causes_a_warning_and_blocks_no_takeover;
+    for seed in [13, 18] {
+        holders::run(default_config(seed), script)
+            .unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    }
+}
+
 macro_rules! scenario_tests {
     ($($name:ident,)*) => {$(
         #[test]

@@ -190,9 +190,9 @@ impl Group {
         let mut sending = match self.claim {
             Claim::Released | Claim::Silent(_) => return,
             Claim::Serving(sending) => sending,
-            Claim::Starting { .. } => {
+            Claim::Starting { is_renewal, .. } => {
                 context.emit(GroupEffect::Claim);
-                self.strangers.survey_timer_started_at = now;
+                self.strangers.postpone_survey(now, is_renewal);
                 let needs_refresh = self.vip.attach != Attach::Responder;
                 let schedule =
                     Schedule::new(now, self.vip.vrrp.advert_interval, self.vip.garp, needs_refresh);

@@ -19,6 +19,8 @@ use crate::vip_engine::settings::NodeSettings;
 
 /// Interval at which a holder probes its own addresses, to find strangers before a failover depends on it.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
+/// Time without a survey after a renewed claim, so that a rival's reaction is not dismissed as a reply.
+const SURVEY_DELAY: Duration = Duration::from_secs(1);
 /// Time in which a claim counts as a reply to those probes, and so only causes a warning.
 const SURVEY_REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time for which a stranger is reported after its last packet.
@@ -43,8 +45,7 @@ pub(super) struct Strangers {
     unreported_holder: Option<NodeId>,
     /// The hosts that are reported.
     seen: BTreeMap<Mac, Sighting>,
-    /// When the current claim began, or the addresses were last surveyed.
-    pub(super) survey_timer_started_at: Mono,
+    survey_due_at: Mono,
     survey_ends_at: Mono,
     defended_at: Option<Mono>,
 }
@@ -68,6 +69,12 @@ impl Strangers {
         new.into_iter().for_each(|(mac, _)| self.record_router_mac(mac));
         self.served.clear();
         self.follows_foreign_master = true;
+    }
+
+    /// A renewed claim does not restart the interval, because warnings would expire before the next survey.
+    pub(super) fn postpone_survey(&mut self, now: Mono, is_renewal: bool) {
+        let delay = if is_renewal { SURVEY_DELAY } else { SURVEY_INTERVAL };
+        self.survey_due_at = self.survey_due_at.max(now.after(delay));
     }
 
     fn record_sighting(&mut self, AddressClaim { address, mac, .. }: AddressClaim, now: Mono) {
@@ -164,14 +171,13 @@ impl Group {
     }
 
     pub(super) fn survey_deadline(&self) -> Option<Mono> {
-        (self.vip.probe && self.is_serving())
-            .then(|| self.strangers.survey_timer_started_at.after(SURVEY_INTERVAL))
+        (self.vip.probe && self.is_serving()).then_some(self.strangers.survey_due_at)
     }
 
     pub(super) fn survey_if_due(&mut self, context: &mut Context<'_>) {
         let now = context.now;
         if self.survey_deadline().is_some_and(|deadline| deadline <= now) {
-            self.strangers.survey_timer_started_at = now;
+            self.strangers.survey_due_at = now.after(SURVEY_INTERVAL);
             self.strangers.survey_ends_at = now.after(SURVEY_REPLY_TIMEOUT);
             self.served_addresses().for_each(|address| context.emit(GroupEffect::Probe(address)));
         }
