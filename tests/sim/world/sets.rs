@@ -359,7 +359,13 @@ impl World {
     pub(super) fn watch_unaffected_sets(&mut self, fault: Accident) {
         let is_unaffected = |layout: &&Layout| {
             if let Accident::Off { node } = fault {
-                !layout.groups.clone().any(|group| self.claims_group(node, group))
+                // A holder whose disk has already failed hands over once its log has lagged for 10 s (ADR 0016).
+                let site = &self.liveness_state().site;
+                let holders = self.answering_nodes(layout.groups.start);
+                let is_move_pending = holders.iter().any(|it| !site.can_write(*it))
+                    && layout.directors.iter().any(|it| *it != node && site.can_write(*it));
+                !is_move_pending
+                    && !layout.groups.clone().any(|group| self.claims_group(node, group))
             } else {
                 let mut site = self.liveness_state().site.clone();
                 site.accidents.insert(fault);
