@@ -11,12 +11,13 @@
 //! | 4 | 0.2.0, commit eed41bc |
 //! | 5 | 0.3.0, commit a2eefaa |
 //! | 6 | 0.4.0, commit 27f876d |
-//! | 7 | 0.5.0 |
+//! | 7 | 0.5.0, commit dd03ea2 |
+//! | 8 | 0.6.0 |
 //!
 //! [`crate::document::feature_level`] gives the levels of document keys, and [`Feature`] those of everything else.
 
 /// The feature level of this release, and the cluster version of a fleet that it creates.
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 8;
 
 /// The feature level of the oldest release, which every release can read.
 pub const OLDEST: u32 = 2;

@@ -18,6 +18,8 @@ vips:
     vrrp: { vrid: 52 }
 pools:
   - name: web
+    check: { kind: tcp }
+    suspect: false
     real_servers: [{ address: 10.0.0.3, port: 80 }]
 services:
   - { name: web, vip: web, port: 80, forwarding: nat, source_nat: true, pool: web }

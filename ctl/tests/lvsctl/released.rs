@@ -39,7 +39,7 @@ pub(crate) fn populated_status() -> v1::StatusResponse {
         vips: vec![vip],
         services: vec![service],
         nodes: vec![node],
-        pools: vec![v1::PoolStatus::default()],
+        pools: vec![v1::PoolStatus { servers: vec![Default::default()], ..Default::default() }],
         drains: vec![Default::default()],
         overrides: vec![Default::default()],
         trial: Some(v1::Trial::default()),

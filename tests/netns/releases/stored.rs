@@ -57,6 +57,11 @@ fn data_and_snapshot_of_a2eefaa_load_without_loss() {
 }
 
 #[test]
+fn data_and_snapshot_of_27f876d_load_without_loss() {
+    assert_loads_without_loss("27f876d", 6);
+}
+
+#[test]
 fn data_and_snapshot_of_the_previous_release_load_without_loss() {
     assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], LEVEL - 1);
 }
