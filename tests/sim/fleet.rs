@@ -27,7 +27,7 @@ pub(crate) fn node_address(node: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, u8::try_from(node + 1).unwrap()))
 }
 
-fn candidate(node: usize, roles: &[Role]) -> Candidate {
+pub(crate) fn candidate(node: usize, roles: &[Role]) -> Candidate {
     Candidate {
         name: format!("node-{}", node + 1),
         roles: roles.iter().copied().collect(),

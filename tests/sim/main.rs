@@ -18,6 +18,7 @@
 //! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
 //! [`world::holders`] covers all timing profiles, and other hosts on the segment.
 //! [`confirmations`] covers the faults that the successor confirms, and those that it must not.
+//! [`twins`] compares suspects and confirmations with waiting.
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
@@ -45,6 +46,7 @@ mod probes;
 mod rng;
 mod rollback_checker;
 mod site;
+mod twins;
 mod world;
 
 use std::ops::Range;

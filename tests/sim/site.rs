@@ -70,6 +70,10 @@ pub(crate) enum Accident {
     Mute {
         node: usize,
     },
+    /// The first client network has split, and the node is in the part without the clients and the gateway.
+    BeyondSplit {
+        node: usize,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,6 +176,7 @@ impl Site {
             | Accident::AdvertsBlocked { .. }
             | Accident::Apart { .. }
             | Accident::Deaf { .. }
+            | Accident::BeyondSplit { .. }
             | Accident::Mute { .. } => None,
         };
         let masks_new = |old: &Accident| {
@@ -221,8 +226,27 @@ impl Site {
             && (network > 0 || !self.has_accident(Accident::Deaf { node }))
     }
 
+    pub(crate) fn is_beyond_split(&self, node: usize, network: usize) -> bool {
+        network == 0 && self.has_accident(Accident::BeyondSplit { node })
+    }
+
+    pub(crate) fn is_same_side(&self, one: usize, other: usize, network: usize) -> bool {
+        self.is_beyond_split(one, network) == self.is_beyond_split(other, network)
+    }
+
+    /// Whether frames from one director arrive at another.
+    pub(crate) fn delivers(&self, from: usize, to: usize, network: usize) -> bool {
+        self.can_send(from, network)
+            && self.can_receive(to, network)
+            && self.is_same_side(from, to, network)
+    }
+
+    pub(crate) fn hears_clients(&self, node: usize, network: usize) -> bool {
+        self.can_receive(node, network) && !self.is_beyond_split(node, network)
+    }
+
     pub(crate) fn reaches_clients(&self, node: usize, network: usize) -> bool {
-        self.can_send(node, network) && self.can_receive(node, network)
+        self.can_send(node, network) && self.hears_clients(node, network)
     }
 
     fn is_on_client_network(&self, node: usize, network: usize) -> bool {

@@ -17,6 +17,7 @@ pub(crate) mod restores;
 mod segments;
 mod sets;
 mod threads;
+pub(crate) mod twins;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -225,6 +226,8 @@ pub(crate) struct World {
     /// Multiplier for the interval between changes. With few changes, a node that was partitioned can still be elected.
     change_interval_factor: u64,
     planned_moves: PlannedMoves,
+    /// In runs with lasting accidents.
+    cluster_version: u32,
     /// Set only in runs with lasting accidents.
     liveness_state: Option<LivenessState>,
     /// Set only in runs with named failover sets.
@@ -307,6 +310,7 @@ impl World {
             clients,
             rng,
             planned_moves: PlannedMoves::default(),
+            cluster_version: lvsmesh_core::version::LEVEL,
             liveness_state: None,
             named_sets: None,
             pair_state: None,

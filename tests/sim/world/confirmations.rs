@@ -77,6 +77,7 @@ impl World {
             has_witness: true,
             lost_reports_permille: 200 * u64::from(loses_reports),
             fall_and_rise,
+            ..Conditions::default()
         };
         let (cut, crash) =
             (|node| Accident::CutOff { node, network: 0 }, |node| Accident::Program { node });

@@ -1,22 +1,26 @@
 //! Drives the production [`Uplink`] and [`ItemInquiries`]. Only the probes' replies and a tracked item are modelled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::internal::{
-    Inquiries, Inquiry, ItemInquiries, ItemRecord, PROBE_INTERVAL, Uplink,
+    Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, PROBE_INTERVAL, Uplink,
 };
 use lvsmesh_core::time::nanos;
+use lvsmesh_core::version::Feature;
 
-use super::{NODE_COUNT, Time, World};
-use crate::site::{Accident, NETWORK_COUNT};
+use super::liveness::POLL_INTERVAL;
+use super::{MS, NODE_COUNT, Time, World};
+use crate::site::{Accident, NETWORK_COUNT, Site};
 
 pub(super) const TRACK_INTERVAL: Duration = Duration::from_secs(1);
 /// Host numbers on a client network, besides the directors.
 const GATEWAY: usize = 200;
-const WITNESS: usize = 100;
+pub(super) const WITNESS: usize = 100;
+/// Time between two broadcasts that have nothing to do with the VIPs. They occur on both sides of a split.
+const BROADCAST_INTERVAL: Time = 100 * MS;
 
 /// How the site's hosts and items behave. By default they react at once.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +31,10 @@ pub(super) struct Conditions {
     /// Whether a member that is no director is on the client networks.
     pub(super) has_witness: bool,
     pub(super) lost_reports_permille: u64,
+    /// For each node: the time that its port adds to a probe and its reply.
+    pub(super) link_delays: [Time; NODE_COUNT],
+    /// Time between two packets of the clients, if they send any.
+    pub(super) request_interval: Option<Time>,
     /// For each node: how long its item's `fall` and `rise` take.
     pub(super) fall_and_rise: [(Time, Time); NODE_COUNT],
 }
@@ -39,6 +47,7 @@ pub(super) struct Evidence {
     /// The replies on their way, each with its time of arrival and its network.
     replies: Vec<(Time, usize, IpAddr)>,
     gateway_requests: [u64; NETWORK_COUNT],
+    received_packets: [u64; NETWORK_COUNT],
     item: ItemRecord,
     is_item_failing: bool,
     /// Since when the item's checks have contradicted `is_item_failing`.
@@ -51,7 +60,39 @@ fn address(network: usize, host: usize) -> IpAddr {
     [10, u8::try_from(network).unwrap(), 0, u8::try_from(host).unwrap()].into()
 }
 
+impl Evidence {
+    /// Sends a probe from `node` to `host`, and queues the reply if there is one.
+    fn probe(
+        &mut self,
+        now: Time,
+        (site, conditions): (&Site, &Conditions),
+        (node, host, network): (usize, usize, usize),
+    ) {
+        if !site.can_send(node, network) || !site.can_receive(node, network) {
+            return;
+        }
+        let delay = match host {
+            GATEWAY => {
+                let number = self.gateway_requests[network];
+                self.gateway_requests[network] += 1;
+                (site.reaches_gateway(node, network)
+                    && number.is_multiple_of(conditions.gateway_skips + 1))
+                .then_some(conditions.gateway_delay)
+            }
+            WITNESS => site.is_same_side(node, host, network).then_some(0),
+            _ => (site.delivers(node, host, network) && site.delivers(host, node, network))
+                .then_some(conditions.link_delays[host]),
+        };
+        let arrives_at = delay.map(|delay| now + delay + conditions.link_delays[node]);
+        self.replies.extend(arrives_at.map(|at| (at, network, address(network, host))));
+    }
+}
+
 impl World {
+    fn allows_confirmations(&self, node: usize) -> bool {
+        self.machines[node].agent.as_ref().is_some_and(|it| it.state.allows(Feature::Confirmations))
+    }
+
     pub(super) fn step_evidence(&mut self, node: usize) {
         let is_urgent = self.step_item(node)
             | (node < self.liveness_state().site.directors && self.step_uplinks(node));
@@ -85,61 +126,73 @@ impl World {
         answers || changes
     }
 
+    fn neighbours(&self, node: usize, network: usize) -> Neighbours {
+        let (state, is_enabled) = (self.liveness_state(), self.allows_confirmations(node));
+        let others = (0..state.site.directors).filter(|it| is_enabled && *it != node);
+        let directors: BTreeSet<IpAddr> = others.map(|it| address(network, it)).collect();
+        let references = match self.segments.has_gateway {
+            true => [address(network, GATEWAY)].into(),
+            false => directors.iter().copied().chain([address(network, WITNESS)]).collect(),
+        };
+        Neighbours { own: is_enabled.then(|| address(network, node)), references, directors }
+    }
+
+    /// Counts the clients' packets and the broadcasts that have arrived in the last interval.
+    fn receive_traffic(&mut self, node: usize, network: usize) {
+        let (now, state) = (self.now, self.liveness_state());
+        let count = |interval: Time| now / interval - now.saturating_sub(POLL_INTERVAL) / interval;
+        let has_clients =
+            state.cached_holders[network] == Some(node) && state.site.hears_clients(node, network);
+        let requests = state.conditions.request_interval.filter(|_| has_clients).map_or(0, count);
+        let broadcasts =
+            count(BROADCAST_INTERVAL) * u64::from(state.site.can_receive(node, network));
+        let evidence = &mut self.tasks_mut(node).evidence;
+        evidence.received_packets[network] += requests + broadcasts;
+    }
+
     /// Returns whether a result, a question or an answer has changed.
     fn step_uplinks(&mut self, node: usize) -> bool {
-        let (now, local, id, has_gateway) =
-            (self.now, self.local_time(node), self.machines[node].id, self.segments.has_gateway);
-        let state = self.liveness_state_mut();
-        let (site, conditions) = (&state.site, state.conditions);
-        let evidence = &mut state.agents[node].as_mut().expect("it runs").evidence;
+        let has_members =
+            self.liveness_state().conditions.has_witness && self.allows_confirmations(node);
+        if !self.segments.has_gateway && !has_members {
+            return false;
+        }
+        (0..NETWORK_COUNT).for_each(|network| self.receive_traffic(node, network));
+        let (now, local) = (self.now, self.local_time(node));
+        let evidence = &mut self.tasks_mut(node).evidence;
         let is_round = now >= evidence.next_round_at;
         let is_due = evidence.uplinks.iter().filter_map(Uplink::deadline).any(|due| due <= local);
         let is_asked =
             evidence.others.values().any(|it| !it.questions.is_empty() || !it.confirmed.is_empty());
-        if !(is_round || is_due || is_asked) || !(has_gateway || conditions.has_witness) {
-            return false;
-        }
         if is_round {
             evidence.next_round_at = now + nanos(PROBE_INTERVAL);
         }
-        let (directors, mut has_changed) = ((0..site.directors).filter(|it| *it != node), false);
-        for (network, uplink) in evidence.uplinks.iter_mut().enumerate() {
-            let before = (uplink.is_connected(), uplink.inquiry());
-            let neighbours = &mut uplink.neighbours;
-            neighbours.own = Some(address(network, node));
-            neighbours.directors = directors.clone().map(|it| address(network, it)).collect();
-            neighbours.references = match has_gateway {
-                true => [address(network, GATEWAY)].into(),
-                false => neighbours
-                    .directors
-                    .iter()
-                    .copied()
-                    .chain([address(network, WITNESS)])
-                    .collect(),
-            };
-            let arrived =
-                evidence.replies.extract_if(.., |(at, on, _)| *at <= now && *on == network);
-            uplink.record_replies(local, arrived.map(|(.., sender)| sender));
-            if uplink.step((local, is_round), (id, &evidence.others), || 0)
-                && site.reaches_clients(node, network)
-            {
-                let members = directors.clone().filter(|it| site.reaches_clients(*it, network));
-                let members = members.chain((!has_gateway).then_some(WITNESS));
-                evidence.replies.extend(members.map(|host| (now, network, address(network, host))));
-                let requests = &mut evidence.gateway_requests[network];
-                if has_gateway
-                    && site.reaches_gateway(node, network)
-                    && requests.is_multiple_of(conditions.gateway_skips + 1)
-                {
-                    evidence.replies.push((
-                        now + conditions.gateway_delay,
-                        network,
-                        address(network, GATEWAY),
-                    ));
-                }
-                *requests += 1;
+        let mut has_changed = false;
+        for network in (0..NETWORK_COUNT).filter(|_| is_round || is_due || is_asked) {
+            has_changed |= self.step_uplink(node, network, is_round);
+        }
+        has_changed
+    }
+
+    fn step_uplink(&mut self, node: usize, network: usize, is_round: bool) -> bool {
+        let (now, local, id) = (self.now, self.local_time(node), self.machines[node].id);
+        let neighbours = self.neighbours(node, network);
+        let state = self.liveness_state_mut();
+        let evidence = &mut state.agents[node].as_mut().expect("it runs").evidence;
+        let (uplink, received) =
+            (&mut evidence.uplinks[network], &mut evidence.received_packets[network]);
+        let before = (uplink.is_connected(), uplink.inquiry());
+        uplink.neighbours = neighbours;
+        let arrived = evidence.replies.extract_if(.., |(at, on, _)| *at <= now && *on == network);
+        uplink
+            .record_replies(local, arrived.inspect(|_| *received += 1).map(|(.., sender)| sender));
+        let probes = uplink.step((local, is_round), (id, &evidence.others), || *received);
+        let has_changed = before != (uplink.is_connected(), uplink.inquiry());
+        let targets = &uplink.neighbours.references | &uplink.neighbours.directors;
+        for host in (0..state.site.directors).chain([WITNESS, GATEWAY]) {
+            if probes && targets.contains(&address(network, host)) {
+                evidence.probe(now, (&state.site, &state.conditions), (node, host, network));
             }
-            has_changed |= before != (uplink.is_connected(), uplink.inquiry());
         }
         has_changed
     }
@@ -165,6 +218,6 @@ impl World {
             results.extend(uplink.is_connected().map(|it| (network.to_string(), it)));
             inquiry.merge(uplink.inquiry());
         }
-        inquiry
+        if self.allows_confirmations(node) { inquiry } else { Inquiry::default() }
     }
 }

@@ -18,12 +18,15 @@ const RANDOM_STEP_COUNT: usize = 8;
 
 pub(crate) type Script = fn(&mut World) -> Result<(), Violation>;
 
-/// Runs a script. Five consecutive seeds cover all timing profiles.
+/// Five consecutive seeds cover all timing profiles.
+pub(super) fn profile_for_seed(seed: u64) -> Timing {
+    let adaptive = Timing { adaptive: Some(Adaptive::WIDEST), ..Profile::Default.timing() };
+    Profile::ALL.get(usize::try_from(seed % 5).unwrap()).map_or(adaptive, |it| it.timing())
+}
+
 pub(crate) fn run(config: RunConfig, script: Script) -> Result<(), Violation> {
     let mut world = World::new(config);
-    let adaptive = Timing { adaptive: Some(Adaptive::WIDEST), ..Profile::Default.timing() };
-    let profile = Profile::ALL.get(usize::try_from(config.seed % 5).unwrap());
-    world.machines[0].lease_timing = profile.map_or(adaptive, |it| it.timing());
+    world.machines[0].lease_timing = profile_for_seed(config.seed);
     script(&mut world)
         .map_err(|Violation(message)| Violation(format!("after {} ms: {message}", world.now / MS)))
 }

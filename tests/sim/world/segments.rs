@@ -202,8 +202,9 @@ impl World {
                 }
             }
             GroupEffect::ProbeArbiters => {
-                let is_down =
-                    self.has_accident(Accident::GatewayDown { network: network_of(group) });
+                let is_down = self
+                    .has_accident(Accident::GatewayDown { network: network_of(group) })
+                    || self.is_beyond_split(node, group);
                 if self.segments.has_gateway && !is_down && self.can_send(node, group) {
                     self.deliver(node, group, Packet::FromArbiter);
                 }
@@ -233,8 +234,18 @@ impl World {
         })
     }
 
-    fn other_directors(&self, node: usize) -> impl Iterator<Item = usize> + use<> {
-        (0..self.segments.directors).filter(move |other| *other != node)
+    fn is_beyond_split(&self, node: usize, group: usize) -> bool {
+        self.liveness_state
+            .as_ref()
+            .is_some_and(|it| it.site.is_beyond_split(node, network_of(group)))
+    }
+
+    /// Returns the other directors on the node's side of the group's network.
+    fn other_directors(&self, node: usize, group: usize) -> Vec<usize> {
+        let side = self.is_beyond_split(node, group);
+        (0..self.segments.directors)
+            .filter(|other| *other != node && self.is_beyond_split(*other, group) == side)
+            .collect()
     }
 
     /// Passes a packet to a director's engine, unless it is lost on the way.
@@ -256,16 +267,17 @@ impl World {
     }
 
     fn announce(&mut self, node: usize, group: usize, address: IpAddr) {
-        if let Some(state) = self.liveness_state.as_mut().filter(|_| group < NETWORK_COUNT) {
+        let updates_cache = group < NETWORK_COUNT && !self.is_beyond_split(node, group);
+        if let Some(state) = self.liveness_state.as_mut().filter(|_| updates_cache) {
             state.cached_holders[group] = Some(node);
         }
-        for other in self.other_directors(node) {
+        for other in self.other_directors(node, group) {
             self.deliver(other, group, self.claim_from(node, group, address));
         }
     }
 
     fn probe(&mut self, node: usize, group: usize, address: IpAddr) {
-        for other in self.other_directors(node) {
+        for other in self.other_directors(node, group) {
             let answers = self.answers_for(other, group, address)
                 || self.machines[other].kernel.permanent_addresses.contains(&address);
             if answers && self.can_receive(other, group) && self.can_send(other, group) {
@@ -285,7 +297,7 @@ impl World {
         if !self.can_send(sender, group) {
             return;
         }
-        for node in self.other_directors(sender) {
+        for node in self.other_directors(sender, group) {
             self.deliver(node, group, advert_packet(fleet::node_address(sender), true, advert));
         }
         if group == 0 {
