@@ -60,3 +60,33 @@ fn new_clients_avoid_a_crashed_or_dead_real_server_and_open_connections_go_on() 
     assert_eq!(established.count_survivors(&servers), 4, "after the machine has returned");
     assert_eq!(down_calls(&fleet), earlier_calls);
 }
+
+#[test]
+fn rolling_deployment_without_drains_leaves_the_clients_on_the_healthy_server() {
+    Lab::require_ipvs();
+    let fleet = start_fleet();
+    let [stop_first, stop_second] =
+        [RS_1.0, RS_2.0].map(|name| start_closable_tcp_echo(fleet.lab.node(name), 80));
+    apply_service(&fleet);
+    fleet.wait_until_converged();
+    let wait_for_hints = || std::thread::sleep(Duration::from_secs(3));
+    wait_for_hints();
+
+    stop_first();
+    wait_for_weights(&fleet, [0, 1]);
+    // The new version opens its port before it passes the check. No hint marks the end of its warm-up.
+    let chain =
+        "chain input { type filter hook input priority 0; tcp dport 80 reject with tcp reset; }";
+    fleet.lab.run_on(RS_1.0, &format!("echo 'table inet warm_up {{ {chain}; }}' | nft -f -"));
+    start_tcp_echo(fleet.lab.node(RS_1.0), 80);
+    wait_for_hints();
+    wait_for_weights(&fleet, [0, 1]);
+    fleet.lab.run_on(RS_1.0, "nft delete table inet warm_up");
+    stop_second();
+
+    wait_for_weights(&fleet, [1, 0]);
+    fleet.wait_until_converged();
+    let timeout = timing::scaled(Duration::from_secs(3));
+    let mut clients = Connections::open(fleet.client(), (VIP, 80).into(), 4, timeout);
+    assert_eq!(clients.probe_servers(), [Some(3); 4]);
+}

@@ -2,7 +2,7 @@
 //!
 //! A hint decides nothing: it starts the pool's own checks. Those probes bypass the [`ProbeScheduler`], so they never
 //! count as retries. A real server is suspect from the failure of such a probe until a later probe of that check
-//! passes, or until the scheduler marks it down.
+//! passes, or until the scheduler marks it down. Meanwhile the check is repeated about once a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +20,11 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The hints about one node start probes [`BURST`] times, and then once in this period.
 const RATE_LIMIT_PERIOD: Duration = Duration::from_secs(10);
 const BURST: u32 = 10;
+/// Time from the start of a suspect's failed probe to the next one.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The budget of all suspects together: this many rechecks start in each [`RECHECK_BATCH_INTERVAL`].
+const RECHECK_BATCH_SIZE: usize = 10;
+const RECHECK_BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A reason to check a node's real servers now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +50,13 @@ struct InFlight {
     overdue_at: Option<Mono>,
 }
 
+#[derive(Debug)]
+struct Failure {
+    cause: String,
+    /// `None` while a hinted probe is in flight.
+    recheck_at: Option<Mono>,
+}
+
 /// The hints and suspects of the node that runs the health checks.
 #[derive(Debug, Default)]
 pub struct Suspects {
@@ -56,8 +68,9 @@ pub struct Suspects {
     in_flight: BTreeMap<Query, InFlight>,
     /// The queries whose regular probe in flight began before the latest hinted one, so that its result is outdated.
     outdated: BTreeSet<Query>,
-    /// The queries that make their real servers suspect, each with the cause.
-    failures: BTreeMap<Query, String>,
+    /// The queries that make their real servers suspect.
+    failures: BTreeMap<Query, Failure>,
+    next_recheck_batch_at: Mono,
     has_adopted_state: bool,
     has_changes: bool,
 }
@@ -86,7 +99,8 @@ impl Suspects {
                     .map(|(query, _)| query)
                     .filter(|query| takes_hints(query))
                     .filter(has_failed);
-                self.failures.extend(queries.map(|query| (query.clone(), cause.to_owned())));
+                let failure = || Failure { cause: cause.to_owned(), recheck_at: Some(Mono(0)) };
+                self.failures.extend(queries.map(|query| (query.clone(), failure())));
             }
         }
         self.failures.retain(|query, _| {
@@ -110,7 +124,9 @@ impl Suspects {
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         let starts = self.waiting.keys().map(|node| self.next_start_at(*node));
-        starts.chain(self.in_flight.values().filter_map(|probe| probe.overdue_at)).min()
+        let overdue = self.in_flight.values().filter_map(|probe| probe.overdue_at);
+        let rechecks = self.failures.values().filter_map(|it| it.recheck_at);
+        starts.chain(overdue).chain(rechecks.map(|at| at.max(self.next_recheck_batch_at))).min()
     }
 
     /// Handles overdue probes, and returns at most `limit` probes to start. Hints beyond that limit are dropped.
@@ -123,7 +139,7 @@ impl Suspects {
         for (query, probe) in &mut self.in_flight {
             if probe.overdue_at.take_if(|at| *at <= now).is_some() {
                 let cause = describe(probe.hint, query, "got no answer within 1s");
-                self.failures.entry(query.clone()).or_insert(cause);
+                self.failures.entry(query.clone()).or_insert(Failure { cause, recheck_at: None });
                 self.has_changes = true;
             }
         }
@@ -142,20 +158,67 @@ impl Suspects {
                 let refilled_at = self.refilled_at.entry(node).or_default();
                 *refilled_at = now.max(*refilled_at).after(RATE_LIMIT_PERIOD);
             }
+            if hint != Hint::Recovered {
+                self.recheck_pools_now(scheduler, &queries, now);
+            }
             for query in queries.into_iter().take(limit - probes.len()) {
-                // With `by: both`, an agent that does not answer fails no check.
-                let needs_answer =
-                    !passes_on_timeout(&query.settings) && query.agent.is_none_or(|it| it.alone);
-                let overdue_at =
-                    (needs_answer && hint != Hint::Recovered).then(|| now.after(PATIENCE));
-                self.in_flight
-                    .insert(query.clone(), InFlight { hint, started_at: now, overdue_at });
-                self.outdated
-                    .extend(scheduler.in_flight.contains_key(query).then(|| query.clone()));
-                probes.push(HintedProbe { query: query.clone(), started_at: now });
+                probes.push(self.start_probe(scheduler, query.clone(), hint, now));
             }
         }
+        for query in self.take_due_rechecks(now, limit - probes.len()) {
+            probes.push(self.start_probe(scheduler, query, Hint::Recovered, now));
+        }
         probes
+    }
+
+    fn start_probe(
+        &mut self,
+        scheduler: &ProbeScheduler,
+        query: Query,
+        hint: Hint,
+        now: Mono,
+    ) -> HintedProbe {
+        // With `by: both`, an agent that does not answer fails no check.
+        let needs_answer =
+            !passes_on_timeout(&query.settings) && query.agent.is_none_or(|it| it.alone);
+        let overdue_at = (needs_answer && hint != Hint::Recovered).then(|| now.after(PATIENCE));
+        self.in_flight.insert(query.clone(), InFlight { hint, started_at: now, overdue_at });
+        self.outdated.extend(scheduler.in_flight.contains_key(&query).then(|| query.clone()));
+        if let Some(failure) = self.failures.get_mut(&query) {
+            failure.recheck_at = None;
+        }
+        HintedProbe { query, started_at: now }
+    }
+
+    /// Makes the rechecks due in the pools that use `queries`. Only some suspects of a pool lose their weight, and one
+    /// that has recovered must not take the place of one that has just failed.
+    fn recheck_pools_now(
+        &mut self,
+        scheduler: &ProbeScheduler,
+        queries: &BTreeSet<&Query>,
+        now: Mono,
+    ) {
+        let servers = queries.iter().flat_map(|query| scheduler.servers_using_query(query));
+        let pools: BTreeSet<&str> = servers.map(|(pool, _)| pool).collect();
+        for (query, failure) in &mut self.failures {
+            if scheduler.servers_using_query(query).any(|(pool, _)| pools.contains(pool)) {
+                failure.recheck_at = failure.recheck_at.map(|at| at.min(now));
+            }
+        }
+    }
+
+    /// Returns the rechecks that have been due for longest. They leave half of all slots to new hints.
+    fn take_due_rechecks(&mut self, now: Mono, free_slots: usize) -> Vec<Query> {
+        let waiting = self.failures.iter().filter_map(|(query, it)| Some((it.recheck_at?, query)));
+        let mut due: Vec<(Mono, &Query)> = waiting.filter(|(at, _)| *at <= now).collect();
+        if due.is_empty() || now < self.next_recheck_batch_at {
+            return Vec::new();
+        }
+        self.next_recheck_batch_at = now.after(RECHECK_BATCH_INTERVAL);
+        let used_slots = self.in_flight.values().filter(|it| it.hint == Hint::Recovered).count();
+        let count = RECHECK_BATCH_SIZE.min(free_slots.saturating_sub(used_slots) / 2);
+        due.sort_by_key(|(at, _)| *at);
+        due.into_iter().take(count).map(|(_, query)| query.clone()).collect()
     }
 
     /// Records the result of a hinted probe. `failure` is `None` if it passed or could not run.
@@ -170,14 +233,14 @@ impl Suspects {
             return;
         };
         self.in_flight.remove(&query);
-        match failure {
-            None => self.clear(&query),
-            Some(_) if hint == Hint::Recovered => {}
-            Some(failure) => {
-                let cause = describe(hint, &query, &format!("failed: {failure}"));
-                self.failures.entry(query).or_insert(cause);
-                self.has_changes = true;
-            }
+        let Some(failure) = failure else { return self.clear(&query) };
+        let recheck_at = Some(started_at.after(RECHECK_INTERVAL));
+        if let Some(known) = self.failures.get_mut(&query) {
+            known.recheck_at = recheck_at;
+        } else if hint != Hint::Recovered {
+            let cause = describe(hint, &query, &format!("failed: {failure}"));
+            self.failures.insert(query, Failure { cause, recheck_at });
+            self.has_changes = true;
         }
     }
 
@@ -206,7 +269,7 @@ impl Suspects {
         else {
             return Vec::new();
         };
-        let suspects = self.failures.iter().flat_map(|(query, cause)| {
+        let suspects = self.failures.iter().flat_map(|(query, Failure { cause, .. })| {
             scheduler
                 .servers_using_query(query)
                 .map(move |(pool, address)| (pool, address, cause.as_str()))

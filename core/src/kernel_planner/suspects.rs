@@ -33,17 +33,22 @@ pub(super) fn withhold_suspects<'a>(
     let is_ready = |it: &Assessment<'_>| it.serving && it.real_server.weight > 0;
     let ready = assessments.iter().filter(|it| is_ready(it)).count();
     let min_healthy = usize::try_from(pool.min_healthy).unwrap_or(usize::MAX);
-    let mut allowance = (ready / 2).min(ready.saturating_sub(min_healthy));
+    let cause_of = |it: &Assessment<'_>| {
+        let is_decided = it.inputs.health_failure.is_some()
+            || it.inputs.active_override.is_some_and(|it| it.verdict == Verdict::Up);
+        state.suspicion(&pool.name, it.real_server.socket_addr()).filter(|_| !is_decided)
+    };
+    // If all are suspect, none is a better choice, and any may be the first to recover.
+    let mut allowance = match assessments.iter().any(|it| is_ready(it) && cause_of(it).is_none()) {
+        true => (ready / 2).min(ready.saturating_sub(min_healthy)),
+        false => 0,
+    };
     // `sh` scales all weights during a slow start.
     let is_scaled = state.slow_starts().any(|it| it.pool == pool.name);
     let moves_persistent_clients =
         !service.persistence.timeout.is_zero() && expires_templates(state.document());
     for assessment in assessments.iter_mut().filter(|it| is_ready(it)) {
-        let inputs = &assessment.inputs;
-        let is_decided = inputs.health_failure.is_some()
-            || inputs.active_override.is_some_and(|it| it.verdict == Verdict::Up);
-        let suspicion = state.suspicion(&pool.name, assessment.real_server.socket_addr());
-        let Some(cause) = suspicion.filter(|_| !is_decided) else { continue };
+        let Some(cause) = cause_of(assessment) else { continue };
         let unsuspected = assessment.real_server;
         let exemption = if service.scheduler == Scheduler::Dh {
             Some("`dh` would refuse its clients")

@@ -15,7 +15,11 @@ struct Leader {
 
 impl Leader {
     fn new(check: model::Check) -> Self {
-        let mut fleet = TestFleet::new(vec![pool_with_check("web", check, &[80])]);
+        Self::with_ports(check, &[80])
+    }
+
+    fn with_ports(check: model::Check, ports: &[u16]) -> Self {
+        let mut fleet = TestFleet::new(vec![pool_with_check("web", check, ports)]);
         let (grpc, roles) = (server_addr(7400), [Role::RealServer].into());
         fleet.commit(Command::Admit(Candidate {
             name: "rs".into(),
@@ -167,4 +171,32 @@ fn ports_are_watched_and_hints_are_used_from_cluster_version_7() {
         State::from_parts(Parts { version: 6, ..leader.fleet.state.parts() }).unwrap();
     leader.fleet.change_leader();
     assert_eq!((ports(&leader.fleet.state).len(), leader.hint(Hint::ListenerClosed).len()), (0, 0));
+}
+
+#[test]
+fn suspect_is_checked_every_second_until_it_passes_and_that_uses_no_retry() {
+    let mut leader = Leader::new(tcp_check(1));
+    leader.probe(Hint::ListenerClosed, Some("refused"));
+    for failure in [Some("503"); 20].into_iter().chain([None]) {
+        assert!(leader.suspicion().is_some());
+        leader.fleet.now = leader.fleet.now.after(SECOND);
+        assert_eq!(leader.suspects.deadline(), Some(leader.fleet.now));
+        let probe = leader.step().remove(0);
+        leader.suspects.record_hinted(probe, failure);
+    }
+    assert_eq!((leader.suspects.deadline(), leader.suspicion()), (None, None));
+    assert!(!leader.fleet.scheduler.has_pending_changes());
+}
+
+#[test]
+fn rechecks_keep_to_their_rate_and_to_half_of_the_slots() {
+    for (slots, expected) in [(10_000, 200), (60, 30)] {
+        let mut leader = Leader::with_ports(tcp_check(3), &Vec::from_iter(1..=300));
+        leader.probe(Hint::ListenerClosed, Some("refused"));
+        let (end, mut started) = (leader.fleet.now.after(2 * SECOND), 0);
+        while let Some(now) = leader.suspects.deadline().filter(|at| *at < end) {
+            started += leader.suspects.step(&leader.fleet.scheduler, now, slots - started).len();
+        }
+        assert_eq!(started, expected);
+    }
 }

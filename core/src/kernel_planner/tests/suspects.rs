@@ -35,10 +35,11 @@ fn make_persistent(document: &mut Document) {
 #[test]
 fn suspect_has_weight_zero_unless_that_harms_other_clients() {
     type Case = (&'static str, u8, u8, fn(&mut Document), &'static [u32]);
-    let cases: [Case; 13] = [
+    let cases: [Case; 14] = [
         ("one of three", 3, 1, |_| {}, &[0, 1, 1]),
         ("the last server", 1, 1, |_| {}, &[1]),
-        ("at most half", 5, 5, |_| {}, &[0, 0, 1, 1, 1]),
+        ("at most half", 5, 4, |_| {}, &[0, 0, 1, 1, 1]),
+        ("all are suspect", 2, 2, |_| {}, &[1, 1]),
         ("min_healthy", 4, 2, |it| it.pools[0].min_healthy = 3, &[0, 1, 1, 1]),
         ("turned off", 2, 1, |it| it.pools[0].suspect = false, &[1, 1]),
         ("no check", 2, 1, |it| it.pools[0].checks.clear(), &[1, 1]),
