@@ -50,12 +50,9 @@ pub(super) fn withhold_suspects<'a>(
     for assessment in assessments.iter_mut().filter(|it| is_ready(it)) {
         let Some(cause) = cause_of(assessment) else { continue };
         let unsuspected = assessment.real_server;
-        let exemption = if service.scheduler == Scheduler::Dh {
-            Some("`dh` would refuse its clients")
-        } else if service.scheduler == Scheduler::Sh
-            && (assessment.real_server.weight > 1 || is_scaled)
-        {
-            Some("weighted `sh` would move other servers' clients")
+        let is_weighted = unsuspected.weight > 1 || is_scaled;
+        let exemption = if let Some(harm) = harm_of_zero_weight(service.scheduler, is_weighted) {
+            Some(harm)
         } else if moves_persistent_clients {
             Some("expire_quiescent_template would move its persistent clients")
         } else if allowance == 0 {
@@ -68,6 +65,18 @@ pub(super) fn withhold_suspects<'a>(
         assessment.suspicion = Some(Suspicion { cause, unsuspected, exemption });
         (assessment.reason, assessment.is_intentional) =
             (Some(format!("it is suspect: {cause}")), false);
+    }
+}
+
+/// Returns what weight 0 would do under `scheduler` that the return of the weight does not undo.
+const fn harm_of_zero_weight(scheduler: Scheduler, is_weighted: bool) -> Option<&'static str> {
+    use Scheduler::{Dh, Fo, Lblc, Lblcr, Lc, Mh, Nq, Ovf, Rr, Sed, Sh, Wlc, Wrr};
+    match scheduler {
+        Dh => Some("`dh` would refuse its clients"),
+        Fo | Ovf => Some("its clients would stay connected to a backup"),
+        Lblc | Lblcr => Some("its destinations would stay assigned to another server"),
+        Sh if is_weighted => Some("weighted `sh` would move other servers' clients"),
+        Rr | Wrr | Lc | Wlc | Sed | Nq | Sh | Mh => None,
     }
 }
 

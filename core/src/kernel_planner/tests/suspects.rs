@@ -35,7 +35,7 @@ fn make_persistent(document: &mut Document) {
 #[test]
 fn suspect_has_weight_zero_unless_that_harms_other_clients() {
     type Case = (&'static str, u8, u8, fn(&mut Document), &'static [u32]);
-    let cases: [Case; 14] = [
+    let cases: [Case; 18] = [
         ("one of three", 3, 1, |_| {}, &[0, 1, 1]),
         ("the last server", 1, 1, |_| {}, &[1]),
         ("at most half", 5, 4, |_| {}, &[0, 0, 1, 1, 1]),
@@ -51,6 +51,10 @@ fn suspect_has_weight_zero_unless_that_harms_other_clients() {
             &[0, 1],
         ),
         ("dh", 2, 1, |it| it.services[0].scheduler = Scheduler::Dh, &[1, 1]),
+        ("fo", 2, 1, |it| it.services[0].scheduler = Scheduler::Fo, &[1, 1]),
+        ("ovf", 2, 1, |it| it.services[0].scheduler = Scheduler::Ovf, &[1, 1]),
+        ("lblc", 2, 1, |it| it.services[0].scheduler = Scheduler::Lblc, &[1, 1]),
+        ("lblcr", 2, 1, |it| it.services[0].scheduler = Scheduler::Lblcr, &[1, 1]),
         ("sh", 2, 1, |it| it.services[0].scheduler = Scheduler::Sh, &[0, 1]),
         (
             "weighted sh",
