@@ -590,6 +590,7 @@ impl<'a> Wiring<'a> {
                 "uplink probes",
                 self.until_shutdown(uplinks::probe_uplinks(
                     raft.clone(),
+                    handles.fleet.lease.clone(),
                     interfaces.clone(),
                     observer.clone(),
                     self.observer_senders.uplinks.clone(),

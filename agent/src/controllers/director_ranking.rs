@@ -164,8 +164,8 @@ impl RankingDriver {
         let reports = self.fitness_reports.iter().filter(|(id, _)| is_director(*id));
         let others: Inquiries = reports.map(|(id, report)| (id, decode_inquiry(report))).collect();
         let (evidence, track_interval) = (&observer.evidence, config.borrow().track.interval);
-        let mut inquiry =
-            self.item_inquiries.step(now, track_interval, &evidence.items.borrow(), &others);
+        let timing = (track_interval, fleet.lease.counters.promise.get());
+        let mut inquiry = self.item_inquiries.step(now, timing, &evidence.items.borrow(), &others);
         if self.item_inquiries.last_asked_at() == Some(now) {
             evidence.items_asked_at.send_replace(now);
         }

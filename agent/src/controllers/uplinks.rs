@@ -27,6 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use crate::fleet::held_sets::groups_allowed_on;
 use crate::fleet::local_service_health::{Observer, UplinkSenders};
 use crate::fleet::watch_channel::send_if_changed;
+use crate::lease::LeaseHandle;
 use crate::raft::RaftHandle;
 use probe::Probe;
 use reception::ReceiveMonitor;
@@ -40,6 +41,7 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Continuously probes the network of each VIP group, and publishes the results to `senders`.
 pub(crate) async fn probe_uplinks(
     raft: RaftHandle,
+    lease: LeaseHandle,
     interfaces: Interfaces,
     observer: Observer,
     senders: UplinkSenders,
@@ -78,7 +80,7 @@ pub(crate) async fn probe_uplinks(
                 .groups_without_probe
                 .send_replace(without_probe.map(|vip| vip.name.clone()).collect());
         }
-        let inquiry = uplinks.step(is_round, own_id, &others);
+        let inquiry = uplinks.step(is_round, lease.counters.promise.get(), (own_id, &others));
         let mut connected = uplinks.results(true);
         // A default route that no director has any more was removed on purpose.
         let lost = uplinks
@@ -172,10 +174,16 @@ impl Uplinks {
     }
 
     /// Reads the replies and sends the probes that are due. Returns this director's questions and answers.
-    fn step(&mut self, is_round: bool, own_id: NodeId, others: &Inquiries) -> Inquiry {
+    fn step(
+        &mut self,
+        is_round: bool,
+        promise: Duration,
+        inquiries: (NodeId, &Inquiries),
+    ) -> Inquiry {
         let mut inquiry = Inquiry { addresses: self.own_addresses.clone(), ..Inquiry::default() };
         for ((interface, _), probe) in &mut self.probes {
-            probe.step(interface, is_round, (own_id, others));
+            probe.uplink.promise = promise;
+            probe.step(interface, is_round, inquiries);
             inquiry.merge(probe.uplink.inquiry());
         }
         inquiry

@@ -173,6 +173,7 @@ impl ItemMonitor<'_> {
             previous_rank.zip(self.tracked.borrow().0.get(&self.name).and_then(Reading::rank));
         self.evidence.items.send_if_modified(|items| {
             let record = items.entry(self.name.clone()).or_default();
+            record.is_link = matches!(self.tracker.target, Target::Interface(_));
             let was_answered = record.is_checked_since(asked_at);
             record.record((began_at, now), has_passed, self.tracker.interval, self.tracker.fall);
             let change = ranks.filter(|(previous, current)| previous != current);

@@ -10,6 +10,7 @@ use crate::controllers::director_ranking::rank_directors;
 use crate::controllers::uplinks::probe_uplinks;
 use crate::controllers::vip_handover::Handover;
 use crate::fleet::local_service_health::{Observer, UplinkSenders};
+use crate::lease::{LeaseHandle, queue};
 use crate::raft::RaftHandle;
 
 pub async fn run_uplink_probes(
@@ -18,8 +19,25 @@ pub async fn run_uplink_probes(
     observer: Observer,
     shutdown: CancellationToken,
 ) {
+    // The released signature has no lease thread, so its commands go nowhere.
+    let Ok((inputs, _)) = queue() else { return };
+    let lease = LeaseHandle {
+        inputs,
+        tenure: watch::Sender::default().subscribe(),
+        set_tenures: watch::Sender::default().subscribe(),
+        outlook: watch::Sender::default().subscribe(),
+        takeover: watch::Sender::default().subscribe(),
+        counters: Default::default(),
+        favoured: Default::default(),
+    };
     shutdown
-        .run_until_cancelled(probe_uplinks(raft, interfaces, observer, UplinkSenders::default()))
+        .run_until_cancelled(probe_uplinks(
+            raft,
+            lease,
+            interfaces,
+            observer,
+            UplinkSenders::default(),
+        ))
         .await;
 }
 

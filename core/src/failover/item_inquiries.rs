@@ -15,6 +15,10 @@ use crate::time::Mono;
 pub struct ItemRecord {
     /// When the item's effect on the ranking last got worse. `None` if it has improved since.
     pub worsened_at: Option<Mono>,
+    /// Whether the item is an interface, so that its failure is a cut.
+    pub is_link: bool,
+    /// When the first of the consecutive failed checks ended.
+    failing_since: Option<Mono>,
     /// When the latest finished check began.
     checked_at: Mono,
     /// Until then, a pass may only mean that a shared fault has just ended.
@@ -31,9 +35,15 @@ impl ItemRecord {
         fall: u32,
     ) {
         self.checked_at = began_at;
+        self.failing_since = (!has_passed).then(|| self.failing_since.unwrap_or(now));
         if !has_passed {
             self.doubted_until = now.after(interval.saturating_mul(fall.saturating_add(1)));
         }
+    }
+
+    fn may_be_shorter_cut_than(&self, promise: Duration) -> bool {
+        self.is_link
+            && self.failing_since.is_none_or(|since| self.checked_at.since(since) < promise)
     }
 
     /// Whether a check that began at or after `time` has finished.
@@ -55,7 +65,7 @@ impl ItemInquiries {
     pub fn step(
         &mut self,
         now: Mono,
-        track_interval: Duration,
+        (track_interval, promise): (Duration, Duration),
         items: &BTreeMap<String, ItemRecord>,
         others: &Inquiries,
     ) -> Inquiry {
@@ -75,7 +85,12 @@ impl ItemInquiries {
             self.asked_at.iter().filter(|((_, question), at)| is_confirmed(question, **at));
         // After this time, the holder moves without an answer.
         let is_recent = |since: &Mono| now.since(*since) < CONFIRM_DELAY + track_interval + TICK;
-        let questions = items.iter().filter_map(|(name, item)| {
+        // A move needs the answers about all failing items, so none is asked about without the others.
+        let is_too_early = items.values().any(|item| {
+            item.worsened_at.as_ref().is_some_and(is_recent)
+                && item.may_be_shorter_cut_than(promise)
+        });
+        let questions = items.iter().filter(|_| !is_too_early).filter_map(|(name, item)| {
             Some(Question { since: item.worsened_at.filter(is_recent)?, subject: subject(name) })
         });
         Inquiry {

@@ -3,6 +3,7 @@
 //! A director probes its references and the other directors once in each round, and is disconnected after three rounds
 //! without a reply from a reference. If all of them fall silent at once, it probes faster for a moment and asks the
 //! other directors. It is disconnected at once if one of them reaches a reference, but no longer reaches this director.
+//! It asks so late that no cut or delay that is shorter than its promise can be confirmed.
 //! While any neighbour replies, a slow or rate-limiting router gets no extra probe.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,8 @@ struct Silence {
     question: Question,
     received_packets: u64,
     probes_left: u8,
+    /// When to ask the other directors. `None` from then on.
+    asks_at: Option<Mono>,
 }
 
 /// The test of another director's silence.
@@ -63,6 +66,8 @@ struct Test {
 #[derive(Clone, Debug, Default)]
 pub struct Uplink {
     pub neighbours: Neighbours,
+    /// This director's promise, which is the shortest cut that may count.
+    pub promise: Duration,
     connected: Option<bool>,
     unanswered_rounds: u8,
     replied_at: BTreeMap<IpAddr, Mono>,
@@ -88,7 +93,8 @@ impl Uplink {
     /// Returns when [`Self::step`] is due between two rounds.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
-        self.replies_due_at.into_iter().chain(self.next_fast_probe_at).min()
+        let asks_at = self.silence.and_then(|it| it.asks_at);
+        [self.replies_due_at, self.next_fast_probe_at, asks_at].into_iter().flatten().min()
     }
 
     /// Records the senders of the replies since the last step. Call it before each step.
@@ -120,6 +126,9 @@ impl Uplink {
                 && received_packets().saturating_sub(it.received_packets)
                     <= MAX_PACKETS_WHILE_SILENT
         });
+        if let Some(silence) = &mut self.silence {
+            silence.asks_at = silence.asks_at.filter(|at| now < *at);
+        }
         let is_confirmed = |it: Silence| {
             others.values().any(|other| other.confirmed.contains(&(own_id, it.question)))
         };
@@ -163,10 +172,13 @@ impl Uplink {
         };
         self.silent_at = Some(self.round_at);
         let question = Question { subject: Subject::Uplink(own), since: self.round_at };
+        // The other director's last probe must come a promise after the first that was lost.
+        let test_duration = FAST_INTERVAL * u32::from(FAST_PROBES - 1);
         self.silence = Some(Silence {
             question,
             received_packets: received_packets(),
             probes_left: FAST_PROBES - 1,
+            asks_at: Some(self.round_at.after(self.promise.saturating_sub(test_duration))),
         });
         true
     }
@@ -225,7 +237,12 @@ impl Uplink {
         };
         Inquiry {
             addresses: self.neighbours.own.into_iter().collect(),
-            questions: self.silence.iter().map(|it| it.question).collect(),
+            questions: self
+                .silence
+                .iter()
+                .filter(|it| it.asks_at.is_none())
+                .map(|it| it.question)
+                .collect(),
             confirmed: self
                 .tests
                 .iter()

@@ -176,13 +176,14 @@ impl World {
 
     fn step_uplink(&mut self, node: usize, network: usize, is_round: bool) -> bool {
         let (now, local, id) = (self.now, self.local_time(node), self.machines[node].id);
-        let neighbours = self.neighbours(node, network);
+        let (neighbours, promise) =
+            (self.neighbours(node, network), self.engine(node).lease().span().promise);
         let state = self.liveness_state_mut();
         let evidence = &mut state.agents[node].as_mut().expect("it runs").evidence;
         let (uplink, received) =
             (&mut evidence.uplinks[network], &mut evidence.received_packets[network]);
         let before = (uplink.is_connected(), uplink.inquiry());
-        uplink.neighbours = neighbours;
+        (uplink.neighbours, uplink.promise) = (neighbours, promise);
         let arrived = evidence.replies.extract_if(.., |(at, on, _)| *at <= now && *on == network);
         uplink
             .record_replies(local, arrived.inspect(|_| *received += 1).map(|(.., sender)| sender));
@@ -205,12 +206,13 @@ impl World {
         others: Inquiries,
     ) -> Inquiry {
         let (local, has_gateway) = (self.local_time(node), self.segments.has_gateway);
+        let timing = (TRACK_INTERVAL, self.engine(node).lease().span().promise);
         let evidence = &mut self.tasks_mut(node).evidence;
         if evidence.is_item_failing {
             fitness.programs = Programs::Fail(String::new());
         }
         let items = BTreeMap::from([("app".to_owned(), evidence.item)]);
-        let mut inquiry = evidence.item_inquiries.step(local, TRACK_INTERVAL, &items, &others);
+        let mut inquiry = evidence.item_inquiries.step(local, timing, &items, &others);
         evidence.others = others;
         let results =
             if has_gateway { &mut fitness.connected } else { &mut fitness.reaches_members };

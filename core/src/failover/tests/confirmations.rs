@@ -8,6 +8,8 @@ use crate::failover::internal::{
 };
 
 const SECOND: Duration = Duration::from_secs(1);
+/// `track.interval` and the promise.
+const TIMING: (Duration, Duration) = (SECOND, Duration::from_millis(600));
 
 /// Returns an item with an interval of 1 s and `fall = 2`, whose checks began at these times and passed or not.
 fn item(name: &str, checks: &[(u64, bool)]) -> (String, ItemRecord) {
@@ -25,7 +27,7 @@ fn item_is_confirmed_by_a_later_check_without_a_recent_failure() {
     let ask = |ms| {
         ItemInquiries::default().step(
             at_ms(ms),
-            SECOND,
+            TIMING,
             &[(name.clone(), failed)].into(),
             &Inquiries::new(),
         )
@@ -34,8 +36,8 @@ fn item_is_confirmed_by_a_later_check_without_a_recent_failure() {
     let others = Inquiries::from([(HOLDER, ask(10_000))]);
     let confirms = |items: &[(String, ItemRecord)]| {
         let (mut inquiries, items) = (ItemInquiries::default(), items.iter().cloned().collect());
-        inquiries.step(at_ms(10_000), SECOND, &items, &others);
-        !inquiries.step(at_ms(11_000), SECOND, &items, &others).confirmed.is_empty()
+        inquiries.step(at_ms(10_000), TIMING, &items, &others);
+        !inquiries.step(at_ms(11_000), TIMING, &items, &others).confirmed.is_empty()
     };
     assert!(confirms(&[
         item("proxy", &[(5_000, false), (10_010, true)]),
@@ -49,6 +51,19 @@ fn item_is_confirmed_by_a_later_check_without_a_recent_failure() {
     );
     assert!(confirms(&[item("other", &[(10_010, true)])]));
     assert!(!confirms(&[item("other", &[(10_010, true)]), item("slow", &[(1, true)])]));
+}
+
+#[test]
+fn tracked_interface_is_asked_about_only_when_it_has_been_down_for_a_promise() {
+    let asks = |checks: &[(u64, bool)]| {
+        let (name, mut link) = item("eth1", checks);
+        (link.is_link, link.worsened_at) = (true, Some(at_ms(50)));
+        let items = [(name, link)].into();
+        !ItemInquiries::default().step(at_ms(900), TIMING, &items, &[].into()).questions.is_empty()
+    };
+    assert!(asks(&[(0, false), (700, false)]));
+    assert!(!asks(&[(0, false), (500, false)]));
+    assert!(!asks(&[(0, false), (700, true)]), "it only waits for `rise`");
 }
 
 #[test]
