@@ -9,7 +9,7 @@ mod damping;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use damping::{CONFIRM_DELAY, Damping};
 
@@ -26,6 +26,8 @@ pub struct Fitness {
     /// For each VIP group without a gateway or `arbiters`, whether another member answers on its interface. Absent if
     /// the segment has fewer than two other members. Counts only for the ranking.
     pub reaches_members: BTreeMap<String, bool>,
+    /// VIP groups for which the silence of the members does not count, because clients still reach this director.
+    pub has_clients: BTreeSet<String>,
     /// The combined result of the tracked items.
     pub programs: Programs,
     /// The number of failing tracked items, and the sum of their weights.
@@ -229,7 +231,10 @@ impl Fitness {
         let cut_off = cut_off.map(|(group, _)| (group.as_str(), disconnected(group)));
         let unclaimable =
             self.unclaimable.iter().map(|(group, reason)| (group.as_str(), reason.clone()));
-        self.groups_cut_off_from_members(other).chain(cut_off).chain(unclaimable).collect()
+        let isolated = self
+            .groups_cut_off_from_members(other)
+            .filter(|(group, _)| !self.has_clients.contains(*group));
+        isolated.chain(cut_off).chain(unclaimable).collect()
     }
 
     /// Returns the VIP groups on whose segments the members answer `other` but not this director, each with the reason.

@@ -6,5 +6,6 @@ pub use crate::nft::exclusion::{
     delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
 };
 pub use crate::nft::ruleset::list_firewall_rules;
+pub use crate::raw::frame_watch::FrameWatch;
 pub use crate::socket_priority::bind_with_priority;
 pub use crate::vip_probe::syn::send_syn;

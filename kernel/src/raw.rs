@@ -6,6 +6,7 @@
 
 mod arp;
 mod bpf;
+pub(crate) mod frame_watch;
 mod neighbour_requests;
 mod packet_sender;
 mod probe_replies;

@@ -13,6 +13,7 @@ mod many_groups;
 mod on_call_commands;
 pub(crate) mod partial_faults;
 mod reach;
+mod split_segment;
 mod stop_evidence;
 mod survival;
 mod timing;

@@ -270,6 +270,18 @@ impl Lab {
         ));
     }
 
+    /// Splits the switch: these machines reach only each other, until [`Self::clear_switch_filter`].
+    pub fn split_off(&self, nodes: &[&str]) {
+        let ports = nodes.iter().flat_map(|node| self.switch_ports(node));
+        let ports = Vec::from_iter(ports.map(|port| port.to_string())).join(", ");
+        self.apply_nft_rules(&format!(
+            "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
+             add chain bridge half forward {{ type filter hook forward priority 0; }}\n\
+             add rule bridge half forward iif {{ {ports} }} oif != {{ {ports} }} drop\n\
+             add rule bridge half forward oif {{ {ports} }} iif != {{ {ports} }} drop\n"
+        ));
+    }
+
     /// Drops TCP and UDP between a machine and all hosts other than `except`, in the switch. This partitions the
     /// agents, while ARP and VRRP still pass. Works for one machine at a time, and needs the nftables bridge family.
     pub fn cut_control_plane(&self, node: &str, except: Ipv4Addr) {

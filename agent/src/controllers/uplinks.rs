@@ -9,6 +9,7 @@
 mod probe;
 mod reception;
 mod segment;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use lvsmesh_core::failover::internal::{Inquiries, Inquiry, PROBE_INTERVAL};
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{NoQuorum, NodeId, Vip};
+use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::gateway::gateways;
@@ -81,6 +83,10 @@ pub(crate) async fn probe_uplinks(
                 .send_replace(without_probe.map(|vip| vip.name.clone()).collect());
         }
         let inquiry = uplinks.step(is_round, lease.counters.promise.get(), (own_id, &others));
+        send_if_changed(
+            &observer.evidence.groups_with_clients,
+            uplinks.watch_clients(&groups, &lease),
+        );
         let mut connected = uplinks.results(true);
         // A default route that no director has any more was removed on purpose.
         let lost = uplinks
@@ -141,7 +147,7 @@ impl Uplinks {
             .iter()
             .filter(|(_, (_, arbiters))| arbiters.is_empty() && !has_routes)
         {
-            match segments.get(key).map(|segment| segment.has_gateway) {
+            match segments.get(key).map(|segment| segment.neighbours.has_gateway) {
                 Some(true) => _ = self.interfaces_with_gateway.insert(key.0.clone()),
                 Some(false) if self.interfaces_with_gateway.contains(&key.0) => {
                     self.groups_without_gateway.insert(group.clone());
@@ -187,6 +193,23 @@ impl Uplinks {
             inquiry.merge(probe.uplink.inquiry());
         }
         inquiry
+    }
+
+    /// Watches for the clients' traffic wherever the members are silent. Returns the held VIP groups that have clients.
+    fn watch_clients(&mut self, groups: &[Vip], lease: &LeaseHandle) -> BTreeSet<String> {
+        let is_held = |vip: &&Vip| {
+            matches!(lease.outlook.borrow().claims.get(&vip.name), Some(Claim::Held(_)))
+        };
+        let mut with_clients = BTreeSet::new();
+        for (key, probe) in &mut self.probes {
+            let is_on_segment = |vip: &&Vip| self.keys_by_group.get(&vip.name) == Some(key);
+            let held = || groups.iter().filter(is_on_segment).filter(is_held);
+            probe.watch_traffic(|| held().flat_map(|vip| vip.addresses.clone()).collect());
+            if probe.uplink.has_clients() {
+                with_clients.extend(held().map(|vip| vip.name.clone()));
+            }
+        }
+        with_clients
     }
 
     /// Returns the connectivity of each VIP group that has a result, and that has a gateway or not.

@@ -1,6 +1,6 @@
 //! The channels between the failover controller and the tasks that test for a holder's fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::failover::internal::{Inquiries, Inquiry, ItemRecord};
 use lvsmesh_core::time::Mono;
@@ -17,4 +17,6 @@ pub(crate) struct Evidence {
     pub(crate) items: watch::Sender<BTreeMap<String, ItemRecord>>,
     /// From the uplink probes.
     pub(crate) uplinks: watch::Sender<Inquiry>,
+    /// From the uplink probes: the held VIP groups that clients reach although no member answers.
+    pub(crate) groups_with_clients: watch::Sender<BTreeSet<String>>,
 }

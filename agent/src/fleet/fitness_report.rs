@@ -32,6 +32,7 @@ const FLAG_UPLINK_DOWN: u8 = 8;
 const FLAG_ADVERTS_MISSING: u8 = 16;
 const FLAG_MEMBERS_ANSWER: u8 = 32;
 const FLAG_MEMBERS_SILENT: u8 = 64;
+const FLAG_HAS_CLIENTS: u8 = 128;
 
 fn truncate_reason(reason: &str) -> String {
     reason
@@ -66,6 +67,7 @@ pub(crate) fn encode(
         incomplete,
         connected,
         reaches_members,
+        has_clients,
         programs,
         score,
         real_servers,
@@ -76,6 +78,7 @@ pub(crate) fn encode(
         (FLAG_GROUP_UNCLAIMABLE * u8::from(unclaimable.contains_key(group)))
             | (FLAG_ADDRESSES_REJECTED * u8::from(incomplete.contains_key(group)))
             | (FLAG_ADVERTS_MISSING * u8::from(node.unadvertised.contains(group)))
+            | (FLAG_HAS_CLIENTS * u8::from(has_clients.contains(group)))
             | connected
                 .get(group)
                 .map_or(0, |up| if *up { FLAG_UPLINK_UP } else { FLAG_UPLINK_DOWN })
@@ -180,6 +183,7 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
             has_flag(FLAG_MEMBERS_ANSWER | FLAG_MEMBERS_SILENT, false)
                 .then(|| (group.clone(), has_flag(FLAG_MEMBERS_ANSWER, false))),
         );
+        fitness.has_clients.extend(has_flag(FLAG_HAS_CLIENTS, false).then(|| group.clone()));
         node.unadvertised.extend(has_flag(FLAG_ADVERTS_MISSING, false).then(|| group.clone()));
     }
     node.sets = named_sets::decode(&report.sets, document, &node.fitness);

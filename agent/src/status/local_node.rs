@@ -313,6 +313,7 @@ impl LocalStatus for LocalNode {
             drained,
             connected,
             reaches_members: self.observer.member_reachability.borrow().clone(),
+            has_clients: self.observer.evidence.groups_with_clients.borrow().clone(),
             programs,
             score,
             real_servers,

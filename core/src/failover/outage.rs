@@ -203,6 +203,7 @@ impl FleetView {
                 None => {
                     (successor.unadvertised.contains(*group) && !holder.yielding)
                         || new.groups_cut_off_from_members(old).any(|(name, _)| name == *group)
+                        || old.has_clients.contains(*group)
                 }
             };
             let incomplete =

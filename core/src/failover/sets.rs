@@ -80,6 +80,7 @@ impl NodeView {
         fitness.connected.retain(|group, _| !groups.contains(group));
         fitness.reaches_members.retain(|group, _| !groups.contains(group));
         for names in [
+            &mut fitness.has_clients,
             &mut self.unadvertised,
             &mut self.awaiting_first_probe,
             &mut self.awaiting_first_advert,

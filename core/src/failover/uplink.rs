@@ -5,6 +5,9 @@
 //! other directors. It is disconnected at once if one of them reaches a reference, but no longer reaches this director.
 //! It asks so late that no cut or delay that is shorter than its promise can be confirmed.
 //! While any neighbour replies, a slow or rate-limiting router gets no extra probe.
+//!
+//! The silence of members may also mean that they have lost the clients' part of the segment. So it is never confirmed,
+//! and the director uses the unanswered rounds to watch for its clients' traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,6 +32,9 @@ const QUESTION_LIFETIME: Duration = Duration::from_millis(2500);
 const RECENT: Duration = Duration::from_secs(2);
 /// An interface that receives more packets than this while no reply arrives is congested, not cut off.
 const MAX_PACKETS_WHILE_SILENT: u64 = 100;
+/// Number of unanswered rounds with frames from other directors that show a port that receives but cannot send. The
+/// repair of a split can cause one.
+const ONE_WAY_ROUNDS: u8 = 2;
 
 /// The hosts that a director probes on one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,8 +43,28 @@ pub struct Neighbours {
     pub own: Option<IpAddr>,
     /// The hosts whose replies count as being connected: arbiters, gateways, or else other members.
     pub references: BTreeSet<IpAddr>,
+    /// Whether the references are gateways or arbiters, and not members.
+    pub has_gateway: bool,
     /// The other directors' addresses on the segment.
     pub directors: BTreeSet<IpAddr>,
+}
+
+/// What has arrived on an interface.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// A packet, ARP request or neighbour solicitation for a VIP that this director holds.
+    pub from_clients: bool,
+    /// Any frame from another director.
+    pub from_directors: bool,
+}
+
+/// What has arrived since the members stopped replying.
+#[derive(Clone, Copy, Debug, Default)]
+struct TrafficWatch {
+    /// Stays set, because clients that pause have not moved to the other part of the segment.
+    has_seen_clients: bool,
+    heard_director_at: Option<Mono>,
+    one_way_rounds: u8,
 }
 
 /// The time since all neighbours stopped replying.
@@ -77,6 +103,7 @@ pub struct Uplink {
     /// Whether a director replied in time in the last round.
     has_prompt_director: bool,
     silence: Option<Silence>,
+    traffic_watch: Option<TrafficWatch>,
     /// When this director's last silence began.
     silent_at: Option<Mono>,
     tests: BTreeMap<(NodeId, Question), Test>,
@@ -90,6 +117,30 @@ impl Uplink {
         self.connected
     }
 
+    /// Whether clients reach this director although no member replies, and nothing suggests that it cannot answer them.
+    #[must_use]
+    pub fn has_clients(&self) -> bool {
+        self.connected == Some(false)
+            && self
+                .traffic_watch
+                .is_some_and(|it| it.has_seen_clients && it.one_way_rounds < ONE_WAY_ROUNDS)
+    }
+
+    /// Whether [`Self::record_traffic`] must precede each step.
+    #[must_use]
+    pub const fn watches_traffic(&self) -> bool {
+        self.traffic_watch.is_some()
+    }
+
+    /// Records what has arrived since the last step.
+    pub fn record_traffic(&mut self, now: Mono, traffic: Traffic) {
+        if let Some(watch) = &mut self.traffic_watch {
+            watch.has_seen_clients |= traffic.from_clients;
+            watch.heard_director_at =
+                traffic.from_directors.then_some(now).or(watch.heard_director_at);
+        }
+    }
+
     /// Returns when [`Self::step`] is due between two rounds.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
@@ -101,7 +152,7 @@ impl Uplink {
     pub fn record_replies(&mut self, now: Mono, senders: impl IntoIterator<Item = IpAddr>) {
         for sender in senders {
             self.replied_at.insert(sender, now);
-            self.silence = None;
+            (self.silence, self.traffic_watch) = (None, None);
             if self.neighbours.references.contains(&sender) {
                 (self.unanswered_rounds, self.connected) = (0, Some(true));
             }
@@ -119,7 +170,11 @@ impl Uplink {
         let mut probes =
             self.next_fast_probe_at.take_if(|at| *at <= now).is_some() && self.end_fast_interval();
         if self.replies_due_at.take_if(|at| *at <= now).is_some() {
-            probes |= self.detect_silence(&received_packets);
+            if self.neighbours.has_gateway {
+                probes |= self.detect_silence(&received_packets);
+            } else if self.unanswered_rounds > 0 {
+                self.traffic_watch.get_or_insert_default();
+            }
         }
         self.silence = self.silence.filter(|it| {
             now.since(it.question.since) < QUESTION_LIFETIME
@@ -135,7 +190,7 @@ impl Uplink {
         if self.silence.is_some_and(is_confirmed) {
             self.connected = Some(false);
         }
-        probes |= self.start_tests(now, others);
+        probes |= self.neighbours.has_gateway && self.start_tests(now, others);
         if probes {
             self.next_fast_probe_at = Some(now.after(FAST_INTERVAL));
         }
@@ -146,8 +201,17 @@ impl Uplink {
     }
 
     fn start_round(&mut self, now: Mono) {
-        if self.unanswered_rounds >= MAX_UNANSWERED_ROUNDS {
+        let is_tolerated = !self.neighbours.has_gateway
+            && PROBE_INTERVAL * u32::from(self.unanswered_rounds) < self.promise;
+        if self.unanswered_rounds >= MAX_UNANSWERED_ROUNDS && !is_tolerated {
             self.connected = Some(false);
+        }
+        if let Some(watch) = &mut self.traffic_watch {
+            watch.one_way_rounds = match watch.heard_director_at {
+                Some(at) if at > self.round_at => watch.one_way_rounds.saturating_add(1),
+                Some(at) if now.since(at) < RECENT => watch.one_way_rounds,
+                Some(_) | None => 0,
+            };
         }
         self.unanswered_rounds = self.unanswered_rounds.saturating_add(1);
         self.round_at = now;

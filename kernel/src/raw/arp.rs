@@ -93,7 +93,7 @@ pub struct FrameListener {
 }
 
 /// Classic BPF opcodes, <linux/bpf_common.h>.
-const LOAD_BYTE: u16 = 0x30;
+pub(super) const LOAD_BYTE: u16 = 0x30;
 pub(super) const LOAD_WORD: u16 = 0x20;
 pub(super) const JUMP_IF_EQUAL: u16 = 0x15;
 const RETURN: u16 = 0x06;
@@ -102,7 +102,7 @@ pub(super) const ACCEPT: SockFilter = SockFilter::new(RETURN, 0, 0, u32::MAX);
 pub(super) const IGNORE: SockFilter = SockFilter::new(RETURN, 0, 0, 0);
 
 /// Maximum jump distance in classic BPF.
-const MAX_JUMP: usize = 255;
+pub(super) const MAX_JUMP: usize = 255;
 
 /// Appends a test to `program` that accepts a frame if the four bytes at `offset` equal one of `values`. With more than
 /// [`MAX_JUMP`] values, the test accepts every frame.
@@ -112,6 +112,14 @@ pub(super) fn append_accept_if_any_matches(
     values: &[u32],
 ) -> Vec<SockFilter> {
     program.push(SockFilter::new(LOAD_WORD, 0, 0, offset));
+    append_accept_if_loaded_matches(program, values)
+}
+
+/// Like [`append_accept_if_any_matches`], for the word that `program` has loaded.
+pub(super) fn append_accept_if_loaded_matches(
+    mut program: Vec<SockFilter>,
+    values: &[u32],
+) -> Vec<SockFilter> {
     if values.len() > MAX_JUMP {
         program.push(ACCEPT);
         return program;
@@ -186,7 +194,7 @@ impl FrameListener {
         Self::open(ifindex, ETH_P_IPV6, "neighbour advertisements", &filter)
     }
 
-    fn open(
+    pub(super) fn open(
         ifindex: u32,
         protocol: u16,
         description: &str,

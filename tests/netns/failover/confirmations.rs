@@ -120,9 +120,9 @@ fn without_a_gateway_a_third_member_shows_who_is_cut_off() {
     cluster.lab.run_on_switch(&format!("ip link set eth2-{HOLDER} nomaster"));
     assert_holder_stays(&clients, "nobody can tell who is cut off");
     cluster.lab.run_on_switch(&format!("ip link set eth2-{HOLDER} master br-eth2"));
-    assert_short_cut_moves_the_vip(&cluster, &clients);
 
     cluster.lab.cut_off(HOLDER);
+    clients.wait_until_served_by(STANDBY);
     let warning = "vips/web: no other member answers on its interface";
     cluster.wait_for_output(STANDBY, "status", 3, warning);
     cluster.wait_for_output(STANDBY, "node can-stop lvs-2", 3, "web");

@@ -18,6 +18,8 @@ pub(crate) enum Fault {
     Cut,
     CutBehindSlowGateway,
     CutWithoutGateway,
+    /// The holder receives its clients' packets, but cannot send.
+    MuteWithoutGateway,
     SharedCut,
     SharedCutWithoutGateway,
     StandbyCut,
@@ -26,13 +28,14 @@ pub(crate) enum Fault {
     RateLimitingGateway,
 }
 
-pub(crate) const FAULTS: [Fault; 12] = [
+pub(crate) const FAULTS: [Fault; 13] = [
     Fault::Crash,
     Fault::SharedCrash,
     Fault::Flapping,
     Fault::Cut,
     Fault::CutBehindSlowGateway,
     Fault::CutWithoutGateway,
+    Fault::MuteWithoutGateway,
     Fault::SharedCut,
     Fault::SharedCutWithoutGateway,
     Fault::StandbyCut,
@@ -50,7 +53,8 @@ pub(crate) fn run(
 ) -> Result<(), Violation> {
     let mut world = World::new(config);
     world.segments.has_gateway =
-        ![Fault::CutWithoutGateway, Fault::SharedCutWithoutGateway].contains(&fault);
+        ![Fault::CutWithoutGateway, Fault::MuteWithoutGateway, Fault::SharedCutWithoutGateway]
+            .contains(&fault);
     world.set_up_site(site.clone(), None)?;
     world.run_confirmation(site, fault, loses_reports)
 }
@@ -77,6 +81,7 @@ impl World {
             has_witness: true,
             lost_reports_permille: 200 * u64::from(loses_reports),
             fall_and_rise,
+            request_interval: Some(50 * MS),
             ..Conditions::default()
         };
         let (cut, crash) =
@@ -87,10 +92,13 @@ impl World {
             self.rng.in_range(50 * MS..if loses_reports { 1_100 * MS } else { 4_000 * MS });
         match fault {
             Fault::Crash => self.expect_move(site, holder, crash(holder), limit(500)),
-            Fault::Cut | Fault::CutWithoutGateway => {
-                self.expect_move(site, holder, cut(holder), limit(800))
+            Fault::MuteWithoutGateway => {
+                self.expect_move(site, holder, Accident::Mute { node: holder }, TIMER)
             }
-            Fault::CutBehindSlowGateway => self.expect_move(site, holder, cut(holder), TIMER),
+            Fault::Cut => self.expect_move(site, holder, cut(holder), limit(800)),
+            Fault::CutBehindSlowGateway | Fault::CutWithoutGateway => {
+                self.expect_move(site, holder, cut(holder), TIMER)
+            }
             Fault::Flapping => self.expect_damping(site),
             Fault::SharedCrash => {
                 self.expect_no_move(site, (0..site.directors).map(crash), duration)

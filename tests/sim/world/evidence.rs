@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::internal::{
-    Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, PROBE_INTERVAL, Uplink,
+    Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, PROBE_INTERVAL, Traffic, Uplink,
 };
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::version::Feature;
@@ -48,6 +48,8 @@ pub(super) struct Evidence {
     replies: Vec<(Time, usize, IpAddr)>,
     gateway_requests: [u64; NETWORK_COUNT],
     received_packets: [u64; NETWORK_COUNT],
+    /// What has arrived since the last step of each uplink.
+    traffic: [Traffic; NETWORK_COUNT],
     item: ItemRecord,
     is_item_failing: bool,
     /// Since when the item's checks have contradicted `is_item_failing`.
@@ -130,14 +132,20 @@ impl World {
         let (state, is_enabled) = (self.liveness_state(), self.allows_confirmations(node));
         let others = (0..state.site.directors).filter(|it| is_enabled && *it != node);
         let directors: BTreeSet<IpAddr> = others.map(|it| address(network, it)).collect();
-        let references = match self.segments.has_gateway {
+        let has_gateway = self.segments.has_gateway;
+        let references = match has_gateway {
             true => [address(network, GATEWAY)].into(),
             false => directors.iter().copied().chain([address(network, WITNESS)]).collect(),
         };
-        Neighbours { own: is_enabled.then(|| address(network, node)), references, directors }
+        Neighbours {
+            own: is_enabled.then(|| address(network, node)),
+            references,
+            has_gateway,
+            directors,
+        }
     }
 
-    /// Counts the clients' packets and the broadcasts that have arrived in the last interval.
+    /// Counts the clients' packets, the broadcasts and the other directors' probes that have arrived in the last interval.
     fn receive_traffic(&mut self, node: usize, network: usize) {
         let (now, state) = (self.now, self.liveness_state());
         let count = |interval: Time| now / interval - now.saturating_sub(POLL_INTERVAL) / interval;
@@ -146,8 +154,14 @@ impl World {
         let requests = state.conditions.request_interval.filter(|_| has_clients).map_or(0, count);
         let broadcasts =
             count(BROADCAST_INTERVAL) * u64::from(state.site.can_receive(node, network));
+        let is_probed = count(nanos(PROBE_INTERVAL)) > 0
+            && (0..state.site.directors)
+                .any(|it| it != node && state.site.delivers(it, node, network));
+        let is_for_held_vip = requests > 0 && self.claims_group(node, network);
         let evidence = &mut self.tasks_mut(node).evidence;
-        evidence.received_packets[network] += requests + broadcasts;
+        evidence.received_packets[network] += requests + broadcasts + u64::from(is_probed);
+        evidence.traffic[network].from_clients |= is_for_held_vip;
+        evidence.traffic[network].from_directors |= is_probed;
     }
 
     /// Returns whether a result, a question or an answer has changed.
@@ -187,6 +201,7 @@ impl World {
         let arrived = evidence.replies.extract_if(.., |(at, on, _)| *at <= now && *on == network);
         uplink
             .record_replies(local, arrived.inspect(|_| *received += 1).map(|(.., sender)| sender));
+        uplink.record_traffic(local, std::mem::take(&mut evidence.traffic[network]));
         let probes = uplink.step((local, is_round), (id, &evidence.others), || *received);
         let has_changed = before != (uplink.is_connected(), uplink.inquiry());
         let targets = &uplink.neighbours.references | &uplink.neighbours.directors;
@@ -218,6 +233,7 @@ impl World {
             if has_gateway { &mut fitness.connected } else { &mut fitness.reaches_members };
         for (network, uplink) in evidence.uplinks.iter().enumerate() {
             results.extend(uplink.is_connected().map(|it| (network.to_string(), it)));
+            fitness.has_clients.extend(uplink.has_clients().then(|| network.to_string()));
             inquiry.merge(uplink.inquiry());
         }
         if self.allows_confirmations(node) { inquiry } else { Inquiry::default() }

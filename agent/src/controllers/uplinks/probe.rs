@@ -1,6 +1,6 @@
 //! Probes the neighbours on one interface with ARP requests and neighbour solicitations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::failover::internal::{Inquiries, Uplink};
@@ -12,6 +12,7 @@ use lvsmesh_kernel::interface::received_packets;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 
 use super::segment::Segment;
+use super::traffic::TrafficSockets;
 
 const MAX_FRAMES_PER_STEP: usize = 64;
 
@@ -29,8 +30,11 @@ pub(super) struct Probe {
     v4_and_v6_links: (LinkTarget, LinkTarget),
     arp_listener: FrameListener,
     ndp_listener: Option<FrameListener>,
-    /// The MAC addresses of the IPv4 neighbours that have replied since the last probes.
-    replied: BTreeMap<IpAddr, Mac>,
+    /// The MAC address from which each neighbour last replied.
+    macs: BTreeMap<IpAddr, Mac>,
+    /// The neighbours that have replied to their last probe.
+    replied: BTreeSet<IpAddr>,
+    traffic: Option<TrafficSockets>,
 }
 
 impl Probe {
@@ -40,15 +44,19 @@ impl Probe {
         previous: Option<Self>,
     ) -> Result<Self, Box<dyn std::error::Error>> {
         let gateways = |it: &Segment| {
-            (it.ifindex, it.mac, it.has_gateway.then(|| it.neighbours.references.clone()))
+            (
+                it.ifindex,
+                it.mac,
+                it.neighbours.has_gateway.then(|| it.neighbours.references.clone()),
+            )
         };
-        let mut uplink = match previous {
+        let (mut uplink, macs) = match previous {
             Some(previous) if previous.segment == segment => return Ok(previous),
             Some(mut previous) if gateways(&previous.segment) == gateways(&segment) => {
                 previous.read_replies();
-                previous.uplink
+                (previous.uplink, previous.macs)
             }
-            Some(_) | None => Uplink::default(),
+            Some(_) | None => Default::default(),
         };
         uplink.neighbours = segment.neighbours.clone();
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
@@ -68,12 +76,14 @@ impl Probe {
             ndp_listener: (!v6.is_empty())
                 .then(|| FrameListener::neighbours(ifindex, &v6))
                 .transpose()?,
-            replied: BTreeMap::new(),
+            macs,
+            replied: BTreeSet::new(),
+            traffic: None,
         })
     }
 
     pub(super) const fn has_gateway(&self) -> bool {
-        self.segment.has_gateway
+        self.segment.neighbours.has_gateway
     }
 
     /// Reads the replies to the last probes, and sends the next probes if they are due.
@@ -84,6 +94,9 @@ impl Probe {
         inquiries: (NodeId, &Inquiries),
     ) {
         self.read_replies();
+        if let Some(sockets) = &self.traffic {
+            self.uplink.record_traffic(raw_now(), sockets.read());
+        }
         let received = || {
             received_packets().ok().and_then(|all| all.get(interface).copied()).unwrap_or_default()
         };
@@ -92,16 +105,26 @@ impl Probe {
         }
     }
 
+    /// Opens or closes the sockets for the traffic to the VIPs that this director holds on the interface.
+    pub(super) fn watch_traffic(&mut self, held_vips: impl FnOnce() -> Vec<IpAddr>) {
+        let vips = self.uplink.watches_traffic().then(held_vips).filter(|it| !it.is_empty());
+        if vips.as_ref() != self.traffic.as_ref().map(|it| &it.vips) {
+            let directors = self.segment.neighbours.directors.iter();
+            let macs: Vec<Mac> = directors.filter_map(|it| self.macs.get(it)).copied().collect();
+            self.traffic =
+                vips.and_then(|it| TrafficSockets::open(self.segment.ifindex, it, &macs));
+        }
+    }
+
     /// Only replies count, because a link that can receive but not send still gets the neighbours' broadcasts.
     fn read_replies(&mut self) {
-        let (mut buffer, mut senders, mac) = ([0; 128], Vec::new(), self.segment.mac);
+        let (mut buffer, mut senders, mac) = ([0; 128], BTreeMap::new(), self.segment.mac);
         for _ in 0..MAX_FRAMES_PER_STEP {
             let Ok(Some(frame)) = self.arp_listener.receive(&mut buffer) else { break };
             let is_reply =
                 |packet: &Packet| packet.operation == Operation::Reply && packet.target_mac == mac;
             if let Some(reply) = Packet::decode(frame).ok().filter(is_reply) {
-                self.replied.insert(reply.sender.into(), reply.sender_mac);
-                senders.push(reply.sender.into());
+                senders.insert(reply.sender.into(), reply.sender_mac);
             }
         }
         for _ in 0..MAX_FRAMES_PER_STEP {
@@ -113,17 +136,19 @@ impl Probe {
             // The frame is not decoded, because routers may omit the link-layer address option.
             let advertised =
                 frame.get(ADVERTISED_ADDRESS_OFFSET..).and_then(<[u8]>::first_chunk::<16>);
-            senders.extend(
-                advertised.filter(|_| frame.starts_with(&mac)).map(|octets| IpAddr::from(*octets)),
-            );
+            let source = frame.strip_prefix(&mac).and_then(<[u8]>::first_chunk::<6>);
+            senders
+                .extend(advertised.zip(source).map(|(octets, mac)| (IpAddr::from(*octets), *mac)));
         }
-        senders.retain(|sender| self.segment.sources.contains_key(sender));
-        self.uplink.record_replies(raw_now(), senders);
+        senders.retain(|sender, _| self.segment.sources.contains_key(sender));
+        self.uplink.record_replies(raw_now(), senders.keys().copied());
+        self.replied.extend(senders.keys());
+        self.macs.extend(senders);
     }
 
     /// Send errors are ignored: the probe then gets no reply, which is the correct result.
     fn send_probes(&mut self) {
-        let (mac, replied) = (self.segment.mac, std::mem::take(&mut self.replied));
+        let mac = self.segment.mac;
         for (&neighbour, &source) in &self.segment.sources {
             match (neighbour, source) {
                 (IpAddr::V4(target), IpAddr::V4(sender)) => {
@@ -135,7 +160,9 @@ impl Probe {
                         target,
                     };
                     // Use unicast while the neighbour replies, as the kernel does to confirm its neighbours.
-                    let to = replied.get(&neighbour).copied().unwrap_or(BROADCAST_MAC);
+                    let known =
+                        self.macs.get(&neighbour).filter(|_| self.replied.remove(&neighbour));
+                    let to = known.copied().unwrap_or(BROADCAST_MAC);
                     let _sent = self.sender.send(&self.v4_and_v6_links.0, &request.encode(to));
                 }
                 (IpAddr::V6(target), IpAddr::V6(source)) => {

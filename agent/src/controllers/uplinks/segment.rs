@@ -52,8 +52,6 @@ impl Members {
 pub(super) struct Segment {
     pub(super) ifindex: u32,
     pub(super) mac: Mac,
-    /// Whether the references are gateways or arbiters, and not members.
-    pub(super) has_gateway: bool,
     pub(super) neighbours: Neighbours,
     /// The source address of the probes to each neighbour.
     pub(super) sources: BTreeMap<IpAddr, IpAddr>,
@@ -114,8 +112,8 @@ impl Segment {
             .map(|own| own.addr())
             .min_by_key(IpAddr::is_ipv6)
             .filter(|_| members.is_enabled);
-        let neighbours = Neighbours { own, references, directors };
-        Some(Self { ifindex: link.index, mac: link.mac?, has_gateway, neighbours, sources })
+        let neighbours = Neighbours { own, references, has_gateway, directors };
+        Some(Self { ifindex: link.index, mac: link.mac?, neighbours, sources })
     }
 }
 

@@ -27,6 +27,7 @@ fn node_with_faults(reason: &str) -> NodeView {
     node.fitness.incomplete.insert("2".into(), String::new());
     node.fitness.connected = [("1".into(), false), ("2".into(), true)].into();
     node.fitness.reaches_members = [("0".into(), true), ("2".into(), false)].into();
+    node.fitness.has_clients = ["2".into()].into();
     (node.fitness.programs, node.fitness.drained) = (Programs::Fail(reason.into()), true);
     (node.fitness.score.lowered, node.fitness.score.adjustment) = (Some(reason.into()), -20);
     node

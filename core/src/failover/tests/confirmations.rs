@@ -93,8 +93,12 @@ fn run_uplink(
     end_ms: u64,
 ) -> (Uplink, usize) {
     let mut uplink = Uplink::default();
-    uplink.neighbours =
-        Neighbours { own: Some(OWN), references: [GATEWAY].into(), directors: [PEER].into() };
+    uplink.neighbours = Neighbours {
+        own: Some(OWN),
+        references: [GATEWAY].into(),
+        has_gateway: true,
+        directors: [PEER].into(),
+    };
     let (mut replies, mut probes, none) = (&[][..], 0, Inquiries::new());
     for ms in (0..end_ms).step_by(10) {
         uplink.record_replies(at_ms(ms), std::mem::take(&mut replies).iter().copied());
@@ -178,4 +182,20 @@ fn members_count_for_the_ranking_only_where_they_answer_the_successor() {
     let outage =
         view.outage_with_successor(&view.nodes[&STANDBY], &view.nodes[&HOLDER], Loss::Stop);
     assert_eq!(outage, Some(Outage::Unserved("web".into())));
+}
+
+#[test]
+fn holder_with_clients_stays_although_the_members_are_silent_and_must_not_stop() {
+    let view = pair_view(
+        |node| {
+            node.fitness.reaches_members = [("web".into(), false)].into();
+            node.fitness.has_clients = ["web".into()].into();
+        },
+        |node| node.fitness.reaches_members = [("web".into(), true)].into(),
+    );
+    assert_eq!(
+        first_matching_decision_ms(&view, |it| it.start.is_some() || it.posture.is_lowered()),
+        None
+    );
+    assert_eq!(view.outage(HOLDER, Loss::Stop), Some(Outage::Unserved("web".into())));
 }

@@ -1,0 +1,34 @@
+//! Watches what still arrives on an interface on which no member answers.
+
+use std::net::IpAddr;
+
+use lvsmesh_core::failover::internal::Traffic;
+use lvsmesh_core::packet::arp::Mac;
+use lvsmesh_kernel::internal::FrameWatch;
+
+/// Two sockets, so that a flood of the clients cannot hide the directors.
+#[derive(Debug)]
+pub(super) struct TrafficSockets {
+    pub(super) vips: Vec<IpAddr>,
+    clients: FrameWatch,
+    directors: FrameWatch,
+}
+
+impl TrafficSockets {
+    pub(super) fn open(ifindex: u32, vips: Vec<IpAddr>, directors: &[Mac]) -> Option<Self> {
+        let sockets = FrameWatch::for_addresses(ifindex, &vips)
+            .and_then(|clients| Ok((clients, FrameWatch::for_senders(ifindex, directors)?)));
+        let (clients, directors) = sockets
+            .inspect_err(|error| tracing::debug!(%error, "cannot watch for the clients' traffic"))
+            .ok()?;
+        Some(Self { vips, clients, directors })
+    }
+
+    /// Returns what has arrived since the last call.
+    pub(super) fn read(&self) -> Traffic {
+        Traffic {
+            from_clients: self.clients.take_arrival(),
+            from_directors: self.directors.take_arrival(),
+        }
+    }
+}
