@@ -2,7 +2,9 @@
 
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, Member, Vip};
+use lvsmesh_proto::internal::v1::AnnounceRequest;
 use lvsmesh_proto::v1;
+use tokio::time::timeout;
 use tonic::{Request, Response};
 
 use super::set_failover;
@@ -10,6 +12,9 @@ use crate::controllers::vip_handover::Handover;
 use crate::controllers::vip_handover::{self, Trigger};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
+
+/// The feature level from which a director can be told that it has the clients.
+const FORCE_LEVEL: u32 = 8;
 
 pub(super) async fn failover(
     handover: &Handover,
@@ -21,6 +26,11 @@ pub(super) async fn failover(
     let set = set_of_group(state.document(), &message.vip)?;
     if let Some(target) = state.member_by_name(&message.to) {
         check_directors(state.document(), &set, target)?;
+        if message.force && !message.audit_only {
+            overrule_silence(handover, &set, target).await;
+        }
+    } else if message.force && message.to.is_empty() {
+        return Err(CallError::Field { field: "force", reason: "it needs `to`".to_owned() });
     }
     if !set.is_default() {
         return set_failover::failover(&handover.fleet, &context, &set, message).await;
@@ -66,6 +76,25 @@ pub(super) async fn failover(
             },
         )
         .await
+}
+
+/// Tells `target` that the clients of `set` reach it. If that fails, it still ranks lower and the move is refused.
+async fn overrule_silence(
+    Handover { fleet, observer, .. }: &Handover,
+    set: &SetName,
+    target: &Member,
+) {
+    if target.id == fleet.identity.id {
+        return observer.evidence.overrule_silence(fleet.applied_state().document(), set);
+    }
+    // An older agent would take the call for the notice of a manual move.
+    if !fleet.query_status(target).await.is_ok_and(|it| it.level >= FORCE_LEVEL) {
+        return;
+    }
+    let failover_set = set.as_str().to_owned();
+    let request = AnnounceRequest { failover_set, has_clients: true, notice: None };
+    let _told =
+        timeout(fleet.timeouts.answer, fleet.channels.peer_client(target).announce(request)).await;
 }
 
 /// Returns the failover set of a VIP group, or the default set if `name` is empty.

@@ -381,6 +381,9 @@ impl Peer for PeerService {
         if let Some(notice) = &message.notice {
             check_sender(&request, notice.from)?;
             fleet.handle_handover_notice(notice.clone());
+        } else if message.has_clients {
+            let (state, set) = (fleet.applied_state(), SetName::new(&message.failover_set));
+            self.handles.handover.observer.evidence.overrule_silence(state.document(), &set);
         } else {
             fleet.failback.record_manual_move(&SetName::new(&message.failover_set));
         }

@@ -103,7 +103,11 @@ pub(crate) async fn probe_uplinks(
             senders.deaf_groups.send_replace(deaf.map(|(group, _)| group.clone()).collect());
         }
         send_if_changed(&senders.uplink_reachability, connected);
-        send_if_changed(&senders.member_reachability, uplinks.results(false));
+        let reaches_members = uplinks.results(false);
+        observer.evidence.forced_groups.send_modify(|forced| {
+            forced.retain(|group| reaches_members.get(group) == Some(&false));
+        });
+        send_if_changed(&senders.member_reachability, reaches_members);
         send_if_changed(&observer.evidence.uplinks, inquiry);
     }
 }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::failover::internal::{Inquiries, Inquiry, ItemRecord};
+use lvsmesh_core::model::Document;
+use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::Mono;
 use tokio::sync::watch;
 
@@ -19,4 +21,19 @@ pub(crate) struct Evidence {
     pub(crate) uplinks: watch::Sender<Inquiry>,
     /// From the uplink probes: the held VIP groups that clients reach although no member answers.
     pub(crate) groups_with_clients: watch::Sender<BTreeSet<String>>,
+    /// From `failover --force`: the groups for which an operator says so. The probes remove one when a member answers.
+    pub(crate) forced_groups: watch::Sender<BTreeSet<String>>,
+}
+
+impl Evidence {
+    /// Lets this director keep `set` during the current silence of the members.
+    pub(crate) fn overrule_silence(&self, document: &Document, set: &SetName) {
+        let groups = document.groups_in(set).map(|vip| vip.name.clone());
+        self.forced_groups.send_modify(|forced| forced.extend(groups));
+    }
+
+    /// Returns the VIP groups for which the silence of the members does not count.
+    pub(crate) fn excused_groups(&self) -> BTreeSet<String> {
+        &*self.groups_with_clients.borrow() | &*self.forced_groups.borrow()
+    }
 }

@@ -50,7 +50,8 @@ impl FleetHandle {
             return;
         }
         let Some(target) = self.applied_state().member(to).cloned() else { return };
-        let request = AnnounceRequest { failover_set: set.as_str().to_owned(), notice: None };
+        let request =
+            AnnounceRequest { failover_set: set.as_str().to_owned(), ..AnnounceRequest::default() };
         let mut peer = self.channels.peer_client(&target);
         let reason = match timeout(self.timeouts.answer, peer.announce(request)).await {
             Ok(Ok(_)) => return,

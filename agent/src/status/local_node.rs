@@ -313,7 +313,7 @@ impl LocalStatus for LocalNode {
             drained,
             connected,
             reaches_members: self.observer.member_reachability.borrow().clone(),
-            has_clients: self.observer.evidence.groups_with_clients.borrow().clone(),
+            has_clients: self.observer.evidence.excused_groups(),
             programs,
             score,
             real_servers,
@@ -361,7 +361,16 @@ impl LocalNode {
         let others = failover.views.values().flat_map(|view| view.nodes.values());
         let cut_off = others.flat_map(|other| fitness.groups_cut_off_from_members(&other.fitness));
         let cut_off = cut_off.filter(|(group, _)| !fitness.unclaimable.contains_key(*group));
-        cut_off.collect::<BTreeMap<_, _>>().into_values().collect()
+        let warning = |(group, reason): (&str, String)| match fitness.has_clients.contains(group) {
+            true => format!(
+                "{reason}, but some clients reach it; if most do not, run `lvsctl failover --vip {group}`"
+            ),
+            false => format!(
+                "{reason}; if the clients are on its side, run `lvsctl failover --vip {group} --to {} --force`",
+                self.identity.name
+            ),
+        };
+        cut_off.collect::<BTreeMap<_, _>>().into_iter().map(warning).collect()
     }
 
     /// Returns how this node's health check results differ from the replicated ones. A leader's results can differ only

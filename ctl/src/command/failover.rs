@@ -26,6 +26,11 @@ pub(crate) struct Failover {
     /// Move the failover set of this VIP group. Default: the groups that have no `failover_set`.
     #[arg(long, value_name = "GROUP", add = Names::Vips)]
     vip: Option<String>,
+
+    /// Accept the target although no other member answers on its interface. Use it if the clients are on its side of a
+    /// split segment.
+    #[arg(long, requires = "to")]
+    force: bool,
 }
 
 impl Failover {
@@ -36,6 +41,7 @@ impl Failover {
         }
         let request = v1::FailoverRequest {
             to: self.to,
+            force: self.force,
             vip: self.vip.unwrap_or_default(),
             ..Default::default()
         };

@@ -51,6 +51,26 @@ fn holder_stays_with_its_clients_and_leaves_if_it_gets_only_broadcasts() {
 }
 
 #[test]
+fn operator_brings_an_idle_vip_back_to_the_side_of_its_clients() {
+    let cluster = start();
+    cluster.lab.split_off(&[STANDBY, RS_1.0]);
+    let remedy = "failover --vip web --to lvs-1 --force";
+    cluster.wait_for_output(STANDBY, "status", 3, "lvs-2 serves");
+    cluster.wait_for_output(STANDBY, "status", 3, remedy);
+    let refusal = cluster.ctl(STANDBY).run(&["failover", "--to", HOLDER]);
+    assert!(refusal.err.contains(SILENCE), "{refusal:?}");
+    cluster.wait_for_output(STANDBY, remedy, 0, "to `lvs-1`");
+    // No client's packet helps to keep it there.
+    std::thread::sleep(Duration::from_secs(5));
+    let clients = start_clients(&cluster);
+
+    cluster.lab.clear_switch_filter();
+    cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 0, "");
+    cluster.lab.cut_off(HOLDER);
+    clients.wait_until_served_by(STANDBY);
+}
+
+#[test]
 fn holder_that_receives_but_cannot_send_hands_over() {
     let cluster = start();
     let clients = start_clients(&cluster);
