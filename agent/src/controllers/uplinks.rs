@@ -29,7 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use crate::fleet::held_sets::groups_allowed_on;
 use crate::fleet::local_service_health::{Observer, UplinkSenders};
 use crate::fleet::watch_channel::send_if_changed;
-use crate::lease::LeaseHandle;
+use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::raft::RaftHandle;
 use probe::Probe;
 use reception::ReceiveMonitor;
@@ -87,6 +87,7 @@ pub(crate) async fn probe_uplinks(
             &observer.evidence.groups_with_clients,
             uplinks.watch_clients(&groups, &lease),
         );
+        uplinks.report_repairs(&lease);
         let mut connected = uplinks.results(true);
         // A default route that no director has any more was removed on purpose.
         let lost = uplinks
@@ -214,6 +215,16 @@ impl Uplinks {
             }
         }
         with_clients
+    }
+
+    fn report_repairs(&mut self, lease: &LeaseHandle) {
+        for (key, probe) in &mut self.probes {
+            if probe.uplink.take_returned_director() {
+                let groups = self.keys_by_group.iter().filter(|(_, it)| *it == key);
+                let groups = groups.map(|(group, _)| group.clone()).collect();
+                lease.inputs.send_command(LeaseCommand::SegmentRepaired(groups));
+            }
+        }
     }
 
     /// Returns the connectivity of each VIP group that has a result, and that has a gateway or not.

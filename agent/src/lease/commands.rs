@@ -72,6 +72,8 @@ pub enum LeaseCommand {
     Received(BTreeSet<String>, Mono),
     /// Reports a split brain: another director held VIPs at the same time as this node.
     OtherMaster,
+    /// A silent director answers again on the segments of the named VIP groups.
+    SegmentRepaired(BTreeSet<String>),
     /// Whether another VRRP daemon runs on this machine.
     LocalVrrpDaemon(bool),
     /// The IPVS table is programmed for this tenure of a failover set.

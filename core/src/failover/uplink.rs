@@ -98,6 +98,10 @@ pub struct Uplink {
     unanswered_rounds: u8,
     replied_at: BTreeMap<IpAddr, Mono>,
     round_at: Mono,
+    /// The directors of the current round, and those that have left the one before unanswered.
+    probed_directors: BTreeSet<IpAddr>,
+    silent_directors: BTreeSet<IpAddr>,
+    has_director_returned: bool,
     /// When the replies to the current round count as missed.
     replies_due_at: Option<Mono>,
     /// Whether a director replied in time in the last round.
@@ -141,6 +145,12 @@ impl Uplink {
         }
     }
 
+    /// Returns whether a silent director has replied since the last call. Its side of the segment may have missed this
+    /// director's announcements.
+    pub fn take_returned_director(&mut self) -> bool {
+        std::mem::take(&mut self.has_director_returned)
+    }
+
     /// Returns when [`Self::step`] is due between two rounds.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
@@ -151,7 +161,10 @@ impl Uplink {
     /// Records the senders of the replies since the last step. Call it before each step.
     pub fn record_replies(&mut self, now: Mono, senders: impl IntoIterator<Item = IpAddr>) {
         for sender in senders {
-            self.replied_at.insert(sender, now);
+            // Single lost replies must cause no announcements, which a rate limit could answer with further losses.
+            let was_away =
+                self.replied_at.insert(sender, now).is_none_or(|at| now.since(at) >= RECENT);
+            self.has_director_returned |= self.silent_directors.remove(&sender) && was_away;
             (self.silence, self.traffic_watch) = (None, None);
             if self.neighbours.references.contains(&sender) {
                 (self.unanswered_rounds, self.connected) = (0, Some(true));
@@ -214,6 +227,12 @@ impl Uplink {
             };
         }
         self.unanswered_rounds = self.unanswered_rounds.saturating_add(1);
+        let is_silent = |it: &&IpAddr| {
+            self.probed_directors.contains(*it) && !self.has_replied_since(it, self.round_at)
+        };
+        self.silent_directors =
+            self.neighbours.directors.iter().filter(is_silent).copied().collect();
+        self.probed_directors.clone_from(&self.neighbours.directors);
         self.round_at = now;
         self.replies_due_at =
             (!self.neighbours.directors.is_empty()).then(|| now.after(FAST_INTERVAL));

@@ -201,6 +201,11 @@ impl Engine {
                     group.reassert(now);
                 });
             }
+            Input::SegmentRepaired(names) => self.for_each_group(now, out, |group, _| {
+                if names.contains(&group.vip().name) {
+                    group.reannounce(now);
+                }
+            }),
             Input::AddressRemoved => self.for_each_group(now, out, |group, _| group.reassert(now)),
             Input::Suspended => {
                 self.step_lease(now, lease::Input::Suspended, out);

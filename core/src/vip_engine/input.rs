@@ -79,6 +79,8 @@ pub enum Input {
     FramesReceived(BTreeSet<String>, Mono),
     /// Another director has reported that it held the default set at the same time as this node.
     OtherMaster,
+    /// A silent director answers again on the segments of the named groups.
+    SegmentRepaired(BTreeSet<String>),
     /// Another program has removed a VIP from its interface.
     AddressRemoved,
     /// The machine was suspended, or its clock went back.

@@ -10,8 +10,10 @@ use lvsmesh_core::failover::internal::{
 };
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::version::Feature;
+use lvsmesh_core::vip_engine::internal::Input;
 
 use super::liveness::POLL_INTERVAL;
+use super::sets::network_of;
 use super::{MS, NODE_COUNT, Time, World};
 use crate::site::{Accident, NETWORK_COUNT, Site};
 
@@ -209,6 +211,11 @@ impl World {
             if probes && targets.contains(&address(network, host)) {
                 evidence.probe(now, (&state.site, &state.conditions), (node, host, network));
             }
+        }
+        if evidence.uplinks[network].take_returned_director() {
+            let groups = self.groups().filter(|group| network_of(*group) == network);
+            let groups = groups.map(|group| group.to_string()).collect();
+            self.queue_engine_input(node, Input::SegmentRepaired(groups));
         }
         has_changed
     }

@@ -53,6 +53,7 @@ impl LeaseThread {
                 self.step(Input::LocalVrrpDaemon(is_running));
             }
             LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
+            LeaseCommand::SegmentRepaired(groups) => self.step(Input::SegmentRepaired(groups)),
             LeaseCommand::Opened => self.handle_opened_groups(),
             LeaseCommand::InterfacesPolled => self.handle_polled_interfaces(),
             LeaseCommand::Peers(peers) => {
