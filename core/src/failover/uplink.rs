@@ -151,6 +151,16 @@ impl Uplink {
         std::mem::take(&mut self.has_director_returned)
     }
 
+    /// Returns the hosts to probe. Members that are no directors are asked only while all directors are silent.
+    #[must_use]
+    pub fn targets(&self) -> BTreeSet<IpAddr> {
+        let Neighbours { references, has_gateway, directors, .. } = &self.neighbours;
+        match *has_gateway || directors.is_subset(&self.silent_directors) {
+            true => references | directors,
+            false => directors.clone(),
+        }
+    }
+
     /// Returns when [`Self::step`] is due between two rounds.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
@@ -172,7 +182,7 @@ impl Uplink {
         }
     }
 
-    /// Returns whether to probe all neighbours now. Call it with `is_round` every [`PROBE_INTERVAL`], and also at the
+    /// Returns whether to probe the targets now. Call it with `is_round` every [`PROBE_INTERVAL`], and also at the
     /// deadline and when `others` change. `received_packets` reads the interface's counter.
     pub fn step(
         &mut self,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::context::Context;
 use super::effect::Effect;
-use super::group::Group;
+use super::group::{Group, pace_surveys};
 use super::input::{GroupId, Input, Link};
 use super::named_set::NamedSets;
 use super::settings::NodeSettings;
@@ -29,6 +29,8 @@ pub struct Engine {
     /// Effect buffer of the lease. Boxed because it is large, and moved out during a step.
     pub(super) lease_effects: Option<Box<lease::Effects>>,
     pub(super) groups: BTreeMap<GroupId, Group>,
+    /// Whether a group has changed since the last timer. Many change in one batch of inputs.
+    have_groups_changed: bool,
     pub(super) settings: NodeSettings,
     pub(super) tenure: TenureState,
     pub(super) named: NamedSets,
@@ -55,6 +57,7 @@ impl Engine {
             lease: Lease::new(config, restart_wait_until),
             lease_effects: None,
             groups: BTreeMap::new(),
+            have_groups_changed: false,
             settings: NodeSettings::initial(config.timing.longest().promise),
             tenure: TenureState::default(),
             named: NamedSets::default(),
@@ -124,6 +127,7 @@ impl Engine {
         self.notice_stall(now, out);
         self.notice_lease_expiry(now, &input, out);
         let is_timer = matches!(input, Input::Timer { .. });
+        self.have_groups_changed |= matches!(input, Input::SetGroup { .. } | Input::RemoveGroup(_));
         match input {
             Input::Timer { polled_at } => self.run_timers(now, polled_at, out),
             Input::Lease(input) => self.handle_lease_input(now, input, out),
@@ -349,6 +353,9 @@ impl Engine {
 
     fn run_timers(&mut self, now: Mono, polled_at: Mono, out: &mut Vec<Effect>) {
         self.step_lease(now, lease::Input::Timer, out);
+        if std::mem::take(&mut self.have_groups_changed) {
+            pace_surveys(&mut self.groups);
+        }
         // A foreign backup may have taken over while the lease was expired, so its adverts had to be read first.
         if self.tenure.renewed_at.take_if(|renewed_at| *renewed_at <= polled_at).is_some() {
             self.claim_groups(now, out);

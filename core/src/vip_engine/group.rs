@@ -7,6 +7,7 @@
 //! | `named_set.rs` | handovers and contests in a named failover set, and changes of set |
 //! | `addresses.rs` | individual addresses that another host or program uses |
 //! | `strangers.rs` | hosts that use an address, but cannot be its master |
+//! | `survey.rs` | the holder's probes for such hosts |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
 //! | `fence.rs` | when a standby's kernel is kept from answering |
@@ -22,6 +23,7 @@ mod routers;
 mod shared_vrid;
 mod status;
 mod strangers;
+mod survey;
 mod unleased;
 
 use std::collections::BTreeMap;
@@ -33,6 +35,8 @@ pub use self::routers::UnrelatedRouter;
 use self::shared_vrid::VridUse;
 pub use self::status::GroupState;
 use self::strangers::Strangers;
+use self::survey::Survey;
+pub(super) use self::survey::pace_surveys;
 use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
@@ -54,6 +58,7 @@ pub struct Group {
     addresses: Addresses,
     routers: Routers,
     strangers: Strangers,
+    survey: Survey,
     vrid_use: VridUse,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
@@ -96,6 +101,7 @@ impl Group {
             fallback,
             addresses: Addresses::default(),
             strangers: Strangers::default(),
+            survey: Survey::default(),
             leased_since: None,
             leased_priority,
             is_down,
@@ -126,6 +132,7 @@ impl Group {
         let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);
+        self.survey = old.survey;
         self.routers.other_masters = old.routers.other_masters;
         // Under `strict` a standby may claim without probes, although the holder has left an address to another host.
         let may_skip_probes = !matches!(old.claim, Claim::Released)

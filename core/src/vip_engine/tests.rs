@@ -6,6 +6,7 @@ mod named_sets;
 mod other_routers;
 mod pauses;
 mod states;
+mod strangers;
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -206,7 +206,7 @@ impl World {
         uplink.record_traffic(local, std::mem::take(&mut evidence.traffic[network]));
         let probes = uplink.step((local, is_round), (id, &evidence.others), || *received);
         let has_changed = before != (uplink.is_connected(), uplink.inquiry());
-        let targets = &uplink.neighbours.references | &uplink.neighbours.directors;
+        let targets = uplink.targets();
         for host in (0..state.site.directors).chain([WITNESS, GATEWAY]) {
             if probes && targets.contains(&address(network, host)) {
                 evidence.probe(now, (&state.site, &state.conditions), (node, host, network));

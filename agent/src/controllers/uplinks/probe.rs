@@ -148,8 +148,10 @@ impl Probe {
 
     /// Send errors are ignored: the probe then gets no reply, which is the correct result.
     fn send_probes(&mut self) {
-        let mac = self.segment.mac;
-        for (&neighbour, &source) in &self.segment.sources {
+        let (mac, targets) = (self.segment.mac, self.uplink.targets());
+        for (&neighbour, &source) in
+            self.segment.sources.iter().filter(|(it, _)| targets.contains(it))
+        {
             match (neighbour, source) {
                 (IpAddr::V4(target), IpAddr::V4(sender)) => {
                     let request = Packet {

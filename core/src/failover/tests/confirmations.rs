@@ -199,3 +199,26 @@ fn holder_with_clients_stays_although_the_members_are_silent_and_must_not_stop()
     );
     assert_eq!(view.outage(HOLDER, Loss::Stop), Some(Outage::Unserved("web".into())));
 }
+
+#[test]
+fn witness_is_asked_only_while_the_directors_are_silent_and_their_return_is_reported() {
+    let (mut uplink, witness) = (Uplink::default(), GATEWAY);
+    uplink.neighbours = Neighbours {
+        own: Some(OWN),
+        references: [PEER, witness].into(),
+        has_gateway: false,
+        directors: [PEER].into(),
+    };
+    let peer = [true, false, true, false, false, false, false, true];
+    let rounds = (1..).zip(peer).map(|(round, is_peer_up)| {
+        uplink.step((at_ms(400 * round), true), (HOLDER, &Inquiries::new()), || 0);
+        let targets = uplink.targets();
+        let repliers = targets.iter().copied().filter(|it| is_peer_up || *it != PEER);
+        uplink.record_replies(at_ms(400 * round + 1), repliers);
+        assert_eq!(uplink.is_connected(), Some(true));
+        (targets.len(), uplink.take_returned_director())
+    });
+    let (targets, returns): (Vec<usize>, Vec<bool>) = rounds.unzip();
+    assert_eq!(targets, [1, 1, 2, 1, 2, 2, 2, 2]);
+    assert_eq!(returns.iter().position(|it| *it), Some(7), "one lost reply is no return");
+}

@@ -192,7 +192,7 @@ impl Group {
             Claim::Serving(sending) => sending,
             Claim::Starting { is_renewal, .. } => {
                 context.emit(GroupEffect::Claim);
-                self.strangers.postpone_survey(now, is_renewal);
+                self.survey.postpone(now, is_renewal);
                 let needs_refresh = self.vip.attach != Attach::Responder;
                 let schedule =
                     Schedule::new(now, self.vip.vrrp.advert_interval, self.vip.garp, needs_refresh);

@@ -17,14 +17,8 @@ use crate::vip_engine::effect::{Event, GroupEffect};
 use crate::vip_engine::input::AddressClaim;
 use crate::vip_engine::settings::NodeSettings;
 
-/// Interval at which a holder probes its own addresses, to find strangers before a failover depends on it.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
-/// Time without a survey after a renewed claim, so that a rival's reaction is not dismissed as a reply.
-const SURVEY_DELAY: Duration = Duration::from_secs(1);
-/// Time in which a claim counts as a reply to those probes, and so only causes a warning.
-const SURVEY_REPLY_TIMEOUT: Duration = Duration::from_millis(200);
-/// Time for which a stranger is reported after its last packet.
-const WARNING_TTL: Duration = Duration::from_secs(12);
+/// A stranger is reported after its last packet for the period of the survey, and this much longer.
+const WARNING_MARGIN: Duration = Duration::from_secs(2);
 /// Time by which a new master's announcements may be read before its first advert.
 const ADVERT_DELAY: Duration = Duration::from_secs(1);
 /// Minimum time between two bursts of announcements against such a host.
@@ -45,8 +39,6 @@ pub(super) struct Strangers {
     unreported_holder: Option<NodeId>,
     /// The hosts that are reported.
     seen: BTreeMap<Mac, Sighting>,
-    survey_due_at: Mono,
-    survey_ends_at: Mono,
     defended_at: Option<Mono>,
 }
 
@@ -54,7 +46,7 @@ pub(super) struct Strangers {
 struct Sighting {
     address: IpAddr,
     first_at: Mono,
-    last_at: Mono,
+    expires_at: Mono,
 }
 
 impl Strangers {
@@ -71,17 +63,16 @@ impl Strangers {
         self.follows_foreign_master = true;
     }
 
-    /// A renewed claim does not restart the interval, because warnings would expire before the next survey.
-    pub(super) fn postpone_survey(&mut self, now: Mono, is_renewal: bool) {
-        let delay = if is_renewal { SURVEY_DELAY } else { SURVEY_INTERVAL };
-        self.survey_due_at = self.survey_due_at.max(now.after(delay));
-    }
-
-    fn record_sighting(&mut self, AddressClaim { address, mac, .. }: AddressClaim, now: Mono) {
-        self.seen.retain(|_, it| now.since(it.last_at) < WARNING_TTL);
+    fn record_sighting(
+        &mut self,
+        AddressClaim { address, mac, .. }: AddressClaim,
+        now: Mono,
+        ttl: Duration,
+    ) {
+        self.seen.retain(|_, it| now < it.expires_at);
         let first_at = self.seen.remove(&mac).map_or(now, |it| it.first_at);
         if self.seen.len() < MAX_REPORTED {
-            self.seen.insert(mac, Sighting { address, first_at, last_at: now });
+            self.seen.insert(mac, Sighting { address, first_at, expires_at: now.after(ttl) });
         }
     }
 
@@ -95,8 +86,7 @@ impl Strangers {
 impl Group {
     /// Returns the hosts outside the fleet that have recently used an address that the fleet serves.
     pub fn strangers(&self, now: Mono) -> impl Iterator<Item = (Mac, IpAddr)> {
-        let recent =
-            self.strangers.seen.iter().filter(move |(_, it)| now.since(it.last_at) < WARNING_TTL);
+        let recent = self.strangers.seen.iter().filter(move |(_, it)| now < it.expires_at);
         recent.map(|(mac, it)| (*mac, it.address))
     }
 
@@ -119,12 +109,12 @@ impl Group {
         let (now, address) = (context.now, claim.address);
         let is_own = self.is_serving() && self.may_use(address);
         let is_survey_reply = is_own
-            && now < self.strangers.survey_ends_at
+            && self.survey.awaits_reply(now, address)
             && self.addresses.conflicts.suspects().all(|it| it != address);
         let is_outside_fleet = !self.recognize_mac(claim, context);
         let is_stranger = is_outside_fleet && self.can_rule_out_master(claim, context.settings);
         if is_stranger || (is_outside_fleet && is_survey_reply) {
-            self.strangers.record_sighting(claim, now);
+            self.strangers.record_sighting(claim, now, self.survey.period() + WARNING_MARGIN);
         }
         let is_dismissed = is_stranger || is_survey_reply || claim.is_request;
         let may_defend =
@@ -168,18 +158,5 @@ impl Group {
             && router_macs.len() < MAX_ROUTER_MACS
             && unreported_holder.is_none_or(|node| peers.is_reporting(node))
             && settings.possible_holders(&self.vip).all(|node| peers.is_known(node))
-    }
-
-    pub(super) fn survey_deadline(&self) -> Option<Mono> {
-        (self.vip.probe && self.is_serving()).then_some(self.strangers.survey_due_at)
-    }
-
-    pub(super) fn survey_if_due(&mut self, context: &mut Context<'_>) {
-        let now = context.now;
-        if self.survey_deadline().is_some_and(|deadline| deadline <= now) {
-            self.strangers.survey_due_at = now.after(SURVEY_INTERVAL);
-            self.strangers.survey_ends_at = now.after(SURVEY_REPLY_TIMEOUT);
-            self.served_addresses().for_each(|address| context.emit(GroupEffect::Probe(address)));
-        }
     }
 }
