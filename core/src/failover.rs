@@ -28,7 +28,7 @@ pub mod internal {
     pub use super::inquiry::{Inquiries, Inquiry, Question, Subject};
     pub use super::item_inquiries::{ItemInquiries, ItemRecord};
     pub use super::outage::SetOutage;
-    pub use super::senders::{PeerSenders, SenderId};
+    pub use super::senders::{PeerSenders, SenderId, is_virtual_mac};
     pub use super::sets::{SetConfig, SetReport};
     pub use super::uplink::{Neighbours, PROBE_INTERVAL, Traffic, Uplink};
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod host_addresses;
 pub(crate) mod machine_addresses;
+pub(crate) mod machine_macs;
 
 use std::collections::BTreeMap;
 use std::io;

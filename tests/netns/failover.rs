@@ -11,6 +11,7 @@ mod fault_sequences;
 pub(crate) mod holder;
 mod many_groups;
 mod on_call_commands;
+mod own_packets;
 pub(crate) mod partial_faults;
 mod reach;
 mod split_segment;

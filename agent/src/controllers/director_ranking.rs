@@ -25,7 +25,9 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::vip_handover::{self, Handover};
-use crate::fleet::fitness_report::{Reassembler, decode, decode_inquiry, encode, split};
+use crate::fleet::fitness_report::{
+    MAX_SENDERS, Reassembler, decode, decode_inquiry, encode, split,
+};
 use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
 use crate::fleet::local_service_health::FailoverState;
 use crate::fleet::watch_channel::send_if_changed;
@@ -230,7 +232,7 @@ impl RankingDriver {
 
     /// Returns this node's state in all failover sets.
     fn own_view(&self, state: &State, voters: &BTreeSet<NodeId>) -> NodeView {
-        let Handover { fleet, node_report, readiness, .. } = &self.handover;
+        let Handover { fleet, node_report, readiness, observer, .. } = &self.handover;
         let commit = fleet.raft.status.borrow().commit;
         let mut own = NodeView {
             fitness: fleet.local.fitness(),
@@ -257,7 +259,9 @@ impl RankingDriver {
             (own.hold, own.yielding) =
                 (hold_state(holding, lease_status.unleased.is_none()), lease_status.yielding);
             own.unadvertised.clone_from(&lease_status.unadvertised);
-            own.senders = Some(lease_status.senders.clone());
+            let senders = own.senders.insert(lease_status.senders.clone());
+            let room = MAX_SENDERS.saturating_sub(senders.len());
+            senders.extend(observer.evidence.own_senders.borrow().iter().take(room));
         }
         own
     }

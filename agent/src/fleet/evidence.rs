@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::failover::internal::{Inquiries, Inquiry, ItemRecord};
+use lvsmesh_core::failover::internal::{Inquiries, Inquiry, ItemRecord, SenderId};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::Mono;
@@ -19,6 +19,8 @@ pub(crate) struct Evidence {
     pub(crate) items: watch::Sender<BTreeMap<String, ItemRecord>>,
     /// From the uplink probes.
     pub(crate) uplinks: watch::Sender<Inquiry>,
+    /// From the uplink probes: all senders of this machine, the likeliest first.
+    pub(crate) own_senders: watch::Sender<Vec<SenderId>>,
     /// From the uplink probes: the held VIP groups that clients reach although no member answers.
     pub(crate) groups_with_clients: watch::Sender<BTreeSet<String>>,
     /// From `failover --force`: the groups for which an operator says so. The probes remove one when a member answers.

@@ -23,7 +23,7 @@ use super::fleet_view::{hold_state, node_ids};
 const MAX_GROUPS: usize = 640;
 const MAX_REASON_LEN: usize = 160;
 /// Maximum number of MAC addresses and advert sources, which fit into one part.
-const MAX_SENDERS: usize = 280;
+pub(crate) const MAX_SENDERS: usize = 280;
 
 const FLAG_GROUP_UNCLAIMABLE: u8 = 1;
 const FLAG_ADDRESSES_REJECTED: u8 = 2;

@@ -10,6 +10,7 @@ use lvsmesh_core::failover::internal::{PeerSenders, SetConfig};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{NodeId, Vip};
+use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::MoveError;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
@@ -86,6 +87,8 @@ pub enum LeaseCommand {
     SetPostures(BTreeMap<SetName, Posture>),
     /// The MAC addresses and advert sources of the other directors whose fitness reports arrive.
     PeerSenders(PeerSenders),
+    /// The MAC addresses of all interfaces of this machine.
+    OwnMacs(BTreeSet<Mac>),
     /// Hand a named failover set over to another director.
     MoveSet { set: SetName, to: NodeId, reply: MoveReply },
     /// Release the VIPs and stop the thread.

@@ -15,6 +15,12 @@ pub struct SenderId(pub u32);
 /// The senders of each director that reports them.
 pub type PeerSenders = BTreeMap<NodeId, BTreeSet<SenderId>>;
 
+/// Whether `mac` is a VRRP virtual MAC, which belongs to no particular machine.
+#[must_use]
+pub const fn is_virtual_mac(mac: Mac) -> bool {
+    matches!(mac, [0, 0, 0x5e, 0, 1 | 2, _])
+}
+
 impl SenderId {
     #[must_use]
     pub fn of_mac(mac: Mac) -> Self {

@@ -56,7 +56,7 @@ pub struct NodeView {
     /// The node's state in each named failover set. The other fields describe the default set, except that those with
     /// VIP groups list the groups of all sets.
     pub sets: BTreeMap<SetName, SetReport>,
-    /// The MAC addresses and advert sources of the node's VIP interfaces. `None` if it does not report them.
+    /// The node's MAC addresses and advert sources. `None` if it does not report them.
     pub senders: Option<BTreeSet<SenderId>>,
     /// The faults that the node asks the other directors about, and its answers to their questions.
     pub inquiry: Inquiry,

@@ -184,6 +184,10 @@ impl Engine {
                 self.settings.peers.update(senders);
                 self.for_each_group(now, out, Group::forget_recognized_strangers);
             }
+            Input::OwnMacs(macs) => {
+                self.settings.own_macs = macs;
+                self.for_each_group(now, out, Group::forget_recognized_strangers);
+            }
             Input::LocalAddresses(addresses) => {
                 self.settings.local_addresses = addresses;
                 self.apply_settings(now, out);

@@ -71,6 +71,8 @@ pub enum Input {
     MemberAddresses(BTreeSet<IpAddr>),
     /// The senders of the other directors whose fitness reports arrive.
     PeerSenders(PeerSenders),
+    /// The MAC addresses of all interfaces of this machine.
+    OwnMacs(BTreeSet<Mac>),
     /// The VIPs that other programs have configured on the groups' interfaces.
     LocalAddresses(LocalAddresses),
     /// Whether another VRRP daemon runs on this machine.

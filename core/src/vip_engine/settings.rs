@@ -9,6 +9,7 @@ use super::peers::Peers;
 use crate::failover::{Penalty, Posture};
 use crate::model::internal::SetName;
 use crate::model::{NodeId, Vip};
+use crate::packet::arp::Mac;
 use crate::vrrp::no_quorum_fallback::{
     FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
 };
@@ -67,6 +68,7 @@ pub(super) struct NodeSettings {
     pub(super) down_groups: BTreeSet<String>,
     pub(super) member_addresses: BTreeSet<IpAddr>,
     pub(super) peers: Peers,
+    pub(super) own_macs: BTreeSet<Mac>,
     /// The VIPs that other programs on this machine have.
     pub(super) local_addresses: LocalAddresses,
     pub(super) has_local_vrrp_daemon: bool,
@@ -85,6 +87,7 @@ impl NodeSettings {
             down_groups: BTreeSet::new(),
             member_addresses: BTreeSet::new(),
             peers: Peers::default(),
+            own_macs: BTreeSet::new(),
             local_addresses: LocalAddresses::new(),
             has_local_vrrp_daemon: false,
         }

@@ -84,6 +84,7 @@ impl LeaseThread {
                 self.step(Input::AddressRemoved);
             }
             LeaseCommand::PeerSenders(senders) => self.step(Input::PeerSenders(senders)),
+            LeaseCommand::OwnMacs(macs) => self.step(Input::OwnMacs(macs)),
             LeaseCommand::NamedSets(configs) => self.step(Input::NamedSets(configs)),
             LeaseCommand::Revision(revision) => self.named_sets.pending_revision = Some(revision),
             LeaseCommand::SetPostures(postures) => {

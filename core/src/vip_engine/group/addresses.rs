@@ -129,7 +129,10 @@ impl Group {
     }
 
     pub(super) fn receive_address_claim(&mut self, claim: AddressClaim, context: &mut Context<'_>) {
-        if !self.vip.probe {
+        // The kernel also answers on this machine's other interfaces on the segment.
+        let is_echo =
+            self.answers_for(claim.address) && context.settings.own_macs.contains(&claim.mac);
+        if !self.vip.probe || is_echo {
             return;
         }
         if !self.fallback.is_testing(context.now) {

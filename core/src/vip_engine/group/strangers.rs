@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
-use crate::failover::internal::SenderId;
+use crate::failover::internal::{SenderId, is_virtual_mac};
 use crate::model::NodeId;
 use crate::packet::arp::Mac;
 use crate::time::Mono;
@@ -92,9 +92,10 @@ impl Group {
 
     /// A director's new MAC address shows on the segment before it shows in its reports.
     pub(in crate::vip_engine) fn forget_recognized_strangers(&mut self, context: &mut Context<'_>) {
-        self.strangers
-            .seen
-            .retain(|mac, _| context.settings.peers.owner(SenderId::of_mac(*mac)).is_none());
+        let NodeSettings { peers, own_macs, .. } = context.settings;
+        self.strangers.seen.retain(|mac, _| {
+            peers.owner(SenderId::of_mac(*mac)).is_none() && !own_macs.contains(mac)
+        });
     }
 
     /// Forgets what was inferred from the previous list of directors. One that has left without ever reporting its MAC
@@ -146,7 +147,7 @@ impl Group {
         {
             self.strangers.record_router_mac(claim.mac);
         }
-        director.is_some() || matches!(claim.mac, [0, 0, 0x5e, 0, 1 | 2, _])
+        director.is_some() || is_virtual_mac(claim.mac)
     }
 
     /// Whether this node knows the MAC address of every host that could be the master, and the claim has none of them.

@@ -29,3 +29,14 @@ fn addresses_of_an_interface_take_turns_in_the_survey() {
         assert_eq!((*seconds.iter().max().unwrap(), seconds.iter().sum()), expected, "{seconds:?}");
     }
 }
+
+#[test]
+fn holders_other_interface_is_no_stranger() {
+    let mut holder = Director::holder(Policy::Vrrp, web());
+    holder.send(Input::PeerSenders([(PEER, [].into())].into()));
+    holder.receive_claim(VIP);
+    let (mac, _) = holder.group().strangers(holder.now).next().unwrap();
+    holder.send(Input::OwnMacs([mac].into()));
+    holder.receive_claim(VIP);
+    assert_eq!(holder.group().strangers(holder.now).count(), 0);
+}
