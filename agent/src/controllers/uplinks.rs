@@ -78,7 +78,7 @@ pub(crate) async fn probe_uplinks(
                 if has_other_directors { groups_allowed_on(&state, own_id) } else { Vec::new() };
             groups = interfaces.vips(&probed);
             uplinks.resolve_targets(&groups, &members);
-            own_senders::publish(&lease, &observer.evidence);
+            own_senders::publish(&groups, &lease, &observer.evidence);
             let without_probe = groups.iter().filter(|vip| !uplinks.probes_gateway(&vip.name));
             senders
                 .groups_without_probe

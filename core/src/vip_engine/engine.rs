@@ -359,6 +359,8 @@ impl Engine {
         self.step_lease(now, lease::Input::Timer, out);
         if std::mem::take(&mut self.have_groups_changed) {
             pace_surveys(&mut self.groups);
+            self.settings.vips =
+                self.groups().flat_map(|it| &it.vip().addresses).copied().collect();
         }
         // A foreign backup may have taken over while the lease was expired, so its adverts had to be read first.
         if self.tenure.renewed_at.take_if(|renewed_at| *renewed_at <= polled_at).is_some() {

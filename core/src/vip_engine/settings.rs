@@ -67,6 +67,8 @@ pub(super) struct NodeSettings {
     /// Groups that this node cannot serve even if it is eligible.
     pub(super) down_groups: BTreeSet<String>,
     pub(super) member_addresses: BTreeSet<IpAddr>,
+    /// The addresses of all groups.
+    pub(super) vips: BTreeSet<IpAddr>,
     pub(super) peers: Peers,
     pub(super) own_macs: BTreeSet<Mac>,
     /// The VIPs that other programs on this machine have.
@@ -86,6 +88,7 @@ impl NodeSettings {
             is_stopping: false,
             down_groups: BTreeSet::new(),
             member_addresses: BTreeSet::new(),
+            vips: BTreeSet::new(),
             peers: Peers::default(),
             own_macs: BTreeSet::new(),
             local_addresses: LocalAddresses::new(),

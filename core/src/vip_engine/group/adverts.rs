@@ -201,7 +201,9 @@ impl Group {
     fn is_outsider(&mut self, source: IpAddr, context: &Context<'_>) -> bool {
         let (now, settings, unreported) =
             (context.now, context.settings, &mut self.routers.unreported_sources);
+        // Source NAT may give the holder's adverts a VIP as their source.
         if settings.member_addresses.contains(&source)
+            || settings.vips.contains(&source)
             || settings.peers.is_in_use(SenderId::of_source(source))
         {
             unreported.remove(&source);

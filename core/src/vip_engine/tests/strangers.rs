@@ -40,3 +40,26 @@ fn holders_other_interface_is_no_stranger() {
     holder.receive_claim(VIP);
     assert_eq!(holder.group().strangers(holder.now).count(), 0);
 }
+
+#[test]
+fn agents_advert_from_any_vip_is_a_members() {
+    for (source, is_foreign) in [(VIP, false), (ip(200), false), (FOREIGN_ADDRESS, true)] {
+        let mut standby = Director::standby(Policy::Strict, web());
+        standby.set_group(GroupId(1), Vip::new("other", "eth0", 52, vec![ip(200)]));
+        standby.send(Input::PeerSenders([(PEER, [].into())].into()));
+        for _ in 0..5 {
+            let decoded =
+                Ok(Received { advert: advert(200), checksum: Checksum::Pseudo, hmac: false });
+            let packet = ReceivedAdvert {
+                source,
+                destination: GROUP.into(),
+                ttl: TTL,
+                marked: true,
+                decoded,
+            };
+            standby.send(Input::Packet(ID, Packet::Advert(packet)));
+            standby.run(1000);
+        }
+        assert_eq!(standby.group().foreign_master(standby.now).is_some(), is_foreign, "{source}");
+    }
+}
