@@ -48,6 +48,7 @@ scenario_tests! {
     survivor_keeps_its_address_despite_a_stranger,
     host_that_only_sends_blocks_no_first_claim,
     stranger_causes_a_warning_and_blocks_no_takeover,
+    rolling_restart_beside_a_stranger_ends_with_a_holder,
     first_claim_yields_to_any_host_that_answers,
     hung_holder_is_no_stranger,
     removed_holder_is_no_stranger,

@@ -46,6 +46,7 @@ pub(crate) fn node_view(response: &SelfResponse) -> NodeView {
         obstacle: module.or_else(|| response.lagging.then(|| LOG_LAG_WARNING.to_owned())),
         awaiting_first_probe: response.awaiting_first_probe.iter().cloned().collect(),
         awaiting_first_advert: response.awaiting_first_advert.iter().cloned().collect(),
+        learning: response.learning.iter().cloned().collect(),
         is_waiting_to_vote: response.is_waiting_to_vote,
         revision: response.status.as_ref().map_or(0, |status| status.revision),
         sets: set_reports(response),

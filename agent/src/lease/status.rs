@@ -86,6 +86,8 @@ pub struct LeaseStatus {
     /// Groups whose multicast adverts are expected on the interface, where none has been received or sent since the
     /// group was opened.
     pub awaiting_first_advert: BTreeSet<String>,
+    /// VIP groups for which this standby is still finding out which addresses the holder serves.
+    pub(crate) learning: BTreeSet<String>,
     /// Whether the wait after a restart, during which this node does not vote, has not ended.
     pub is_waiting_to_vote: bool,
     /// VIPs in `attached` that the thread has just removed and added again, to change their labels.

@@ -274,6 +274,7 @@ impl LocalStatus for LocalNode {
             unadvertised: lease_status.unadvertised.into_iter().collect(),
             awaiting_first_probe,
             awaiting_first_advert: lease_status.awaiting_first_advert.into_iter().collect(),
+            learning: lease_status.learning.into_iter().collect(),
             is_waiting_to_vote: lease_status.is_waiting_to_vote,
             hold_changed_unix_ms: *self.hold_changed_unix_ms.borrow(),
             tracked_warnings: tracked

@@ -176,7 +176,11 @@ impl FleetView {
                 && !holder.fitness.unclaimable.contains_key(*group)
         };
         let untested = self.groups.iter().find(is_untested).cloned().map(Outage::Untested);
-        untested.or(successor.is_waiting_to_vote.then_some(Outage::WaitingToVote))
+        let learning = self.groups.iter().find(|group| successor.learning.contains(*group));
+        let learning = learning.map(|group| {
+            Outage::Unfit(format!("it has not seen the holder answer for VIP group {group} yet"))
+        });
+        untested.or(successor.is_waiting_to_vote.then_some(Outage::WaitingToVote)).or(learning)
     }
 
     fn may_be_second_holder(&self, id: NodeId, holder: &NodeView) -> bool {

@@ -49,6 +49,8 @@ pub struct NodeView {
     pub awaiting_first_probe: BTreeSet<String>,
     /// VIP groups whose adverts the node expects, but has not received yet.
     pub awaiting_first_advert: BTreeSet<String>,
+    /// VIP groups for which the node is still finding out which addresses the holder serves.
+    pub learning: BTreeSet<String>,
     /// Whether the node has restarted, and neither votes nor campaigns yet.
     pub is_waiting_to_vote: bool,
     /// The document revision that the node has applied.

@@ -181,6 +181,9 @@ impl Engine {
             }
             Input::MemberAddresses(addresses) => self.settings.member_addresses = addresses,
             Input::PeerSenders(senders) => {
+                if senders.values().flatten().any(|it| self.settings.peers.owner(*it).is_none()) {
+                    self.for_each_group(now, out, |group, _| group.start_learning(now));
+                }
                 self.settings.peers.update(senders);
                 self.for_each_group(now, out, Group::forget_recognized_strangers);
             }

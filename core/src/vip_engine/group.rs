@@ -8,6 +8,7 @@
 //! | `addresses.rs` | individual addresses that another host or program uses |
 //! | `strangers.rs` | hosts that use an address, but cannot be its master |
 //! | `survey.rs` | the holder's probes for such hosts |
+//! | `learning.rs` | a starting standby's probes for what the holder serves |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
 //! | `fence.rs` | when a standby's kernel is kept from answering |
@@ -17,6 +18,7 @@ mod addresses;
 mod adverts;
 mod claim;
 mod fence;
+mod learning;
 mod leased;
 mod named_set;
 mod routers;
@@ -30,6 +32,7 @@ use std::collections::BTreeMap;
 
 use self::addresses::Addresses;
 use self::claim::Claim;
+use self::learning::Learning;
 use self::routers::Routers;
 pub use self::routers::UnrelatedRouter;
 use self::shared_vrid::VridUse;
@@ -59,6 +62,7 @@ pub struct Group {
     routers: Routers,
     strangers: Strangers,
     survey: Survey,
+    learning: Learning,
     vrid_use: VridUse,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
@@ -102,6 +106,7 @@ impl Group {
             addresses: Addresses::default(),
             strangers: Strangers::default(),
             survey: Survey::default(),
+            learning: Learning::default(),
             leased_since: None,
             leased_priority,
             is_down,
@@ -109,6 +114,7 @@ impl Group {
             has_changed_set: false,
         };
         group.update_local_conflict(settings);
+        group.start_learning(now);
         group
     }
 
@@ -216,6 +222,7 @@ impl Group {
             self.fence_deadline(),
             self.vrid_deadline(),
             self.survey_deadline(),
+            self.learning_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -236,5 +243,6 @@ impl Group {
         self.probe_doubtful_addresses(context);
         self.send_due(last_announced_at, context);
         self.survey_if_due(context);
+        self.learn_if_due(last_announced_at, context);
     }
 }

@@ -137,6 +137,8 @@ impl World {
         };
         let yielding = engine.default_groups().any(|group| group.state() == GroupState::Yielding);
         let rival = engine.default_groups().filter_map(|group| group.rival(local)).max();
+        let learning =
+            engine.groups().filter(|it| it.is_learning()).map(|it| it.vip().name.clone()).collect();
         let mut fitness = Fitness { log: log_error, ..Fitness::default() };
         let Machine { agent, kernel, .. } = &self.machines[node];
         for (group, (_, link)) in
@@ -164,6 +166,7 @@ impl World {
             ineligible: (fitness.unclaimable.len() == NETWORK_COUNT).then(String::new),
             hold: if has_lease { Hold::Leased } else { unleased },
             yielding,
+            learning,
             unreachable: voters
                 .iter()
                 .copied()

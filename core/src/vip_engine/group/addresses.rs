@@ -135,7 +135,7 @@ impl Group {
         if !self.vip.probe || is_echo {
             return;
         }
-        if !self.fallback.is_testing(context.now) {
+        if !self.fallback.is_testing(context.now) && !self.awaits_learning_reply(context.now) {
             context.report(Event::AddressClaimed);
         }
         if self.dismiss_claim(claim, context) {

@@ -1,6 +1,7 @@
 //! Claims and releases a group, and schedules the address refreshes, adverts and announcements of a claimed one.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
@@ -48,7 +49,7 @@ pub(super) enum Awaiting {
 pub(super) struct Sending {
     schedule: Schedule,
     /// The rest of an announcement that `garp.interval` spreads out.
-    announcement: Option<Announcement>,
+    announcement: Option<Burst>,
     /// Set from the start of the announcements until an arbiter answers.
     reach_test: Option<ReachTest>,
 }
@@ -60,10 +61,11 @@ struct ReachTest {
     probes_sent: u8,
 }
 
+/// The rest of a burst with one packet for each address.
 #[derive(Clone, Copy, Debug)]
-struct Announcement {
-    next_address_index: usize,
-    due_at: Mono,
+pub(super) struct Burst {
+    pub(super) next_address_index: usize,
+    pub(super) due_at: Mono,
 }
 
 impl Claim {
@@ -216,11 +218,13 @@ impl Group {
             if self.foreign_master(now).is_none() {
                 self.strangers.record_served(Vec::from_iter(self.served_addresses()));
             }
-            sending.announcement = Some(Announcement { next_address_index: 0, due_at: now });
+            sending.announcement = Some(Burst { next_address_index: 0, due_at: now });
         }
         if let Some(rest) = sending.announcement.filter(|rest| rest.due_at <= now) {
+            let announce =
+                |address| self.may_use(address).then_some(GroupEffect::Announce(address));
             sending.announcement =
-                self.announce(rest.next_address_index, last_announced_at, context);
+                self.send_paced(rest.next_address_index, announce, last_announced_at, context);
         }
         if let Some(test) = sending.reach_test.as_mut().filter(|test| test.next_probe_at <= now) {
             *test = ReachTest {
@@ -232,25 +236,26 @@ impl Group {
         self.claim = Claim::Serving(sending);
     }
 
-    /// Announces the addresses from `first_index` on, as fast as `garp.interval` allows. Returns what remains.
-    fn announce(
+    /// Emits each address's `packet` from `first_index` on, as fast as `garp.interval` allows. Returns what remains.
+    pub(super) fn send_paced(
         &self,
         first_index: usize,
+        packet: impl Fn(IpAddr) -> Option<GroupEffect>,
         last_announced_at: &mut BTreeMap<u32, Mono>,
         context: &mut Context<'_>,
-    ) -> Option<Announcement> {
+    ) -> Option<Burst> {
         let (ifindex, now) = (self.link?.ifindex, context.now);
         let remaining = self.vip.addresses.iter().enumerate().skip(first_index);
-        for (next_address_index, address) in
-            remaining.filter(|(_, address)| self.may_use(**address))
+        for (next_address_index, effect) in
+            remaining.filter_map(|(index, address)| Some((index, packet(*address)?)))
         {
             let due_at = last_announced_at
                 .get(&ifindex)
                 .map_or(now, |last| last.after(self.vip.garp.interval));
             if due_at > now {
-                return Some(Announcement { next_address_index, due_at });
+                return Some(Burst { next_address_index, due_at });
             }
-            context.emit(GroupEffect::Announce(*address));
+            context.emit(effect);
             last_announced_at.insert(ifindex, now);
         }
         None

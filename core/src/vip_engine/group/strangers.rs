@@ -117,7 +117,8 @@ impl Group {
         if is_stranger || (is_outside_fleet && is_survey_reply) {
             self.strangers.record_sighting(claim, now, self.survey.period() + WARNING_MARGIN);
         }
-        let is_dismissed = is_stranger || is_survey_reply || claim.is_request;
+        let is_dismissed =
+            is_stranger || is_survey_reply || claim.is_request || self.awaits_learning_reply(now);
         let may_defend =
             self.strangers.defended_at.is_none_or(|at| now.since(at) >= MIN_DEFEND_INTERVAL);
         if is_dismissed && is_own && !is_survey_reply && may_defend {

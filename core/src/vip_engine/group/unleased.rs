@@ -209,6 +209,9 @@ impl Group {
             self.record_other_master(context.now);
         }
         if sender == Sender::Member {
+            if priority != PRIORITY_GOODBYE && !self.hears_member(context.now) {
+                self.start_learning(context.now);
+            }
             self.routers.last_member_advert =
                 (priority != PRIORITY_GOODBYE).then_some((context.now, (priority, source)));
             let (seen_at, has_released) = (context.now, priority == PRIORITY_GOODBYE);
@@ -263,6 +266,7 @@ impl Group {
         if was_down && !self.is_down {
             // The announcements were lost while the group was down.
             self.routers.up_since = now;
+            self.start_learning(now);
             self.reassert(now);
         }
     }

@@ -1,5 +1,8 @@
 //! Scripted faults of kernels, other hosts and named failover sets. The seed chooses the groups and the timing.
 
+use std::time::Duration;
+
+use lvsmesh_core::failover::Loss;
 use lvsmesh_core::model::{Attach, Coexist, Vip};
 use lvsmesh_core::vip_engine::internal::GroupId;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
@@ -123,6 +126,26 @@ pub(crate) fn stranger_causes_a_warning_and_blocks_no_takeover(world: &mut World
     world.expect_within(14 * SECOND, "the warning ends", |it| !warns(it, 0) && !warns(it, 1))?;
 
     world.set_host(Some(Host::Answers));
+    world.set_accidents(&[Accident::Off { node: holder }])?;
+    world.expect_takeover(1 - holder, 0)
+}
+
+pub(crate) fn rolling_restart_beside_a_stranger_ends_with_a_holder(world: &mut World) -> Outcome {
+    let policy = [Policy::Vrrp, Policy::Strict][world.rng.index(2)];
+    // The probes take long enough for `can-stop` to matter.
+    let holder = world.start_and_settle(&site(2, 3, policy), |vip| {
+        vip.addresses = possible_addresses(vip.name.parse().unwrap()).into();
+        (vip.excluded, vip.garp.interval) = (1, Duration::from_millis(300));
+    })?;
+    world.set_host(Some(Host::Answers));
+    world.pass(8 * SECOND)?;
+    let kill = Fault::Kill { node: 1 - holder, kills_guard: false, loses_run_directory: false };
+    world.begin_fault(kill)?;
+    world.end_fault(kill)?;
+    let may_stop =
+        |it: &World| it.status_view(holder).outage(it.machines[holder].id, Loss::Stop).is_none();
+    world.expect_within(SECOND, "`can-stop` waits", |it| !may_stop(it))?;
+    world.expect_within(3 * SECOND, "`can-stop` approves", may_stop)?;
     world.set_accidents(&[Accident::Off { node: holder }])?;
     world.expect_takeover(1 - holder, 0)
 }
