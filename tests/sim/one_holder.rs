@@ -44,6 +44,7 @@ macro_rules! scenario_tests {
 }
 
 scenario_tests! {
+    cold_start_elects_a_leader_within_a_failover,
     killed_container_leaves_no_second_answer,
     survivor_keeps_its_address_despite_a_stranger,
     host_that_only_sends_blocks_no_first_claim,

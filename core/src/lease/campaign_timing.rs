@@ -63,8 +63,10 @@ impl Lease {
         {
             // The hypervisor may have paused the holder too, so missing HOLDs prove nothing. Wait once more: a holder
             // that resumes now sends a HOLD immediately.
-            self.campaign_timers.earliest_campaign_at =
-                now.after(self.effective_promise_duration() / 5);
+            self.schedule_campaign(
+                now.after(self.effective_promise_duration() / 5),
+                Duration::ZERO,
+            );
             return;
         }
         if self.voters.is_sole_voter(self.config.id) {
@@ -106,7 +108,7 @@ impl Lease {
         self.campaign_timers.holder_promise_duration = promise;
         self.campaign_timers.skip_wait_after_stall = false;
         self.campaign_timers.successor_hint = successor_hint;
-        self.campaign_timers.earliest_campaign_at = until.after(self.campaign_delay_for_rank());
+        self.schedule_campaign(until, self.campaign_delay_for_rank());
     }
 
     /// Schedules an early campaign because the holder has relinquished its lease.
@@ -122,11 +124,29 @@ impl Lease {
         self.campaign_timers.successor_hint = successor.or(self.campaign_timers.successor_hint);
         // The holder has stopped, so waiting for its HOLD after a stall is pointless.
         self.campaign_timers.skip_wait_after_stall = true;
-        let delay = match successor {
-            Some(_) => self.effective_promise_duration() / 2 + self.campaign_delay_for_rank(),
-            None => self.campaign_delay_for_rank() / 5,
-        };
-        self.campaign_timers.earliest_campaign_at = now.after(delay);
+        let rank_delay = self.campaign_delay_for_rank();
+        match successor {
+            Some(_) => {
+                self.schedule_campaign(
+                    now.after(self.effective_promise_duration() / 2),
+                    rank_delay,
+                );
+            }
+            None => self.schedule_campaign(now, rank_delay / 5),
+        }
+    }
+
+    fn schedule_campaign(&mut self, at: Mono, rank_delay: Duration) {
+        self.campaign_timers.unranked_campaign_at = at;
+        self.campaign_timers.earliest_campaign_at = at.after(rank_delay);
+    }
+
+    /// Shortens the wait that a worse rank has caused. The new rank's delay counts from now at the earliest, so that
+    /// nodes whose ranks improve together still campaign in order.
+    pub(super) fn advance_campaign_for_better_rank(&mut self, now: Mono) {
+        let (rank_delay, timers) = (self.campaign_delay_for_rank(), &mut self.campaign_timers);
+        let at = timers.unranked_campaign_at.max(now).after(rank_delay);
+        timers.earliest_campaign_at = timers.earliest_campaign_at.min(at);
     }
 
     /// Delays the next campaign after a vote, so that the winner has time to send its first HOLD.
@@ -153,10 +173,10 @@ impl Lease {
 
     /// Delays the next campaign, in addition to the delay for this node's rank. That affects only speed.
     pub(crate) fn delay_campaign(&mut self, now: Mono, delay: Duration) {
-        self.campaign_timers.earliest_campaign_at = self
-            .campaign_timers
-            .earliest_campaign_at
-            .max(now.after(delay).after(self.campaign_delay_for_rank()));
+        let (rank_delay, timers) = (self.campaign_delay_for_rank(), &mut self.campaign_timers);
+        timers.unranked_campaign_at = timers.unranked_campaign_at.max(now.after(delay));
+        timers.earliest_campaign_at =
+            timers.earliest_campaign_at.max(now.after(delay + rank_delay));
     }
 
     pub(super) fn record_leader_contact(&mut self, now: Mono) {

@@ -164,6 +164,8 @@ impl DeferredRequests {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct CampaignTimers {
     pub(super) earliest_campaign_at: Mono,
+    /// The same without the delay for this node's rank.
+    pub(super) unranked_campaign_at: Mono,
     /// When Raft last received a message from the current leader.
     pub(super) last_leader_contact_at: Mono,
     /// The node that the last holder named to campaign first.

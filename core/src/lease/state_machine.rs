@@ -129,6 +129,9 @@ impl Lease {
 
     fn handle_eligibility_and_rank(&mut self, now: Mono, standing: Standing, out: &mut Effects) {
         let previous = std::mem::replace(&mut self.eligibility_and_rank, standing);
+        if standing.rank < previous.rank {
+            self.advance_campaign_for_better_rank(now);
+        }
         if standing.eligible && !previous.eligible {
             self.delay_first_campaign(now);
         } else if previous.eligible && !standing.eligible {

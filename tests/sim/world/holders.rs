@@ -166,10 +166,6 @@ impl World {
     fn wait_until_all_served(&mut self) -> Result<(), Violation> {
         let are_served =
             |world: &Self| world.groups().all(|group| world.sole_holder(group).is_some());
-        self.expect_within(
-            self.failover_timeout() + 10 * self.promise(),
-            "every group is served",
-            are_served,
-        )
+        self.expect_within(self.failover_timeout(), "every group is served", are_served)
     }
 }

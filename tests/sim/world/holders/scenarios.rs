@@ -72,6 +72,14 @@ impl World {
     }
 }
 
+pub(crate) fn cold_start_elects_a_leader_within_a_failover(world: &mut World) -> Outcome {
+    world.start(&site(2, 2, Policy::Sticky), |_| {})?;
+    world.wait_until_all_served()?;
+    world.set_accidents(&[Accident::Off { node: 0 }, Accident::Off { node: 1 }])?;
+    world.set_accidents(&[])?;
+    world.wait_until_all_served()
+}
+
 pub(crate) fn killed_container_leaves_no_second_answer(world: &mut World) -> Outcome {
     let node = world.start_and_settle(&pair_with_witness(), |vip| vip.attach = Attach::Address)?;
     let kill = Fault::Kill { node, kills_guard: true, loses_run_directory: true };
