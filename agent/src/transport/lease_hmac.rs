@@ -139,7 +139,7 @@ impl Authenticator {
     pub(crate) fn read_lease_message(
         &self,
         datagram: &[u8],
-    ) -> Result<(NodeId, Message), DatagramError> {
+    ) -> Result<(Header, Message), DatagramError> {
         let (signed, tag) = wire::split(datagram).ok_or(DatagramError::Malformed)?;
         let (header, message) = wire::decode(datagram).map_err(|_| DatagramError::Malformed)?;
         let entry = self.hmacs.iter().find(|(id, _)| *id == header.key);
@@ -150,7 +150,7 @@ impl Authenticator {
         expected.update(signed);
         // Compares in constant time.
         expected.verify_truncated_left(tag).map_err(|_| DatagramError::Unauthenticated)?;
-        Ok((header.sender, message))
+        Ok((header, message))
     }
 }
 
@@ -175,7 +175,7 @@ mod tests {
         let authenticator = sample_authenticator("blue", 7, 1);
         assert_eq!(
             authenticator.read_lease_message(&signed_datagram(&authenticator)),
-            Ok((NodeId(3), MESSAGE))
+            Ok((authenticator.header, MESSAGE))
         );
     }
 

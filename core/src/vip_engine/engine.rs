@@ -218,6 +218,7 @@ impl Engine {
                 }
             }),
             Input::AddressRemoved => self.for_each_group(now, out, |group, _| group.reassert(now)),
+            Input::PeerRestarted { last_heard_at } => self.excuse_expiries(last_heard_at),
             Input::Suspended => {
                 self.step_lease(now, lease::Input::Suspended, out);
                 self.for_each_group(now, out, |group, context| {

@@ -85,6 +85,11 @@ pub enum Input {
     SegmentRepaired(BTreeSet<String>),
     /// Another program has removed a VIP from its interface.
     AddressRemoved,
+    /// Another voter's agent has restarted.
+    PeerRestarted {
+        /// When the last lease datagram of its previous run arrived.
+        last_heard_at: Mono,
+    },
     /// The machine was suspended, or its clock went back.
     Suspended,
     /// Release everything, and claim nothing without a lease again.

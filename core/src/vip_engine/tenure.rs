@@ -130,6 +130,14 @@ impl Engine {
         ))
     }
 
+    /// Forgets the expiries that followed the last datagram of a voter's previous run. Its stop has caused them.
+    pub(super) fn excuse_expiries(&mut self, last_heard_at: Mono) {
+        let caused = last_heard_at..last_heard_at.after(self.reelection_period());
+        self.tenure.expired_at =
+            self.tenure.expired_at.map(|it| it.filter(|at| !caused.contains(at)));
+        self.tenure.expired_at.sort_unstable();
+    }
+
     /// Steps the lease state machine, and lets the groups follow its effects.
     pub(super) fn step_lease(&mut self, now: Mono, input: lease::Input, out: &mut Vec<Effect>) {
         // If the lease has already expired, use the durations at its expiry.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, Software, Topology};
-use lvsmesh_tests::document::{Document, LVS_1};
+use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
 use lvsmesh_tests::timing::{self, assert_no_fault_for};
 
 fn assert_no_warning(cluster: &Cluster, text: &str, seconds: u64) {
@@ -29,4 +29,17 @@ fn second_interface_on_the_segment_is_no_other_host() {
         cluster.lab.run_on(name, "echo 0 >/proc/sys/net/ipv4/conf/all/arp_ignore");
     }
     assert_no_warning(&cluster, "another host", 14);
+}
+
+#[test]
+fn restarts_of_the_standby_are_no_congestion() {
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
+    for stop in [Cluster::stop, Cluster::kill, Cluster::stop] {
+        stop(&mut cluster, LVS_2.0);
+        std::thread::sleep(Duration::from_secs(2));
+        cluster.start(LVS_2.0);
+        cluster.converge_on_first_director();
+        cluster.wait_for_output(LVS_1.0, "node can-stop lvs-1", 0, "");
+    }
+    assert_no_warning(&cluster, "lease has expired", 2);
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use lvsmesh_core::lease::wire::RelinquishSender;
+use lvsmesh_core::lease::wire::{Header, RelinquishSender};
 use lvsmesh_core::lease::{self, Message};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::vip_engine::internal::{AddressClaim, Group, GroupId, GroupState, Input, Packet};
@@ -73,13 +73,14 @@ impl LeaseThread {
                 continue;
             }
             match self.transport.authenticator.read_lease_message(&buffer[..length]) {
-                Ok((from, message)) => {
+                Ok((Header { sender: from, incarnation, .. }, message)) => {
                     self.outputs.counters.datagrams_received.add();
                     let had_promise = self.has_promise_to(from);
                     self.step(Input::Lease(lease::Input::Datagram { from, message }));
                     if had_promise && let Message::Relinquish { term, by, .. } = message {
                         self.record_relinquish(from, term, by);
                     }
+                    self.notice_restart(from, incarnation);
                 }
                 Err(DatagramError::Unauthenticated) => self.outputs.counters.auth_failures.add(),
                 Err(DatagramError::Malformed) => {
@@ -89,6 +90,13 @@ impl LeaseThread {
                     }
                 }
             }
+        }
+    }
+
+    fn notice_restart(&mut self, node: NodeId, incarnation: u64) {
+        let previous = self.transport.last_heard.insert(node, (incarnation, self.clock.now()));
+        if let Some((_, last_heard_at)) = previous.filter(|(known, _)| *known != incarnation) {
+            self.step(Input::PeerRestarted { last_heard_at });
         }
     }
 

@@ -73,6 +73,8 @@ pub(super) struct LeaseTransport {
     wants_realtime_priority: bool,
     pub(super) socket: UdpSocket,
     pub(super) member_lease_addresses: BTreeMap<NodeId, SocketAddr>,
+    /// The incarnation in each voter's last lease message, and its time of arrival.
+    pub(super) last_heard: BTreeMap<NodeId, (u64, Mono)>,
 }
 
 /// Handles for changing kernel state, shared by all groups, and the guard that cleans up after a crash.
@@ -148,7 +150,7 @@ impl LeaseThread {
                 "a VIP lease granted before the restart may still be valid; not voting in Raft elections until it expires"
             );
         }
-        // The incarnation is informational, for reading packet captures.
+        // The incarnation only shows a restart. The lease does not depend on it.
         let incarnation = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, nanos);
         let lease_config = LeaseConfig::new(config.own, config.timing, config.term);
         let thread = Self {
@@ -168,6 +170,7 @@ impl LeaseThread {
                 wants_realtime_priority: config.realtime,
                 socket,
                 member_lease_addresses: BTreeMap::new(),
+                last_heard: BTreeMap::new(),
             },
             groups: BTreeMap::new(),
             segments: BTreeMap::new(),
