@@ -189,6 +189,7 @@ const METRICS: &[Measure] = &[
     gauge("vip.address_conflicts", "VIP groups that this director holds, with an address that another host uses too",
         |s| count_sample(s.lease.outlook.borrow().address_conflicts.len())),
     counter("lease.sent", "Lease datagrams sent", |s| value_sample(s.lease.counters.datagrams_sent.get())),
+    counter("lease.send_errors", "Lease datagrams that the kernel refused to send", |s| value_sample(s.lease.counters.send_errors.get())),
     counter("lease.received", "Lease datagrams received from members", |s| value_sample(s.lease.counters.datagrams_received.get())),
     counter("lease.unauthenticated", "Lease datagrams dropped because of an invalid HMAC or an unknown key", |s| value_sample(s.lease.counters.auth_failures.get())),
     counter("lease.malformed", "Lease datagrams dropped because they were malformed", |s| value_sample(s.lease.counters.malformed.get())),

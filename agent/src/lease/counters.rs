@@ -18,6 +18,8 @@ use crate::telemetry::peak_gauge::Peak;
 #[derive(Debug, Default)]
 pub struct Counters {
     pub datagrams_sent: Counter,
+    /// Datagrams to lease ports that the kernel refused to send.
+    pub(crate) send_errors: Counter,
     /// Lease datagrams received from members.
     pub datagrams_received: Counter,
     /// Datagrams dropped because of a wrong MAC or an unknown key.

@@ -157,17 +157,24 @@ impl LeaseThread {
     }
 
     fn send_message(&mut self, to: NodeId, message: &Message) {
-        let Some(address) = self.transport.member_lease_addresses.get(&to) else { return };
         let mut buffer = [0; MAX_LEN];
         let Some(length) = self.transport.authenticator.write_lease_message(message, &mut buffer)
         else {
             return;
         };
-        // A failed send is like a lost datagram, which the protocol tolerates.
-        match self.transport.socket.send_to(&buffer[..length], address) {
-            Ok(_) => self.outputs.counters.datagrams_sent.add(),
-            Err(error) => tracing::trace!(%to, %error, "cannot send a lease heartbeat"),
+        if self.send_datagram(to, &buffer[..length]) {
+            self.outputs.counters.datagrams_sent.add();
         }
+    }
+
+    /// Sends to a member's lease port, and returns whether that worked. A failed send is like a lost datagram, which
+    /// every receiver tolerates.
+    pub(super) fn send_datagram(&self, to: NodeId, datagram: &[u8]) -> bool {
+        let Some(address) = self.transport.member_lease_addresses.get(&to) else { return false };
+        let Err(error) = self.transport.socket.send_to(datagram, address) else { return true };
+        self.outputs.counters.send_errors.add();
+        tracing::trace!(%to, %error, "cannot send a lease datagram");
+        false
     }
 
     fn set_holding(&mut self, is_holding: bool) {

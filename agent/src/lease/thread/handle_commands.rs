@@ -23,26 +23,15 @@ impl LeaseThread {
             LeaseCommand::Down(groups) => self.step(Input::DownGroups(groups)),
             LeaseCommand::Vips(vips) => self.set_desired_vips(vips),
             LeaseCommand::Probe => {
-                let others = self
-                    .fleet
-                    .voters
-                    .iter()
-                    .filter_map(|id| self.transport.member_lease_addresses.get(id));
-                for (address, probe) in
-                    others.zip(self.transport.authenticator.write_probe().iter().cycle())
-                {
-                    // Ignore send errors: the recipient reports missing probes.
-                    let _sent = self.transport.socket.send_to(probe, address);
+                if let Some(probe) = self.transport.authenticator.write_probe() {
+                    for voter in &self.fleet.voters {
+                        self.send_datagram(*voter, &probe);
+                    }
                 }
             }
             LeaseCommand::Report(to, report) => {
-                if let Some((address, datagram)) = self
-                    .transport
-                    .member_lease_addresses
-                    .get(&to)
-                    .zip(self.transport.authenticator.write_report(&report))
-                {
-                    let _sent = self.transport.socket.send_to(&datagram, address);
+                if let Some(datagram) = self.transport.authenticator.write_report(&report) {
+                    self.send_datagram(to, &datagram);
                 }
             }
             LeaseCommand::Posture(posture) => self.step(Input::Posture(SetName::DEFAULT, posture)),

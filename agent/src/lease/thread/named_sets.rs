@@ -31,12 +31,8 @@ impl LeaseThread {
     }
 
     pub(super) fn send_set_heartbeat(&self, to: NodeId, heartbeat: &Heartbeat) {
-        // A failed send is like a lost datagram, which the protocol tolerates.
-        if let Some(address) = self.transport.member_lease_addresses.get(&to)
-            && let Some(datagram) = self.transport.authenticator.write_set_heartbeat(heartbeat)
-            && let Err(error) = self.transport.socket.send_to(&datagram, address)
-        {
-            tracing::trace!(%to, %error, "cannot send the heartbeat of a failover set");
+        if let Some(datagram) = self.transport.authenticator.write_set_heartbeat(heartbeat) {
+            self.send_datagram(to, &datagram);
         }
     }
 
