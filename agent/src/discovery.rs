@@ -42,6 +42,7 @@ use crate::discovery::push_queue::PushQueues;
 use crate::discovery::warnings::SourceWarnings;
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 use consul::Consul;
 use dns::Dns;
@@ -84,9 +85,16 @@ pub async fn run(
     let context =
         SourceContext { warnings, secrets, push_queues, connection_tracker: fleet.clone() };
     let (fleet, context) = (&fleet, &context);
-    let discover = |proposer, state| async move {
+    let discover = |proposer: ServedState, state: watch::Receiver<Applied>| async move {
         local_results::take_over(fleet).await;
-        supervise_sources(proposer, state, context.clone()).await;
+        let mut rechecks = proposer.rechecks.subscribe();
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = rechecks.changed() => proposer.refresh(),
+                () = supervise_sources(proposer.clone(), state.clone(), context.clone()) => return,
+            }
+        }
     };
     tokio::select! {
         () = leader_task::run_while_leader_or_holder(fleet.serving.clone(), shutdown, discover) => {}

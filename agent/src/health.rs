@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::fleet::leader_task::{self, Proposer};
 use crate::fleet::local_service_health::CheckProgress;
-use crate::fleet::served_state::ServedState;
+use crate::fleet::served_state::{ServedState, Servers};
 use crate::raft::Applied;
 pub use checks::CheckResources;
 use checks::Checks;
@@ -65,11 +65,15 @@ pub async fn run(
     leader_task::run_while(ServedState::runs_health_checks, served_state, shutdown, |served_state, state| {
         let (resources, progress) = (&resources, &progress);
         async move {
+            let (mut rechecks, mut without_retries) = (served_state.rechecks.subscribe(), Servers::new());
             loop {
                 let scheduler = ProbeScheduler::with_max_in_flight(resources.max_in_flight());
                 let mut checks = Checks::new(resources.clone(), scheduler);
                 checks.progress = Progress::with_sender(progress.clone());
                 checks.is_authoritative = true;
+                checks.sync_with_state(&served_state.state());
+                let now = checks.now();
+                checks.scheduler.spend_retries(std::mem::take(&mut without_retries), now);
                 // Restart the checks after reattaching, because results obtained while detached had no second opinion.
                 let reattached = async {
                     served_state.wait_until(ServedState::is_detached, true).await;
@@ -78,6 +82,7 @@ pub async fn run(
                 tokio::select! {
                     biased;
                     () = reattached => {}
+                    Ok(()) = rechecks.changed() => without_retries.clone_from(&rechecks.borrow_and_update()),
                     () = run_checks(served_state.clone(), state.clone(), checks, resources.max_in_flight()) => return,
                 }
             }

@@ -150,6 +150,11 @@ impl Check {
         self.next_probe_at = Some(due);
     }
 
+    /// Lets the next failure mark the server down.
+    pub(crate) fn spend_retries(&mut self) {
+        self.consecutive_failures = self.settings.retries;
+    }
+
     /// Marks a probe as in flight. Exactly one [`Check::record`] or [`Check::postpone`] must follow.
     pub fn start(&mut self) {
         self.next_probe_at = None;

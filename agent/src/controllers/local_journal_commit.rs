@@ -2,7 +2,9 @@
 //!
 //! The commands in the journal of [`ServedState`](crate::fleet::served_state::ServedState) are committed in one entry
 //! with their original timestamps, or one by one below cluster version 5. If another node is the leader by then, only
-//! drains and overrides are sent to it.
+//! drains and overrides are sent to it, and it fetches the good results and the moves.
+
+mod healed_split;
 
 use std::time::Duration;
 
@@ -35,7 +37,7 @@ pub async fn run(fleet: FleetHandle, shutdown: CancellationToken) {
     tokio::select! {
         biased;
         () = shutdown.cancelled() => {}
-        _ = async { tokio::join!(follow, commit_journal(&fleet)) } => {}
+        _ = async { tokio::join!(follow, commit_journal(&fleet), healed_split::run(&fleet)) } => {}
     }
 }
 
@@ -80,6 +82,9 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
         });
     };
     if fleet.serving.can_commit() {
+        if *fleet.serving.has_served_alone.borrow() {
+            return Err("the other directors may have better results".to_owned());
+        }
         let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
         // A new leader stays detached for a moment, and then discards some of its health check results.
         if fleet.serving.is_detached()
@@ -108,6 +113,11 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
     }
     let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
     if !changes.iter().all(|change| is_drain_or_override(&change.command)) {
+        let is_offering = *fleet.serving.has_served_alone.borrow();
+        if is_offering && !fleet.query_status(&leader).await.is_ok_and(|it| !it.has_served_alone) {
+            return Err("the leader has not fetched this node's results".to_owned());
+        }
+        fleet.serving.has_served_alone.send_replace(false);
         fleet.serving.modify_journal(Journal::forget_observations);
         return Ok(());
     }

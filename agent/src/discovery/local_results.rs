@@ -54,12 +54,16 @@ async fn adopt(fleet: &FleetHandle, is_source: impl Fn(&SelfResponse) -> bool) {
     let Some(response) = with_results.max_by_key(|it| holds_any_set(it)) else { return };
     let has_same_document =
         response.status.as_ref().is_some_and(|it| it.revision == state.revision());
+    let has_own_results = fleet.serving.has_uncommitted_discovery();
     for result in
         uncommitted_discovery(response).filter(|it| state.discovered(&it.pool) != Some(it))
     {
         // An entry that the other director has not seen may be newer than anything but a source's current answer.
         let is_current = holds_any_set(response) && result.status == SourceStatus::Synced;
-        if has_same_document && (is_current || response.applied >= state.applied()) {
+        // A director that has just lost a split may have read the source while the winner could not.
+        let is_newer = response.applied >= state.applied()
+            && !(*fleet.serving.has_served_alone.borrow() && has_own_results);
+        if has_same_document && (is_current || is_newer) {
             let _number = fleet.serving.apply_locally(Command::Discovered(result));
         }
     }

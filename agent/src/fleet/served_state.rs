@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -31,6 +32,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of uncommitted changes that a warning lists.
 const MAX_LISTED_CHANGES: usize = 8;
 
+/// Real servers, each with its pool.
+pub(crate) type Servers = BTreeSet<(String, SocketAddr)>;
+
 /// The replicated state with the local journal of uncommitted changes applied. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct ServedState {
@@ -42,6 +46,10 @@ pub struct ServedState {
     /// own health check results.
     detached: watch::Sender<bool>,
     authority: watch::Sender<SetAuthority>,
+    /// Whether this node has lately served without a leader, and has not combined its results with the other holders'.
+    pub(crate) has_served_alone: watch::Sender<bool>,
+    /// Restarts the health checks and discovery. Has the real servers that get no retries.
+    pub(crate) rechecks: watch::Sender<Servers>,
 }
 
 #[derive(Debug)]
@@ -74,6 +82,8 @@ impl ServedState {
             served_state_tx,
             detached: watch::Sender::default(),
             authority: watch::Sender::default(),
+            has_served_alone: watch::Sender::default(),
+            rechecks: watch::Sender::default(),
         }
     }
 
@@ -177,6 +187,11 @@ impl ServedState {
         (self.is_holder() || self.is_detached_holder()) && (is_stalled || !self.can_commit())
     }
 
+    /// Whether this node holds a failover set, and has no leader that could commit its results.
+    pub(crate) fn serves_alone(&self) -> bool {
+        (self.is_holder() || self.is_detached_holder()) && !self.can_commit()
+    }
+
     /// Waits until `condition`, such as [`Self::runs_health_checks`], returns `expected`.
     pub(crate) async fn wait_until(&self, condition: fn(&Self) -> bool, expected: bool) {
         let (mut detached, mut authority) = (self.detached.subscribe(), self.authority());
@@ -278,6 +293,10 @@ impl ServedState {
                 .net_effect_commands(&local.base_state.state, &self.served_state_tx.borrow().state),
             None => Vec::new(),
         }
+    }
+
+    pub(crate) fn uncommitted_moves(&self) -> Vec<(u64, Command)> {
+        self.lock().journal.moves().collect()
     }
 
     /// Returns the events that only the served state has, oldest first, with the number 0.

@@ -111,7 +111,9 @@ impl LocalStatus for LocalNode {
             self.failover_readiness.borrow().clone(),
         );
         let health_by_set = self.observer.probe_results.borrow().by_set.clone();
+        let has_served_alone = *self.served_state.has_served_alone.borrow();
         let uncommitted = self.served_state.net_changes();
+        let moves = self.served_state.uncommitted_moves().into_iter();
         let routes = self.observer.routes.borrow().clone();
         let local_changes_warning = (self.served_state.is_local_only()
             || (self.served_state.is_detached() && !uncommitted.is_empty()))
@@ -271,6 +273,8 @@ impl LocalStatus for LocalNode {
                 .iter()
                 .map(|command| encode_entry_at(0, command, "", 0, 0))
                 .collect(),
+            has_served_alone,
+            uncommitted_moves: moves.map(|(at, it)| encode_entry_at(at, &it, "", 0, 0)).collect(),
             unadvertised: lease_status.unadvertised.into_iter().collect(),
             awaiting_first_probe,
             awaiting_first_advert: lease_status.awaiting_first_advert.into_iter().collect(),

@@ -279,6 +279,19 @@ impl ProbeScheduler {
         }
     }
 
+    /// Lets the first probe decide on real servers that are up only by another director's result. It waits for a
+    /// second, in which an address resolution from before the repair of the network may still fail.
+    pub fn spend_retries(&mut self, servers: BTreeSet<(String, SocketAddr)>, now: Mono) {
+        for (pool, address) in servers {
+            let server = self.servers.get_mut(&(pool.into(), address));
+            for (_, check) in server.into_iter().flat_map(|it| &mut it.checks) {
+                check.spend_retries();
+                check.reschedule(now.after(Duration::from_secs(1)));
+            }
+        }
+        self.rebuild_indexes();
+    }
+
     /// Staggers the first probes of new checks. Checks with the same query start together.
     fn stagger_first_probes(&mut self, new_queries: BTreeMap<Query, Vec<ServerKey>>, now: Mono) {
         let intervals = new_queries.keys().map(|query| query.settings.interval);

@@ -554,3 +554,14 @@ impl Standby {
         self.tracker.update(&self.scheduler, fleet.now)
     }
 }
+
+#[test]
+fn server_without_retries_is_down_at_its_first_failure_unless_it_has_passed_since() {
+    for passes_first in [false, true] {
+        let mut fleet = TestFleet::new(vec![pool_with_check("web", tcp_check(3), &[80])]);
+        fleet.scheduler.spend_retries([("web".into(), server_addr(80))].into(), fleet.now);
+        fleet.advance(2 * SECOND, |_| (!passes_first).then_some("refused"));
+        fleet.advance(6 * SECOND, |_| Some("refused"));
+        assert_eq!(fleet.fault("web", 80).is_none(), passes_first);
+    }
+}

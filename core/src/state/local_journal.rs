@@ -4,6 +4,7 @@
 //! *Out*: a view of the state with those commands applied, and the commands in order, to be committed later. The
 //! commands are idempotent, so the view does not change while the log catches up.
 
+mod partner;
 #[cfg(test)]
 mod tests;
 

@@ -430,3 +430,52 @@ fn local_discovery_result_survives_compaction_but_not_a_change_of_the_source() {
     holder.set_source("/b");
     assert_eq!(holder.discovered_server(), server_addr(3));
 }
+
+#[test]
+fn isolated_holder_keeps_only_the_failures_that_its_partner_shares() {
+    let mut holder = Holder::new();
+    holder.commit(1, down_command(5));
+    [3, 4].into_iter().for_each(|server| holder.push(down_command(server)));
+    let servers =
+        |octets: &[u8]| octets.iter().map(|it| ("web".to_owned(), server_addr(*it))).collect();
+    let partner = [down_command(4), up_command(5)];
+    let back = holder.journal.adopt_results(&holder.replicated, 8, &partner, &servers(&[3, 4, 5]));
+    assert_eq!(back, Some(servers(&[3, 5])));
+    holder.commit(9, Command::Merge(holder.journal.merge()));
+    assert_eq!(holder.down_servers(), [server_addr(4)]);
+    assert!(holder.view.events().all().all(|it| it.real_server != server_addr(3).to_string()));
+
+    let isolated = [3, 4, 5].map(down_command);
+    assert_eq!(
+        holder.journal.adopt_results(&holder.replicated, 9, &isolated, &servers(&[4])),
+        None
+    );
+}
+
+#[test]
+fn discovered_servers_are_adopted_with_their_health_and_a_failed_read_changes_nothing() {
+    let result = |octets: &[u8]| {
+        let servers = octets.iter().map(|it| RealServer::new(server_addr(*it).ip(), 80, 1));
+        let found = crate::discovery::merge_discovery_result("web", Ok(servers.collect()), None);
+        Command::Discovered(Discovered { status: SourceStatus::Stale("timeout".into()), ..found })
+    };
+    let mut holder = Holder::new();
+    let mut document = Document::clone(holder.replicated.document());
+    document.pools[0].source = PoolSource::Discovery(crate::model::Discovery::Push);
+    document.pools[0].new_servers = crate::model::NewServers::Down;
+    let (author, message) = Default::default();
+    holder.commit(
+        1,
+        Command::Apply(Apply { document, expected_revision: None, author, message, unix_ms: 0 }),
+    );
+    let failed_read = result(&[3, 4, 5]);
+    holder.push(failed_read.clone());
+
+    let good = [result(&[6, 7]), down_command(7)];
+    assert!(holder.journal.adopt_results(&holder.replicated, 8, &good, &[].into()).is_some());
+    let doubted = [("web".to_owned(), server_addr(7))].into();
+    assert_eq!(holder.journal.adopt_results(&holder.replicated, 9, &[failed_read], &doubted), None);
+    holder.commit(9, Command::Merge(holder.journal.merge()));
+    assert_eq!(holder.view.discovered("web").unwrap().real_servers.len(), 2);
+    assert_eq!(holder.down_servers(), [server_addr(7)]);
+}
