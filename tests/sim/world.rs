@@ -380,17 +380,13 @@ impl World {
 
     /// Checks that the holder serves every address, unless it may be waiting for a previous run's addresses to expire.
     fn check_final_holder(&self) -> Result<(), Violation> {
-        let unserved = self.groups().find(|group| self.sole_holder(*group).is_none());
-        let is_waiting = |machine: &Machine| {
-            machine
-                .agent
-                .iter()
-                .flat_map(|agent| agent.installed_groups.values())
-                .any(|(_, link)| link.is_none())
+        let is_waiting = |group: &usize| {
+            let holders = self.machines.iter().filter(|it| it.may_emit(self.now));
+            let mut installed =
+                holders.filter_map(|it| it.agent.as_ref()?.installed_groups.get(group));
+            installed.any(|(_, link)| link.is_none())
         };
-        match unserved
-            .filter(|_| !self.machines.iter().any(|it| it.may_emit(self.now) && is_waiting(it)))
-        {
+        match self.groups().find(|group| self.sole_holder(*group).is_none() && !is_waiting(group)) {
             Some(group) => {
                 Err(Violation(format!("group {group} is not served, long after all was mended")))
             }

@@ -97,7 +97,8 @@ impl World {
     pub(super) fn advance_one_interval(&mut self) -> Result<(), Violation> {
         self.run_until(self.now + POLL_INTERVAL)?;
         self.step_agent_tasks();
-        Ok(())
+        self.note_broken_segments();
+        self.check_movable_sets()
     }
 
     fn run_random_accidents(&mut self) -> Result<Vec<Time>, Violation> {
@@ -122,6 +123,7 @@ impl World {
         let liveness_state = self.liveness_state_mut();
         liveness_state.real_server_down ^= true;
         let old = std::mem::replace(&mut liveness_state.site, next.clone());
+        self.note_broken_segments();
         for accident in old.accidents.symmetric_difference(&next.accidents) {
             let begins = next.has_accident(*accident);
             if let Accident::Off { node } = *accident {

@@ -17,9 +17,12 @@ use lvsmesh_tests::split_brain::MARKER;
 use super::groups::possible_addresses;
 use super::hosts::{HOST_MAC, Host};
 use super::sets::network_of;
-use super::{Violation, World};
+use super::{MS, Time, Violation, World};
 use crate::fleet;
 use crate::site::{Accident, NETWORK_COUNT};
+
+/// Time after a segment's repair within which the second holder of a named set must give way.
+const MERGE_TIMEOUT: Time = 4_000 * MS;
 
 /// The VIP groups of a run, and what is on their networks besides the directors.
 #[derive(Default)]
@@ -36,6 +39,8 @@ pub(super) struct Segments {
     pub(super) arp_proxy: Option<Mac>,
     /// Whether the default set must have one holder even without `strict`.
     pub(super) expects_one_holder: bool,
+    /// For each network: from when on it counts as whole.
+    pub(super) whole_from: [Time; NETWORK_COUNT],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,10 +71,15 @@ impl World {
                 let is_served = it.vip().attach == Attach::Responder
                     && it.vip().addresses.contains(&address)
                     && it.answers_for(address);
-                // A request wakes the thread, and its poll renews the permission of a holder without a lease.
+                // A request wakes the thread, and its poll renews the permission of a holder without a lease. After a
+                // stall, that step decides first whether a named set is still held.
+                let is_undecided = || {
+                    group >= NETWORK_COUNT
+                        && local.since(engine.deadline()) > engine.lease().span().promise
+                };
                 is_served
                     && (engine.may_emit_until(id, local).is_some()
-                        || it.state() == GroupState::HoldingWithoutLease)
+                        || (it.state() == GroupState::HoldingWithoutLease && !is_undecided()))
             })
         };
         machine.kernel.answers_for(address, self.now, local)
@@ -84,7 +94,20 @@ impl World {
         self.answers_for(node, group, possible_addresses(group)[0])
     }
 
-    /// Checks that no two directors would answer for one address of the default set, if the run requires that.
+    pub(super) fn note_broken_segments(&mut self) {
+        for network in 0..NETWORK_COUNT {
+            let site = &self.liveness_state().site;
+            let is_cut_off = |node| {
+                !site.has_accident(Accident::Off { node }) && !site.reaches_clients(node, network)
+            };
+            if (0..site.directors).any(is_cut_off) {
+                self.segments.whole_from[network] = self.now + MERGE_TIMEOUT;
+            }
+        }
+    }
+
+    /// Checks that no two directors would answer for one address: in the default set if the run requires that, and in a
+    /// named set while its segment is whole.
     pub(super) fn check_single_answer(&self) -> Result<(), Violation> {
         let Segments { directors, policy, expects_one_holder, .. } = self.segments;
         let has_vips = |node: &usize| {
@@ -93,10 +116,14 @@ impl World {
                 || machine.agent.as_ref().is_some_and(|it| it.engine.is_holding())
         };
         let suspects = || (0..directors).filter(has_vips);
-        if !(policy == Policy::Strict || expects_one_holder) || suspects().count() < 2 {
+        if suspects().count() < 2 {
             return Ok(());
         }
-        for group in 0..NETWORK_COUNT {
+        let is_checked = |group: &usize| match *group < NETWORK_COUNT {
+            true => policy == Policy::Strict || expects_one_holder,
+            false => self.now >= self.segments.whole_from[network_of(*group)],
+        };
+        for group in self.groups().filter(is_checked) {
             for address in possible_addresses(group) {
                 let mut answering = suspects()
                     .filter(|node| self.answers_for(*node, group, address))

@@ -21,13 +21,16 @@ use lvsmesh_core::vip_engine::internal::{
     Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure,
 };
 
-use super::{Event, Violation, World, node_index};
+use super::{Event, MS, Time, Violation, World, node_index};
 use crate::fleet;
 use crate::network::Plane;
 use crate::site::{Accident, NETWORK_COUNT};
 
 /// Number of VIP groups in all sets. The first [`NETWORK_COUNT`] are the default set's.
 pub(super) const GROUP_COUNT: usize = 5;
+
+/// The longest time without ARP replies in a planned move. The old holder forwards meanwhile.
+const MAX_HANDOVER_TIME: Time = 150 * MS;
 
 pub(super) const fn network_of(group: usize) -> usize {
     group % NETWORK_COUNT
@@ -49,6 +52,11 @@ pub(super) struct NamedSets {
     state: Option<State>,
     /// The groups that the current fault must not disturb.
     watched_groups: Vec<usize>,
+    /// The groups whose holder cannot follow the log, each with the directors that have answered for it. They may move
+    /// once, without a gap (ADR 0016).
+    movable_groups: BTreeMap<usize, Vec<usize>>,
+    /// Since when one of those has been unanswered.
+    unanswered_since: Option<Time>,
     disturbance: Option<String>,
 }
 
@@ -354,41 +362,65 @@ impl World {
         })
     }
 
-    /// Starts to watch the named sets that `fault` must not disturb: those that a director does not hold if it
-    /// dies, and those whose holder can still follow the log if it hits only Raft.
+    /// Starts to watch the named sets that `fault` must not disturb: those that a director does not hold if it dies,
+    /// and all if it hits only Raft.
     pub(super) fn watch_unaffected_sets(&mut self, fault: Accident) {
+        let mut site = self.liveness_state().site.clone();
+        site.accidents.insert(fault);
+        let follows_log = |node: usize| {
+            let is_apart = |other: usize| {
+                site.has_accident(Accident::Apart { node: node.max(other), other: node.min(other) })
+            };
+            site.can_write(node)
+                && site.is_on_management_network(node)
+                && !site.has_accident(Accident::TcpBlocked { node })
+                && !(0..site.voters).any(is_apart)
+        };
         let is_unaffected = |layout: &&Layout| {
-            if let Accident::Off { node } = fault {
-                // A holder whose disk has already failed hands over once its log has lagged for 10 s (ADR 0016).
-                let site = &self.liveness_state().site;
-                let holders = self.answering_nodes(layout.groups.start);
-                let is_move_pending = holders.iter().any(|it| !site.can_write(*it))
-                    && layout.directors.iter().any(|it| *it != node && site.can_write(*it));
-                !is_move_pending
-                    && !layout.groups.clone().any(|group| self.claims_group(node, group))
-            } else {
-                let mut site = self.liveness_state().site.clone();
-                site.accidents.insert(fault);
-                let follows_log = |node: usize| {
-                    site.can_write(node) && site.is_on_management_network(node) && !site.accidents.iter().any(|accident| {
- *accident == Accident::TcpBlocked { node } || matches!(*accident, Accident::Apart { node: one, other } if one == node || other == node)
-})
-                };
-                matches!(fault, Accident::Disk { .. } | Accident::TcpBlocked { .. })
-                    && self.answering_nodes(layout.groups.start).into_iter().all(follows_log)
-            }
+            let Accident::Off { node } = fault else {
+                return matches!(fault, Accident::Disk { .. } | Accident::TcpBlocked { .. });
+            };
+            !layout.groups.clone().any(|group| self.claims_group(node, group))
         };
         let unaffected =
             self.layouts().iter().filter(|layout| self.is_served(layout)).filter(is_unaffected);
-        let groups = unaffected.flat_map(|layout| layout.groups.clone()).collect();
+        let (fixed, movable): (BTreeMap<_, _>, _) = unaffected
+            .flat_map(|layout| layout.groups.clone())
+            .map(|group| (group, self.answering_nodes(group)))
+            .partition(|(_, holders)| match matches!(fault, Accident::Off { .. }) {
+                true => site.can_write(holders[0]),
+                false => follows_log(holders[0]),
+            });
         if let Some(sets) = &mut self.named_sets {
-            sets.watched_groups = groups;
+            (sets.watched_groups, sets.movable_groups) = (fixed.into_keys().collect(), movable);
         }
+    }
+
+    pub(super) fn check_movable_sets(&mut self) -> Result<(), Violation> {
+        let groups = self.named_sets.iter().flat_map(|sets| sets.movable_groups.keys());
+        let answering: Vec<Vec<usize>> = groups.map(|group| self.answering_nodes(*group)).collect();
+        let Some(sets) = &mut self.named_sets else { return Ok(()) };
+        sets.unanswered_since =
+            answering.iter().any(Vec::is_empty).then(|| sets.unanswered_since.unwrap_or(self.now));
+        if sets.unanswered_since.is_some_and(|since| self.now > since + MAX_HANDOVER_TIME) {
+            return Err(Violation::new("a lagging log has caused a gap"));
+        }
+        for ((group, holders), nodes) in sets.movable_groups.iter_mut().zip(answering) {
+            holders.extend(nodes);
+            holders.dedup();
+            if holders.len() > 2 {
+                return Err(Violation(format!(
+                    "a lagging log has moved group {group}: {holders:?}"
+                )));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn check_unaffected_sets(&mut self) -> Result<(), Violation> {
         let Some(sets) = &mut self.named_sets else { return Ok(()) };
         sets.watched_groups.clear();
+        sets.movable_groups.clear();
         sets.disturbance
             .take()
             .map_or(Ok(()), |it| Err(Violation(format!("a fault elsewhere caused {it}"))))
