@@ -147,7 +147,8 @@ impl World {
         }
     }
 
-    /// Counts the clients' packets, the broadcasts and the other directors' probes that have arrived in the last interval.
+    /// Counts the clients' packets, the broadcasts and the other directors' probes that have arrived in the last
+    /// interval.
     fn receive_traffic(&mut self, node: usize, network: usize) {
         let (now, state) = (self.now, self.liveness_state());
         let count = |interval: Time| now / interval - now.saturating_sub(POLL_INTERVAL) / interval;

@@ -1,5 +1,5 @@
-//! [Twin runs](crate::twins) of the directors: one fault on the first client network, at the current cluster version and
-//! at the last one without confirmations.
+//! [Twin runs](crate::twins) of the directors: one fault on the first client network, at the current cluster version
+//! and at the last one without confirmations.
 
 use lvsmesh_core::lease::Timing;
 use lvsmesh_core::time::nanos;
