@@ -158,8 +158,9 @@ async fn fleet_without_quorum_is_read_only_and_warns() {
     n2.control().apply(apply_request(1, None)).await.unwrap();
     n2.wait_for_status("revision 1 everywhere", |status| node_revisions(status) == [1, 1, 1]).await;
 
-    n1.kill();
+    // In the other order, n3 could still elect n2, which would then propose the change.
     n3.kill();
+    n1.kill();
     let status = n2.wait_for_status("no quorum", |status| !status.quorum).await;
     assert!(
         status.warnings[0].starts_with("no quorum: 1 of 3 voters are reachable"),
