@@ -81,6 +81,11 @@ fn split_segment_with_clients_on_either_side() {
 }
 
 #[test]
+fn split_that_leaves_the_standby_alone_with_the_clients() {
+    assert_no_worse(100, |config| twins::compare(config, Fault::LoneStandby));
+}
+
+#[test]
 fn lasting_fault_of_a_director() {
     let saved = assert_no_worse(500, |config| twins::compare(config, Fault::Lasting));
     assert!(saved > 0 || selected_seeds().1, "no confirmation has ever helped");

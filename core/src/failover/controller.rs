@@ -381,9 +381,12 @@ impl Controller {
         if !view.is_in_charge(holder) || holder.lowered || outdated {
             return for_all_groups(Takeover::IfAdvertsStop);
         }
+        // The silence of the members forbids nothing: this node may be alone on the clients' side of a split.
+        let mut own_node = own_node.clone();
+        own_node.fitness.reaches_members.clear();
         // Under a lease and in a named set, all groups stay on one director.
         let no_better = holder.yielding
-            || serves_less(own_node, holder)
+            || serves_less(&own_node, holder)
             || !own_node.fitness.unclaimable.is_empty();
         let takeover = |group: &String| match no_better
             || holder.fitness.connected.get(group) == Some(&true)

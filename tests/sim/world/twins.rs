@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     Delay,
     /// Some members are separated from the clients, and still reach each other.
     Split,
+    /// The split in which those are the holder and the witness.
+    LoneStandby,
     /// A director is cut off, in one direction or both, or its tracked item fails.
     Lasting,
 }
@@ -92,7 +94,7 @@ impl Schedule {
         let promise = nanos(timing.span.promise);
         let duration = match fault {
             Fault::ShortCut | Fault::Delay => rng.in_range(promise / 2..promise * 9 / 10),
-            Fault::Split => rng.in_range(5 * SECOND..15 * SECOND),
+            Fault::Split | Fault::LoneStandby => rng.in_range(5 * SECOND..15 * SECOND),
             Fault::Lasting => rng.in_range(promise..8 * SECOND),
         };
         Self {
@@ -115,7 +117,7 @@ impl Schedule {
             (Fault::Delay, _) => vec![],
             (Fault::Split, 0..=2) => standbys.chain([WITNESS]).map(beyond).collect(),
             (Fault::Split, 3) => standbys.map(beyond).collect(),
-            (Fault::Split, 4) => vec![beyond(holder), beyond(WITNESS)],
+            (Fault::Split, 4) | (Fault::LoneStandby, _) => vec![beyond(holder), beyond(WITNESS)],
             (Fault::Split, _) => vec![beyond(holder)],
             (Fault::ShortCut, _) | (Fault::Lasting, 0) => vec![cut(holder)],
             (Fault::Lasting, 1) => vec![Accident::Mute { node: holder }],
