@@ -104,11 +104,13 @@ fn desired_voters<'a>(
 /// Returns the next change that moves the Raft configuration towards the members. Returns `None` if it has converged,
 /// or must wait for a learner to catch up.
 ///
-/// Nodes are added before any are removed, so that no step tolerates fewer failures than the start and the end:
+/// Nodes are added before working ones are removed, so that no step tolerates fewer failures than the start and the end:
 ///
 /// 1. Members that are not in the configuration become learners.
 /// 2. Desired voters that are active, caught-up learners are promoted; a witness only if that leads to three voters.
-///    One of two voters that is stopping is demoted.
+///    If that would enlarge the majority, a voter that is being replaced and may be dead goes first. Otherwise the
+///    quorum would depend on the learner, which may just have stopped too. One of two voters that is stopping is
+///    demoted.
 /// 3. Non-members are removed: learners first, then inactive voters, then active voters. This does not wait for a
 ///    lagging learner, because a removed node may be dead and then only makes a majority harder to reach.
 /// 4. Surplus voters are demoted once all desired voters vote.
@@ -138,8 +140,19 @@ pub fn next_change<'a>(
         staying.filter(|id| config.learners.contains(id) && config.has_caught_up(*id)).collect();
     let may_promote_witness =
         config.voters.len() + promotable.len() >= FEWEST_VOTERS || !leader_is_director;
+    // Remove the leader last, because its removal waits for a successor and must not delay the others.
+    let removal_order = |id: &NodeId| (*id == config.leader, config.heard.contains(id), *id);
     if let Some(id) = promotable.iter().find(|id| directors.contains(id) || may_promote_witness) {
-        return Some(Change::Promote(*id));
+        let enlarges_majority = config.voters.len() % 2 == 1;
+        let may_be_dead = |id: &NodeId| !members.contains(id) || unavailable.silent.contains(id);
+        let replaced = config.voters.difference(&desired).copied().filter(|id| {
+            enlarges_majority && may_be_dead(id) && *id != config.leader && config.can_spare(*id)
+        });
+        return Some(match replaced.min_by_key(removal_order) {
+            Some(voter) if members.contains(&voter) => Change::Demote(voter),
+            Some(voter) => Change::Remove(voter),
+            None => Change::Promote(*id),
+        });
     }
     let stopping =
         config.voters.intersection(&unavailable.stopping).find(|id| **id != config.leader);
@@ -149,8 +162,6 @@ pub fn next_change<'a>(
     if let Some(non_member) = config.learners.iter().find(|id| !members.contains(id)) {
         return Some(Change::Remove(*non_member));
     }
-    // Remove the leader last, because its removal waits for a successor and must not delay the others.
-    let removal_order = |id: &NodeId| (*id == config.leader, config.heard.contains(id), *id);
     if let Some(non_member) =
         config.voters.iter().filter(|id| !members.contains(id)).copied().min_by_key(removal_order)
     {
@@ -282,12 +293,14 @@ mod tests {
         #[rustfmt::skip]
         let table = [
             // members              voters          learners    silent  stopping    change
-            ("1d 2d 3r 4r",         "1 2 3",        "4",        "3",    "",         "promote 4"),
+            ("1d 2d 3r 4r",         "1 2 3",        "4",        "3",    "",         "demote 3"),
+            ("1d 2d 3r 4r",         "1 2",          "3 4",      "3",    "",         "promote 4"),
             ("1d 2d 3r 4r",         "1 2 3 4",      "",         "3",    "",         "demote 3"),
             ("1d 2d 3r 4r",         "1 2 4",        "3",        "",     "",         ""),
             ("1d 2d 3r 4r",         "1 2 3",        "4",        "3 4",  "",         ""),
             ("1d 2d 3r 4r",         "1 2 3",        "4",        "2",    "",         ""),
-            ("1d 2d 3d 4d 5d 6d",   "1 2 3 4 5",    "6",        "2",    "",         "promote 6"),
+            ("1d 2d 3d 4d 5d 6d",   "1 2 3 4 5",    "6",        "2",    "",         "demote 2"),
+            ("1d 2d 3d 4d 5d 6d",   "1 3 4 5",      "2 6",      "2",    "",         "promote 6"),
             ("1d 2d",               "1 2",          "",         "",     "2",        "demote 2"),
             ("1d 2d",               "1",            "2",        "",     "2",        ""),
             ("1d 2d",               "1",            "2",        "",     "",         "promote 2"),
@@ -335,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_are_added_before_others_are_removed() {
+    fn voters_are_added_before_working_ones_are_removed() {
         // members, voters, learners, leader, nodes at the commit index (100), expected
         let table = [
             ("1d", "1", "", 1, "1", "-"),
@@ -344,9 +357,12 @@ mod tests {
             ("1d 2d", "1", "2", 1, "1 2", "promote 2"),
             ("1d 2d 3r", "1 2", "3", 1, "1 2 3", "promote 3"),
             ("1d 2d 3r 4r", "1 2 3", "4", 1, "1 2 3 4", "-"),
-            // Node 3 was wiped and rejoined as 4: add it, promote it, then remove the old ID.
+            // Node 3 was wiped and rejoined as 4: add it, remove the old ID, then promote it.
             ("1d 2d 4r", "1 2 3", "", 1, "1 2", "learn 4"),
-            ("1d 2d 4r", "1 2 3", "4", 1, "1 2 4", "promote 4"),
+            ("1d 2d 4r", "1 2 3", "4", 1, "1 2 4", "remove 3"),
+            ("1d 2d 4r", "1 2", "4", 1, "1 2 4", "promote 4"),
+            // A third voter does not enlarge the majority.
+            ("1d 3d", "1 2", "3", 1, "1 2 3", "promote 3"),
             ("1d 2d 4r", "1 2 3 4", "", 1, "1 2 4", "remove 3"),
             // Removal of a dead voter does not wait for a lagging learner.
             ("1d 2d 4r", "1 2 3", "4", 1, "1 2", "remove 3"),
@@ -377,6 +393,36 @@ mod tests {
                 "members {members}, voters {voters}, learners {learners}, leader {leader}, level {caught_up}"
             );
         }
+    }
+
+    /// Both real servers stop, and the witness rejoins as node 5 while the leader still counts them as active.
+    #[test]
+    fn running_voters_keep_a_majority_when_a_stopped_learner_replaces_a_stopped_witness() {
+        let (mut voters, mut learners) = (parse_ids("1 2 3"), parse_ids("4 5"));
+        let (members, heard) = (parse_members("1d 2d 4r 5r"), parse_ids("1 2 3 4"));
+        let matched = heard.iter().map(|id| (*id, 100)).collect();
+        while let Some(change) = next_change(
+            &members,
+            Configuration {
+                voters: &voters,
+                learners: &learners,
+                leader: NodeId(1),
+                matched: &matched,
+                heard: &heard,
+                commit: 100,
+            },
+            &UnavailableMembers::default(),
+        ) {
+            match change {
+                Change::Promote(id) => assert!(learners.remove(&id) && voters.insert(id)),
+                Change::Remove(id) => assert!(voters.remove(&id)),
+                Change::AddLearner(_) | Change::Demote(_) | Change::HandOver(_) => {
+                    panic!("{change}")
+                }
+            }
+            assert!(voters.len() < 4, "the two directors are no majority of {voters:?}");
+        }
+        assert_eq!(voters, parse_ids("1 2 4"));
     }
 
     #[test]

@@ -2,4 +2,5 @@
 
 mod disasters;
 mod members;
+mod rejoin;
 mod sole_voter;
