@@ -84,8 +84,12 @@ impl Addresses {
     ///
     /// If the process has no file descriptors left.
     pub fn open() -> Result<Self, KernelError> {
-        let (connection, handle, _) = rtnetlink::new_connection()
+        let (mut connection, handle, _) = rtnetlink::new_connection()
             .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
+        // Makes the kernel apply the filters of a dump request. Before Linux 4.20 it returns everything.
+        let _filters = netlink_sys::AsyncSocket::socket_mut(connection.socket_mut())
+            .set_netlink_get_strict_chk(true)
+            .is_ok();
         let ioctl_socket = UnixDatagram::unbound()
             .map_err(|error| KernelError::from_io("open", "a Unix socket", &error))?;
         Ok(Self { handle, connection_task: tokio::spawn(connection), ioctl_socket })

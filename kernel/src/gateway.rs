@@ -1,30 +1,40 @@
 //! Default gateways and route summaries of interfaces.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::interface::default_routes;
 
 /// From <linux/route.h>.
 const RTF_GATEWAY: u32 = 2;
 
 /// Returns the distinct default gateways on `interface` in the calling thread's network namespace, IPv4 first. Falls
-/// back to policy routing if the main table has none. Returns an empty list if the routes cannot be read.
+/// back to policy routing if there is none. Returns an empty list if the routes cannot be read. The cost does not grow
+/// with the routing table.
 #[must_use]
 pub fn gateways(interface: &str) -> Vec<IpAddr> {
-    let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
-    let v4 = read("route").unwrap_or_default();
-    let v6 = read("ipv6_route").unwrap_or_default();
-    let lines = v4.lines().filter_map(|line| parse_ipv4_gateway(line, interface));
+    let listed = ipv4_default_routes().filter_map(|line| parse_ipv4_gateway(&line, interface));
     let mut found: Vec<IpAddr> = Vec::new();
-    for gateway in lines.chain(v6.lines().filter_map(|line| parse_ipv6_gateway(line, interface))) {
+    for gateway in listed.chain(default_routes::next_hops(interface).unwrap_or_default()) {
         if !found.contains(&gateway) {
             found.push(gateway);
         }
     }
     if found.is_empty() {
-        crate::interface::policy_routing_gateways(interface).unwrap_or_default()
+        default_routes::policy_routing_gateways(interface).unwrap_or_default()
     } else {
         found
     }
+}
+
+/// Returns the lines of `/proc/net/route` for the destination 0.0.0.0. They come first, because the file is sorted.
+/// Unlike a route lookup, this finds backup routes, and is not misled by a blackhole for reserved addresses.
+fn ipv4_default_routes() -> impl Iterator<Item = String> {
+    let file = File::open("/proc/thread-self/net/route").into_iter();
+    let lines = file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok).skip(1));
+    lines.take_while(|line| line.split_whitespace().nth(1) == Some("00000000"))
 }
 
 /// Summary of an interface's IPv4 routes.
@@ -78,18 +88,6 @@ fn parse_ipv4_gateway(line: &str, interface: &str) -> Option<IpAddr> {
         .then(|| parse_hex(gateway).map(|bytes| Ipv4Addr::from(bytes.to_ne_bytes()).into()))?
 }
 
-/// Parses a line of `/proc/net/ipv6_route` (`rt6_info_route`, net/ipv6/route.c).
-fn parse_ipv6_gateway(line: &str, interface: &str) -> Option<IpAddr> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, prefix_len, _, _, gateway, _, _, _, flags, name] = fields.as_slice() else {
-        return None;
-    };
-    let has_gateway = u32::from_str_radix(flags, 16).ok()? & RTF_GATEWAY != 0;
-    let gateway = u128::from_str_radix(gateway, 16).ok()?;
-    (*name == interface && *prefix_len == "00" && has_gateway)
-        .then(|| Ipv6Addr::from(gateway).into())
-}
-
 pub use crate::released_paths::aliases::gateway::*;
 
 #[cfg(test)]
@@ -129,20 +127,5 @@ mod tests {
         for (line, expected) in cases {
             assert_eq!(parse_route_summary(line).map(|(_, summary)| summary), expected, "{line}");
         }
-    }
-
-    #[test]
-    fn ipv6_gateway_comes_only_from_default_route_on_the_interface() {
-        let zero = "00000000000000000000000000000000";
-        let line = |length: &str, flags: &str| {
-            format!(
-                "{zero} {length} {zero} 00 fe800000000000000000000000000001 00000400 00000001 00000000 {flags} eth0"
-            )
-        };
-        let gateway = Some("fe80::1".parse().unwrap());
-        assert_eq!(parse_ipv6_gateway(&line("00", "00000003"), "eth0"), gateway);
-        assert_eq!(parse_ipv6_gateway(&line("00", "00000003"), "eth1"), None);
-        assert_eq!(parse_ipv6_gateway(&line("40", "00000003"), "eth0"), None);
-        assert_eq!(parse_ipv6_gateway(&line("00", "00200200"), "eth0"), None, "the null route");
     }
 }

@@ -1,13 +1,14 @@
 //! Blocking lookup of a single interface. Unlike with getifaddrs(3), the cost does not grow with the number of other
 //! interfaces and addresses.
 
+pub(crate) mod default_routes;
 pub(crate) mod host_addresses;
 pub(crate) mod machine_addresses;
 pub(crate) mod machine_macs;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
@@ -61,32 +62,6 @@ fn list_addresses(socket: &Socket, index: u32) -> io::Result<Vec<AddressMessage>
     Ok(addresses.collect())
 }
 
-/// Returns the gateways on the interface that a route lookup selects for traffic from its own addresses.
-pub(crate) fn policy_routing_gateways(name: &str) -> io::Result<Vec<IpAddr>> {
-    // Reserved addresses, which only a default route covers. Nothing is sent to them.
-    const REMOTE_ADDRESSES: (Ipv4Addr, Ipv6Addr) =
-        (Ipv4Addr::new(240, 0, 0, 1), Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1));
-    let (Interface { index, addresses, .. }, socket) =
-        (look_up(name)?, Socket::new(NETLINK_ROUTE)?);
-    let gateway_for = |source: &IpNet| {
-        let remote: IpAddr = if source.addr().is_ipv4() {
-            REMOTE_ADDRESSES.0.into()
-        } else {
-            REMOTE_ADDRESSES.1.into()
-        };
-        look_up_route(&socket, Some(source.addr()), remote)
-            .filter(|(interface, _)| *interface == index)?
-            .1
-    };
-    // Skip host addresses, because VIPs are host addresses.
-    let first_subnet_address = |ipv6: bool| {
-        addresses
-            .iter()
-            .find(|it| it.addr().is_ipv6() == ipv6 && it.prefix_len() < it.max_prefix_len())
-    };
-    Ok([false, true].into_iter().filter_map(first_subnet_address).filter_map(gateway_for).collect())
-}
-
 /// The outgoing interface and gateway for a destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextHop {
@@ -108,6 +83,14 @@ fn look_up_route(
     from: Option<IpAddr>,
     to: IpAddr,
 ) -> Option<(u32, Option<IpAddr>)> {
+    let route = query_route(socket, route_request(from, to))?;
+    let index = route.attributes.iter().find_map(|attribute| {
+        if let RouteAttribute::Oif(index) = attribute { Some(*index) } else { None }
+    });
+    Some((index?, gateway_of(&route.attributes)))
+}
+
+fn route_request(from: Option<IpAddr>, to: IpAddr) -> RouteMessage {
     let mut request = RouteMessage::default();
     request.header.address_family =
         if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
@@ -115,19 +98,24 @@ fn look_up_route(
     request.header.source_prefix_length = from.map_or(0, |it| IpNet::from(it).prefix_len());
     request.attributes.push(RouteAttribute::Destination(to.into()));
     request.attributes.extend(from.map(|it| RouteAttribute::Source(it.into())));
+    request
+}
+
+fn query_route(socket: &Socket, request: RouteMessage) -> Option<RouteMessage> {
     let response = send_request(socket, RouteNetlinkMessage::GetRoute(request), 0).ok()?.pop()?;
-    let RouteNetlinkMessage::NewRoute(route) = response else { return None };
-    let (mut index, mut gateway) = (None, None);
-    for attribute in route.attributes {
+    if let RouteNetlinkMessage::NewRoute(route) = response { Some(route) } else { None }
+}
+
+fn gateway_of(attributes: &[RouteAttribute]) -> Option<IpAddr> {
+    attributes.iter().find_map(|attribute| {
         if let RouteAttribute::Gateway(RouteAddress::Inet(hop)) = attribute {
-            gateway = Some(hop.into());
+            Some((*hop).into())
         } else if let RouteAttribute::Gateway(RouteAddress::Inet6(hop)) = attribute {
-            gateway = Some(hop.into());
-        } else if let RouteAttribute::Oif(interface) = attribute {
-            index = Some(interface);
+            Some((*hop).into())
+        } else {
+            None
         }
-    }
-    Some((index?, gateway))
+    })
 }
 
 /// Returns each interface's count of received packets, without waiting for the kernel's RTNL lock.

@@ -84,6 +84,8 @@ pub struct Scope {
     pub redirects: BTreeSet<IpAddr>,
     /// Whether to read tunnel devices, policy rules and routes.
     pub paths: bool,
+    /// Limits the routes to these tables and those that lvsmesh's rules name, because the main table may be huge.
+    pub route_tables: Option<BTreeSet<u32>>,
     /// Whether to read GUE ports.
     pub gue: bool,
     /// Whether to read the nftables table that sets firewall marks.
@@ -112,6 +114,9 @@ impl Scope {
                 .collect(),
             redirects: paths.ipv6_ends(),
             paths: !paths.is_empty() || !owned.paths.is_empty(),
+            route_tables: Some(
+                paths.routes.union(&owned.paths.routes).map(|it| it.table).collect(),
+            ),
             gue: !paths.ports.is_empty() || !owned.paths.ports.is_empty(),
             marks: !plan.director.marks.is_empty() || owned.marks,
             conntrack: !plan.director.conntrack.is_empty() || owned.conntrack,

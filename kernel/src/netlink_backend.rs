@@ -85,7 +85,9 @@ impl Kernel for Linux {
         let addresses = self.addresses.addresses().await?;
         let mut observed = Observed { table, addresses, globals, ..Observed::default() };
         if scope.paths {
-            observed.paths = tunnels_and_routes::read_tunnels_and_routes(&self.addresses).await?;
+            let tables = scope.route_tables.as_ref();
+            observed.paths =
+                tunnels_and_routes::read_tunnels_and_routes(&self.addresses, tables).await?;
         }
         if scope.gue {
             observed.paths.ports = fou::list().await?;

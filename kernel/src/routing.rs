@@ -43,6 +43,8 @@ pub async fn sync(
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         let (mut route, mut rule) = (RouteMessage::default(), RuleMessage::default());
         (route.header.address_family, rule.header.family) = (family, family);
+        // The kernel then omits all other routes.
+        route.header.protocol = RouteProtocol::from(ROUTE_PROTOCOL);
         let rule_dump =
             kernel.dump("list", "policy rules", RouteNetlinkMessage::GetRule(rule)).await?;
         let route_dump =

@@ -1,6 +1,6 @@
 //! Tunnel devices, policy rules and routes, over rtnetlink.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::model::Protocol;
@@ -26,15 +26,24 @@ use crate::{PROTOCOL_MARK, fou};
 /// The alias (`IFLA_IFALIAS`) that marks the devices that lvsmesh creates.
 const ALIAS: &str = "lvsmesh";
 
-/// Reads the tunnel devices, rules and routes that have the form that lvsmesh creates.
+/// `RT_TABLE_UNSPEC` as the filter of a dump.
+const ALL_TABLES: u32 = 0;
+
+/// Reads the tunnel devices, rules and routes that have the form that lvsmesh creates. With `tables`, it reads routes
+/// only from those and from the rules' tables.
 pub(crate) async fn read_tunnels_and_routes(
     addresses: &Addresses,
+    tables: Option<&BTreeSet<u32>>,
 ) -> Result<ObservedPaths, KernelError> {
+    let rules = list_rules(addresses).await?;
+    let tables = tables.map_or([ALL_TABLES].into(), |tables| {
+        tables | &rules.keys().map(|rule| rule.table).collect()
+    });
     Ok(ObservedPaths {
         tunnels: list_tunnels(addresses).await?,
         ports: None,
-        rules: list_rules(addresses).await?,
-        routes: list_routes(addresses).await?,
+        rules,
+        routes: list_routes(addresses, &tables).await?,
     })
 }
 
@@ -358,15 +367,26 @@ fn route_message(route: &Route) -> RouteMessage {
     message
 }
 
-async fn list_routes(addresses: &Addresses) -> Result<BTreeMap<Route, bool>, KernelError> {
+async fn list_routes(
+    addresses: &Addresses,
+    tables: &BTreeSet<u32>,
+) -> Result<BTreeMap<Route, bool>, KernelError> {
     let mut routes = BTreeMap::new();
     for ipv6 in [false, true] {
-        let mut message = RouteMessage::default();
-        message.header.address_family = address_family(ipv6);
-        let request = RouteNetlinkMessage::GetRoute(message);
-        for message in addresses.dump("list", "routes", request).await? {
-            let RouteNetlinkMessage::NewRoute(message) = message else { continue };
-            routes.extend(parse_route(&message));
+        for table in tables {
+            let mut message = RouteMessage::default();
+            message.header.address_family = address_family(ipv6);
+            message.attributes.push(RouteAttribute::Table(*table));
+            let request = RouteNetlinkMessage::GetRoute(message);
+            let messages = match addresses.dump("list", "routes", request).await {
+                // The table does not exist.
+                Err(error) if error.errno() == Some(crate::Errno::ENOENT) => continue,
+                result => result?,
+            };
+            for message in messages {
+                let RouteNetlinkMessage::NewRoute(message) = message else { continue };
+                routes.extend(parse_route(&message));
+            }
         }
     }
     Ok(routes)

@@ -19,6 +19,7 @@ mod listing;
 mod marks;
 mod namespace;
 mod plans;
+mod routes;
 
 use std::net::SocketAddr;
 
