@@ -6,8 +6,8 @@ use prost::Message as _;
 use tokio::sync::Notify;
 
 /// Maximum number of datagrams queued between two controller ticks. Further ones are dropped. With many failover sets,
-/// a report takes several.
-const MAX_QUEUED_REPORTS: usize = 256;
+/// a report takes several, and each may arrive twice.
+const MAX_QUEUED_REPORTS: usize = 512;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReportInbox {

@@ -10,7 +10,7 @@ use super::context::Context;
 use super::effect::Effect;
 use super::engine::Engine;
 use super::group::{Group, GroupState};
-use super::heartbeat::{Beat, Heartbeat, MAX_SETS};
+use super::heartbeat::{Beat, Heartbeat, MAX_SETS, NewestHeartbeat};
 use super::holder_signs::HolderSign;
 use super::input::GroupId;
 use super::set_move::{IncomingMove, OutgoingMove};
@@ -47,6 +47,7 @@ pub(super) struct NamedSets {
     last_epoch: u64,
     /// When heartbeats are next due, if there is anything to send.
     next_heartbeat_at: Option<Mono>,
+    last_stamp: Mono,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +73,7 @@ pub(super) struct NamedSet {
     pub(super) outgoing: Option<OutgoingMove>,
     pub(super) incoming: Option<IncomingMove>,
     last_sent: Option<Beat>,
+    newest_heartbeats: BTreeMap<NodeId, NewestHeartbeat>,
     pub(super) last_sign: Option<HolderSign>,
 }
 
@@ -196,7 +198,9 @@ impl Engine {
             let Some(&(_, beat)) = heartbeat.sets.iter().find(|(hash, _)| *hash == set.hash) else {
                 return;
             };
-            if !engine.settings.of_set(name).other_directors.contains(&sender) {
+            if !engine.settings.of_set(name).other_directors.contains(&sender)
+                || !set.newest_heartbeats.entry(sender).or_default().accept(now, heartbeat)
+            {
                 return;
             }
             engine.advance_moves(now, (name, set), (heartbeat, beat), out);
@@ -345,12 +349,14 @@ impl Engine {
             (!beats.is_empty()).then(|| now.after(self.lease.span().beat));
         let (sender, revision) = (self.lease.id(), self.named.revision);
         let promise = self.settings.promise.max(self.lease.span().promise);
+        self.named.last_stamp = now.max(Mono(self.named.last_stamp.0 + 1));
         for (to, sets) in beats {
             let heartbeats = sets.chunks(MAX_SETS).map(|sets| Heartbeat {
                 sender,
                 revision,
                 promise,
                 sets: sets.to_vec(),
+                stamp: Some(self.named.last_stamp),
             });
             out.extend(heartbeats.map(|heartbeat| Effect::Heartbeat(to, heartbeat)));
         }

@@ -34,6 +34,7 @@ const BASE_SCOPE: Scope = Scope {
     agent_survives_guard: false,
     leader_claims_vips: false,
     raft_views_may_lag: false,
+    duplicates_datagrams: false,
     transfers_bypass_the_gate: false,
     faults: NO_FAULTS,
 };
@@ -95,6 +96,26 @@ fn assert_finds_double_lease(name: &str, scope: Scope) {
 #[test]
 fn two_nodes_never_have_a_lease_at_once() {
     assert_no_double_lease("P=2 L=2", BASE_SCOPE);
+}
+
+#[test]
+fn leases_never_overlap_when_datagrams_arrive_more_than_once() {
+    assert_no_double_lease(
+        "P=2 L=2, duplicates",
+        Scope { duplicates_datagrams: true, ..BASE_SCOPE },
+    );
+}
+
+#[test]
+fn leases_never_overlap_when_copies_arrive_after_a_restart() {
+    let scope = Scope {
+        duplicates_datagrams: true,
+        max_crashes: 1,
+        has_guard: true,
+        max_messages_in_flight: max_messages_from_env(),
+        ..BASE_SCOPE
+    };
+    assert_no_double_lease("P=2 L=2, duplicates, one death with a guard", scope);
 }
 
 #[test]

@@ -34,6 +34,8 @@ pub(crate) struct Scope {
     pub leader_claims_vips: bool,
     /// Whether a lease state machine may learn of Raft's election results arbitrarily late.
     pub raft_views_may_lag: bool,
+    /// Whether a lease datagram may arrive any number of times, as it does on two paths.
+    pub duplicates_datagrams: bool,
     /// Injected fault: leadership transfers bypass the vote gate.
     pub transfers_bypass_the_gate: bool,
     pub faults: Faults,
@@ -182,6 +184,16 @@ impl Model {
             if let Some(next) = self.deliver_packet(&lost, state.packets_in_flight[slot]) {
                 visit(Action::Deliver(index), next);
             }
+            let packet = state.packets_in_flight[slot];
+            if self.scope.duplicates_datagrams
+                && matches!(
+                    packet.kind,
+                    PacketKind::Hold | PacketKind::Ack | PacketKind::Relinquish
+                )
+                && let Some(next) = self.deliver_packet(state, packet)
+            {
+                visit(Action::DeliverCopy(index), next);
+            }
             self.compact_sequence_numbers(&mut lost);
             visit(Action::Lose(index), lost);
         }
@@ -190,7 +202,7 @@ impl Model {
     /// Formats an action for a counterexample trace.
     pub(crate) fn describe_action(&self, state: &State, action: Action) -> String {
         match action {
-            Action::Lose(slot) | Action::Deliver(slot) => {
+            Action::Lose(slot) | Action::Deliver(slot) | Action::DeliverCopy(slot) => {
                 format!("{action:?}: {:?}", state.packets_in_flight[usize::from(slot)])
             }
             Action::Begin
@@ -329,7 +341,7 @@ impl Model {
         Some(next).filter(|next| next != state)
     }
 
-    /// Delivers a packet that was already removed from the network. Returns `None` if the recipient ignores it or its
+    /// Delivers a packet, without removing it from the network. Returns `None` if the recipient ignores it or its
     /// vote gate defers it. A deferred packet is equivalent to one that arrives later.
     fn deliver_packet(&mut self, state: &State, packet: Packet) -> Option<State> {
         let mut next = *state;

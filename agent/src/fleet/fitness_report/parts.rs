@@ -1,6 +1,6 @@
 //! Splits a fitness report with many failover sets or interfaces into datagrams, and reassembles it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use lvsmesh_proto::internal::v1::FitnessReport;
 use prost::Message as _;
@@ -9,6 +9,8 @@ use prost::Message as _;
 pub(super) const MAX_PART_LEN: usize = 1200;
 /// Room for the tag and length of an entry, and for the part's `is_continued` or `is_urgent`.
 const FRAMING_LEN: usize = 8;
+/// Enough for a direct and a relayed report of every voter on each of two paths.
+const MAX_INCOMPLETE_REPORTS: usize = 32;
 
 /// Returns the parts of `report`, each for one datagram.
 pub(crate) fn split(mut report: FitnessReport) -> Vec<FitnessReport> {
@@ -43,34 +45,39 @@ pub(crate) fn split(mut report: FitnessReport) -> Vec<FitnessReport> {
     parts
 }
 
-/// Joins the parts of reports. A report whose parts do not all arrive in order is lost.
+/// Joins the parts of reports, which may arrive in any order and more than once.
 #[derive(Debug, Default)]
 pub(crate) struct Reassembler {
-    /// At most one report for each node, and one relayed report. `part` is the last one that has arrived.
-    incomplete: BTreeMap<(u64, bool), FitnessReport>,
+    /// The reports that lack a part, the oldest first. A second copy of a complete report can end up here too.
+    incomplete: VecDeque<(ReportId, BTreeMap<u32, FitnessReport>)>,
 }
+
+/// A report's node and sequence number, and whether it was relayed.
+type ReportId = (u64, u64, bool);
 
 impl Reassembler {
     /// Returns the report that `part` completes, if any.
     pub(crate) fn push(&mut self, part: FitnessReport) -> Option<FitnessReport> {
-        let key = (part.node, part.relayed);
-        let report = if let Some(previous) = part.part.checked_sub(1) {
-            self.incomplete
-                .get(&key)
-                .filter(|it| it.sequence == part.sequence && it.part == previous)?;
-            let mut report = self.incomplete.remove(&key)?;
-            (report.part, report.is_continued) = (part.part, part.is_continued);
-            report.sets.extend(part.sets);
-            report.senders = report.senders.or(part.senders);
-            (report.inquiry, report.is_urgent) = (part.inquiry, part.is_urgent);
-            report
-        } else {
-            part
-        };
-        if report.is_continued {
-            self.incomplete.insert(key, report);
-            return None;
+        let id = (part.node, part.sequence, part.relayed);
+        let known = self.incomplete.iter().position(|(other, _)| *other == id);
+        let (_, mut parts) = known.and_then(|it| self.incomplete.remove(it)).unwrap_or_default();
+        parts.insert(part.part, part);
+        if parts.keys().copied().zip(0..).all(|(found, expected)| found == expected)
+            && parts.values().any(|it| !it.is_continued)
+        {
+            return parts.into_values().reduce(append);
         }
-        Some(FitnessReport { part: 0, ..report })
+        if self.incomplete.len() == MAX_INCOMPLETE_REPORTS {
+            self.incomplete.pop_front();
+        }
+        self.incomplete.push_back((id, parts));
+        None
     }
+}
+
+fn append(mut report: FitnessReport, part: FitnessReport) -> FitnessReport {
+    report.sets.extend(part.sets);
+    report.senders = report.senders.or(part.senders);
+    let FitnessReport { inquiry, is_urgent, is_continued, .. } = part;
+    FitnessReport { inquiry, is_urgent, is_continued, ..report }
 }

@@ -148,17 +148,20 @@ fn largest_report_fits_minimum_ipv6_mtu() {
 }
 
 #[test]
-fn report_with_a_missing_part_is_dropped() {
+fn report_is_complete_when_all_its_parts_have_arrived_in_any_order() {
     let sets = (0..64).map(|number| (set_name(number), failing_set("mysqld is down"))).collect();
     let node = NodeView { sets, ..NodeView::default() };
     let [first, second] =
         [1, 2].map(|sequence| split(encode(NodeId(1), sequence, &node, &document(250, 64))));
     assert!(first.len() > 2, "{} parts", first.len());
-    let mut reassembler = Reassembler::default();
-    let mut count_reports = |parts: Vec<FitnessReport>| {
+    let count_reports = |parts: Vec<FitnessReport>| {
+        let mut reassembler = Reassembler::default();
         parts.into_iter().filter_map(|part| reassembler.push(part)).count()
     };
     assert_eq!(count_reports([&first[..1], &first[2..]].concat()), 0, "a gap");
     assert_eq!(count_reports([&first[..1], &second[1..]].concat()), 0, "parts of two reports");
-    assert_eq!(count_reports(second), 1);
+    let interleaved = first.iter().zip(&second).flat_map(|(late, new)| [new.clone(), late.clone()]);
+    assert_eq!(count_reports(interleaved.collect()), 2, "a slow path delivers older copies");
+    assert_eq!(count_reports(first.into_iter().rev().collect()), 1, "reordered");
+    assert_eq!(count_reports([&second[..2], &second[..]].concat()), 1, "duplicated");
 }

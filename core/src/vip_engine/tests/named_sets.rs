@@ -157,6 +157,19 @@ fn planned_move_releases_only_after_the_successor_has_claimed() {
 }
 
 #[test]
+fn late_copies_of_heartbeats_do_not_disturb_a_planned_move() {
+    for delay_ms in (1..=60).chain([300, 1000]) {
+        let mut fleet = two_sets(2);
+        fleet.copy_delay = Some(Duration::from_millis(delay_ms));
+        fleet.run(1100);
+        move_set(&mut fleet, 0, 1);
+        assert!(fleet.run(1500) <= 1, "{delay_ms} ms");
+        assert_eq!(fleet.transitions(0), [(1, CLAIM), (0, RELEASE)], "{delay_ms} ms");
+        assert_eq!(move_results(&fleet), [Ok(())], "{delay_ms} ms");
+    }
+}
+
+#[test]
 fn holder_keeps_the_set_if_the_successor_lacks_its_table_or_the_revision() {
     let faults: [fn(&mut Fleet); 2] = [
         |fleet| fleet.nodes[1].programs_tables = false,

@@ -158,7 +158,7 @@ impl Packet {
     }
 }
 
-/// A transition of the model. The `u8` is a node index, or a packet slot for `Lose` and `Deliver`.
+/// A transition of the model. The `u8` is a node index, or a packet slot for `Lose` and the deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Begin,
@@ -181,6 +181,8 @@ pub(crate) enum Action {
     Transfer(u8),
     Lose(u8),
     Deliver(u8),
+    /// Delivers a packet, which stays in flight.
+    DeliverCopy(u8),
 }
 
 impl Packet {

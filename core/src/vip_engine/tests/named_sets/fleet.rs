@@ -36,6 +36,10 @@ pub(super) struct Fleet {
     pub(super) now: Mono,
     next_tick_at: Mono,
     pub(super) has_datagrams: bool,
+    /// If set, each heartbeat arrives a second time, after this delay.
+    pub(super) copy_delay: Option<Duration>,
+    /// Each copy with its arrival time and its recipient.
+    delayed_copies: VecDeque<(Mono, usize, Heartbeat)>,
     /// The groups whose packets reach no other director.
     pub(super) split_groups: BTreeSet<usize>,
     /// Whether a host outside the fleet answers for the addresses of group 0.
@@ -64,6 +68,8 @@ impl Fleet {
             now,
             next_tick_at: now,
             has_datagrams: true,
+            copy_delay: None,
+            delayed_copies: VecDeque::new(),
             split_groups: BTreeSet::new(),
             has_foreign_user: false,
             log: Vec::new(),
@@ -225,6 +231,9 @@ impl Fleet {
     }
 
     fn run_iteration(&mut self, node: usize) {
+        while let Some((_, to, copy)) = self.delayed_copies.pop_front_if(|it| it.0 <= self.now) {
+            self.send(to, Input::Heartbeat(copy));
+        }
         let Node { engine, inbox, is_running, .. } = &mut self.nodes[node];
         // The lease thread also wakes for each ARP request, before it decides whether to answer.
         let has_request = self.now.0.is_multiple_of(25_000_000);
@@ -245,6 +254,8 @@ impl Fleet {
         let index = |id: &NodeId| usize::try_from(id.0).unwrap() - 1;
         match effect {
             Effect::Heartbeat(to, heartbeat) if self.has_datagrams => {
+                let arrival = self.copy_delay.map(|delay| self.now.after(delay));
+                self.delayed_copies.extend(arrival.map(|at| (at, index(to), heartbeat.clone())));
                 self.send(
                     index(to),
                     Input::Heartbeat(Heartbeat::decode(&heartbeat.encode()).unwrap()),
