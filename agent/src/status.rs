@@ -360,6 +360,13 @@ fn collect_warnings(
             ));
         }
     }
+    for (id, response) in successful_responses(responses) {
+        let Some(Member { name, .. }) = state.member(id) else { continue };
+        warnings.set_context(Severity::Note, format!("lvsctl doctor {name}"));
+        for note in &response.notes {
+            warnings.push_about(Topic::Node(name.clone()), format!("{name}: {note}"));
+        }
+    }
     warnings.set_context(Severity::Note, "lvsctl get");
     for vip in &state.document().vips {
         let preferred = vip.preference.iter().map(|name| ("preference", name));

@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use crate::model::NodeId;
 use crate::time::Mono;
+pub(crate) use adaptive_timing::GrowthCause;
 pub use config::{Faults, LeaseConfig};
 pub use effects::Effects;
 pub use state::{Lease, Phase, Promise};

@@ -242,8 +242,8 @@ pub(crate) struct World {
 }
 
 /// Returns the lease timing for a seed. Every third fleet uses adaptive timing, tuned so that promises both grow and
-/// shrink within ten seconds. Its nodes also get random durations from [`Event::ChangePromiseDuration`]. The slower
-/// profiles need longer runs: see [`holders`].
+/// shrink within ten seconds. Its nodes also get random durations from [`Event::ChangePromiseDuration`]. Some others
+/// have a promise that grows under load. The slower profiles need longer runs: see [`holders`].
 fn timing_for_seed(seed: u64) -> Timing {
     let limits = Adaptive {
         floor: Duration::from_millis(100),
@@ -252,7 +252,7 @@ fn timing_for_seed(seed: u64) -> Timing {
     };
     let adaptive = Some(limits).filter(|_| seed.is_multiple_of(3));
     let profile = if seed % 6 == 1 { Profile::Fast } else { Profile::Default };
-    Timing { adaptive, ..profile.timing() }
+    Timing { adaptive, grows_under_load: seed % 6 == 2, ..profile.timing() }
 }
 
 pub(crate) fn run_simulation(config: RunConfig) -> Result<Summary, Violation> {

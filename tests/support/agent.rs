@@ -21,7 +21,8 @@ pub struct Settings {
     pub roles: Vec<&'static str>,
     /// Certificate files. With `None`, the agent runs with `--insecure`.
     pub tls: Option<CertificateFiles>,
-    /// Lease timing: a profile name, the promise in ms, or promise/lease/heartbeat in ms, as in `60/47/5`.
+    /// Lease timing: a profile name, the promise in ms, or promise/lease/heartbeat in ms, as in `60/47/5`. If empty,
+    /// `agent.toml` has no timing key.
     pub timing_profile: String,
     /// Whether the lease thread and the guard run at real-time priority.
     pub realtime: bool,
@@ -101,6 +102,7 @@ impl Agent {
             [promise, lease, heartbeat] => {
                 format!("promise_ms = {promise}\nlease_ms = {lease}\nbeat_ms = {heartbeat}")
             }
+            _ if profile.is_empty() => String::new(),
             _ => format!("profile = {profile:?}"),
         };
         let _infallible = write!(text, "\n[beat]\n{timing}\nrealtime = {realtime}\n");

@@ -24,7 +24,7 @@ const ADAPTIVE_PROFILE: &str = "adaptive";
 /// Reads `[beat]`. Returns `None` if the timing is invalid.
 pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {
     let faults_before = section.fault_count();
-    let choice = section.read_or_default("profile", "default", parse_profile);
+    let choice = section.read_optional("profile", parse_profile);
     let promise = section.read_optional("promise_ms", parse_millis);
     let lease = section.read_optional("lease_ms", parse_millis);
     let beat = section.read_optional("beat_ms", parse_millis);
@@ -32,7 +32,9 @@ pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {
     let gate = section.read_optional("gate", parse_bool).unwrap_or(true);
     // Check the durations against each other only if all of them were parsed.
     let all_parsed = section.fault_count() == faults_before;
-    let timing = choice.filter(|_| all_parsed).and_then(|choice| match choice {
+    let grows_under_load = choice.is_none() && promise.or(lease).or(beat).is_none();
+    let choice = choice.unwrap_or(ProfileChoice::Named(Profile::Default));
+    let timing = all_parsed.then_some(choice).and_then(|choice| match choice {
         ProfileChoice::Adaptive => {
             let given =
                 [("promise_ms", promise), ("lease_ms", lease), ("beat_ms", beat)].into_iter();
@@ -63,7 +65,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {
         }
     });
     section.reject_unknown_keys();
-    Some(Beat { timing: timing?, realtime, gate })
+    Some(Beat { timing: Timing { grows_under_load, ..timing? }, realtime, gate })
 }
 
 enum ProfileChoice {
@@ -130,6 +132,21 @@ mod tests {
             promise_lease_beat_micros("promise_ms = 300\nlease_ms = 200\nbeat_ms = 20"),
             (300_000, 200_000, 20_000)
         );
+    }
+
+    #[test]
+    fn promise_grows_under_load_only_without_any_timing_key() {
+        let grows = |beat: &str| parse_beat_section(beat).unwrap().timing.grows_under_load;
+        assert!(grows("") && grows("realtime = true\ngate = false"));
+        for key in [
+            "profile = 'default'",
+            "profile = 'adaptive'",
+            "promise_ms = 200",
+            "lease_ms = 170",
+            "beat_ms = 25",
+        ] {
+            assert!(!grows(key), "{key}");
+        }
     }
 
     #[test]

@@ -63,6 +63,8 @@ fn documented_defaults_match_the_actual_defaults() {
     // `routing.frr` and `routing.bird` are mutually exclusive.
     let documented = parse(&uncommented_defaults().replace("\nfrr =", "\n#frr =")).unwrap();
     let mut expected = parse(MINIMAL_CONFIG).unwrap();
+    // Any timing key fixes the promise.
+    expected.beat.timing.grows_under_load = false;
     // Keys without a default show an example value.
     expected.notify = vec!["/etc/lvsmesh/notify".to_owned()];
     expected.join = Some(Join {

@@ -51,6 +51,8 @@ pub struct Foreign {
 pub struct LeaseStatus {
     /// One-line warnings about the groups, for example that an interface is missing.
     pub faults: Vec<String>,
+    /// A note about the promise, if it has grown.
+    pub lengthened_promise: Option<String>,
     /// Groups that cannot be claimed, each with the reason.
     pub unclaimable: BTreeMap<String, String>,
     /// Groups with multicast adverts for which no advert was seen for three intervals.

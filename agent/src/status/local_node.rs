@@ -228,6 +228,7 @@ impl LocalStatus for LocalNode {
             unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
             lease_remaining_ms: if holding { self.lease_remaining_ms() } else { 0 },
             promise_ms: millis(self.lease.counters.promise.get()),
+            notes: lease_status.lengthened_promise.into_iter().filter(|_| holding).collect(),
             gated: lease_status.gated.into_iter().collect(),
             ungated_reason: lease_status
                 .gate_faults
@@ -426,7 +427,7 @@ impl LocalNode {
     fn longest_stall(&self) -> v1::Stall {
         let (timing, counters) = (&self.startup_config.beat.timing, &self.lease.counters);
         let promise = counters.promise.get();
-        let is_adapted = timing.adaptive.is_some() && !promise.is_zero();
+        let is_adapted = promise != timing.span.promise && !promise.is_zero();
         let span = if is_adapted { Span::from_promise(promise) } else { timing.span };
         let longest_ms = millis(counters.lag.in_last_hour());
         let profile = Profile::tolerating(Duration::from_millis(longest_ms));

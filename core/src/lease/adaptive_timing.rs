@@ -1,4 +1,4 @@
-//! Chooses the promise duration P for the adaptive profile. This cannot affect safety, because each ACK counts with the
+//! Chooses the promise duration P where it adapts. This cannot affect safety, because each ACK counts with the
 //! durations of its own HOLD (ADR 0002 rule 10, `requested_lease_durations`).
 //!
 //! A failed holder is detected when the promises expire, so P is the only parameter. It should be short for a quick
@@ -23,6 +23,17 @@ pub(super) const LATE_ACK_PERCENT: u32 = 100 - LATE_RENEWAL_PERCENT;
 /// Two late renewals within this window, and at least one lease apart, lengthen the promise.
 const LATE_RENEWAL_WINDOW: Duration = Duration::from_secs(10);
 
+/// Why the promise last grew.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum GrowthCause {
+    #[default]
+    LateAcks,
+    /// This node's lease thread ran late.
+    Stall,
+    /// Another holder requested the longer promise.
+    OtherHolder,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct RenewalHistory {
     /// When the current lease was granted, if the last heartbeat found it nearly expired and not yet renewed.
@@ -37,6 +48,9 @@ pub(super) struct RenewalHistory {
     pub(super) last_expired_term: u64,
     /// The last term whose expiry lengthened the promise. One delay makes many ACKs late, so each term counts once.
     last_lengthened_term: u64,
+    /// When a heartbeat of this node was last so late that it may explain a late renewal.
+    pub(super) last_stall_at: Option<Mono>,
+    pub(super) growth_cause: GrowthCause,
 }
 
 impl RenewalHistory {
@@ -58,7 +72,7 @@ impl RenewalHistory {
         if self.expiring_lease_granted_at.take().is_some() {
             return self.record_late_renewal(now, span, limits);
         }
-        let shorter = Span::from_promise((span.promise * 9 / 10).max(limits.floor));
+        let shorter = Span::from_promise(shorten(span.promise).max(limits.floor));
         let is_quiet_period_over = window_start.after(limits.quiet) <= now;
         if !is_quiet_period_over || span.promise <= limits.floor {
             return None;
@@ -80,7 +94,7 @@ impl RenewalHistory {
         }
         self.last_late_renewal_at = Some(now);
         if now <= previous_at.after(LATE_RENEWAL_WINDOW) {
-            self.lengthen_promise(span, limits)
+            self.lengthen_promise(now, span, limits)
         } else {
             None
         }
@@ -89,17 +103,43 @@ impl RenewalHistory {
     /// Records that a delay, not a cut link, made the lease of `term` expire. Returns the new durations, if any.
     pub(super) fn record_expiry_caused_by_delay(
         &mut self,
+        now: Mono,
         term: u64,
         span: Span,
         limits: Adaptive,
     ) -> Option<Span> {
         let previous_term = std::mem::replace(&mut self.last_lengthened_term, term);
-        if previous_term < term { self.lengthen_promise(span, limits) } else { None }
+        if previous_term < term { self.lengthen_promise(now, span, limits) } else { None }
     }
 
-    fn lengthen_promise(&mut self, span: Span, limits: Adaptive) -> Option<Span> {
-        let Self { last_expired_term, last_lengthened_term, .. } = *self;
-        *self = Self { last_expired_term, last_lengthened_term, ..Self::default() };
+    /// Follows the promise that another holder requests, so that a failover does not lose what that holder has learnt.
+    /// A longer one is adopted at once. This node's own shrinks towards a shorter one at the usual rate.
+    pub(super) fn follow_holder(
+        &mut self,
+        now: Mono,
+        requested: Duration,
+        span: Span,
+        limits: Adaptive,
+    ) -> Option<Span> {
+        let requested = requested.clamp(limits.floor, limits.ceiling);
+        if requested >= span.promise {
+            self.reset_lease_age_window();
+            if requested == span.promise {
+                return None;
+            }
+            self.growth_cause = GrowthCause::OtherHolder;
+            return Some(Span::from_promise(requested));
+        }
+        self.window_started_at.get_or_insert(now);
+        self.window_started_at.take_if(|start| start.after(limits.quiet) <= now)?;
+        Some(Span::from_promise(shorten(span.promise).max(requested)))
+    }
+
+    fn lengthen_promise(&mut self, now: Mono, span: Span, limits: Adaptive) -> Option<Span> {
+        (self.expiring_lease_granted_at, self.last_late_renewal_at) = (None, None);
+        self.reset_lease_age_window();
+        let has_stalled = self.last_stall_at.is_some_and(|at| now.since(at) <= LATE_RENEWAL_WINDOW);
+        self.growth_cause = if has_stalled { GrowthCause::Stall } else { GrowthCause::LateAcks };
         let longer = (span.promise * 3 / 2).min(limits.ceiling);
         (longer > span.promise).then(|| Span::from_promise(longer))
     }
@@ -123,6 +163,11 @@ impl RenewalHistory {
     pub(super) fn record_expiry(&mut self, term: u64) {
         self.last_expired_term = term;
     }
+}
+
+/// Returns the promise after one quiet period.
+fn shorten(promise: Duration) -> Duration {
+    promise * 9 / 10
 }
 
 #[cfg(test)]
@@ -224,16 +269,21 @@ mod tests {
         let mut history = RenewalHistory::default();
         let span = Span::from_promise(ms(200));
         assert_eq!(
-            history.record_expiry_caused_by_delay(7, span, LIMITS),
+            history.record_expiry_caused_by_delay(Mono(0), 7, span, LIMITS),
             Some(Span::from_promise(ms(300)))
         );
         assert_eq!(
-            history.record_expiry_caused_by_delay(7, span, LIMITS),
+            history.record_expiry_caused_by_delay(Mono(0), 7, span, LIMITS),
             None,
             "once for all that came late"
         );
         assert_eq!(
-            history.record_expiry_caused_by_delay(8, Span::from_promise(LIMITS.ceiling), LIMITS),
+            history.record_expiry_caused_by_delay(
+                Mono(0),
+                8,
+                Span::from_promise(LIMITS.ceiling),
+                LIMITS
+            ),
             None
         );
     }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::adaptive_timing::LATE_ACK_PERCENT;
+use super::adaptive_timing::{GrowthCause, LATE_ACK_PERCENT};
 use super::campaign_timing::was_stalled;
 use super::requested_lease_durations::RequestedDurations;
 use super::state::{PendingRelinquish, Tenure};
 use super::wire::{Message, RelinquishSender};
-use super::{Effect, Effects, Lease, Loss, Phase, Span};
+use super::{Adaptive, Effect, Effects, Lease, Loss, Phase, Span};
 use crate::model::NodeId;
 use crate::time::Mono;
 
@@ -119,7 +119,12 @@ impl Lease {
         if ack.echoed_stamp > now {
             return;
         }
-        if self.tenure.as_ref().is_none_or(|tenure| tenure.has_lapsed()) {
+        // The copy on a slower path says nothing about the round trip.
+        let is_copy = self
+            .voters
+            .get(from)
+            .is_some_and(|voter| voter.acked_hold_sent_at >= Some(ack.echoed_stamp));
+        if !is_copy && self.tenure.as_ref().is_none_or(|tenure| tenure.has_lapsed()) {
             self.handle_ack_after_expiry(now, ack);
         }
         let Some(tenure) = self.tenure.as_ref().filter(|tenure| tenure.term == ack.term) else {
@@ -210,11 +215,14 @@ impl Lease {
             tenure.give_up_at = if has_grace_period { now.after(grace) } else { now };
         }
         let term = tenure.term;
+        if lateness > span.lease / 4 {
+            self.renewal_history.last_stall_at = Some(now);
+        }
         if just_expired {
             self.renewal_history.record_expiry(term);
         }
         if just_expired && lateness > span.lease / 2 {
-            self.lengthen_promise_after_expiry(term);
+            self.lengthen_promise_after_expiry(now, term);
         }
     }
 
@@ -287,10 +295,36 @@ impl Lease {
         }
     }
 
-    /// Chooses the durations that the next HOLD requests, if the profile is adaptive.
+    fn adaptive_limits(&self) -> Option<Adaptive> {
+        self.config.timing.adaptive_limits(self.voters.len())
+    }
+
+    /// Returns why this node's promise is longer than the configured one, if it is.
+    pub(crate) fn growth_cause(&self) -> Option<GrowthCause> {
+        let has_grown = self.span().promise > self.config.timing.span.promise;
+        has_grown.then_some(self.renewal_history.growth_cause)
+    }
+
+    /// Follows another holder's promise, if this node's grows under load.
+    pub(super) fn follow_holder_promise(&mut self, now: Mono, promise: Duration) {
+        if let Some(limits) = self.adaptive_limits().filter(|_| self.config.timing.grows_under_load)
+        {
+            let next =
+                self.renewal_history.follow_holder(now, promise, self.desired_durations, limits);
+            self.desired_durations = next.unwrap_or(self.desired_durations);
+        }
+    }
+
+    /// Returns to the configured durations if too few voters remain for a promise that grows under load.
+    pub(super) fn reset_grown_promise(&mut self) {
+        if self.config.timing.grows_under_load && self.adaptive_limits().is_none() {
+            self.desired_durations = self.config.timing.span;
+        }
+    }
+
+    /// Chooses the durations that the next HOLD requests, if the promise adapts.
     pub(super) fn adapt_promise_duration(&mut self, now: Mono) {
-        let (Some(limits), Some(tenure)) = (self.config.timing.adaptive, self.tenure.as_ref())
-        else {
+        let (Some(limits), Some(tenure)) = (self.adaptive_limits(), self.tenure.as_ref()) else {
             return;
         };
         // A sole voter needs only its own promise, which is never late.
@@ -311,10 +345,11 @@ impl Lease {
         self.desired_durations = next.unwrap_or(self.desired_durations);
     }
 
-    /// Lengthens the promise because a delay made the lease of `term` expire. Only with the adaptive profile.
-    pub(super) fn lengthen_promise_after_expiry(&mut self, term: u64) {
-        if let Some(limits) = self.config.timing.adaptive {
+    /// Lengthens the promise because a delay made the lease of `term` expire, if the promise adapts.
+    pub(super) fn lengthen_promise_after_expiry(&mut self, now: Mono, term: u64) {
+        if let Some(limits) = self.adaptive_limits() {
             let next = self.renewal_history.record_expiry_caused_by_delay(
+                now,
                 term,
                 self.desired_durations,
                 limits,
@@ -327,12 +362,12 @@ impl Lease {
     /// lease is too short for this network. An ACK older than the longest possible lease is ignored, because it comes
     /// from a voter that was stalled.
     pub(super) fn handle_ack_after_expiry(&mut self, now: Mono, ack: Ack) {
-        let Some(limits) = self.config.timing.adaptive else { return };
+        let Some(limits) = self.adaptive_limits() else { return };
         let age = now.since(ack.echoed_stamp);
         let too_late = age >= self.desired_durations.lease * LATE_ACK_PERCENT / 100;
         let expired = ack.term == self.renewal_history.last_expired_term;
         if expired && too_late && age <= Span::from_promise(limits.ceiling).lease {
-            self.lengthen_promise_after_expiry(ack.term);
+            self.lengthen_promise_after_expiry(now, ack.term);
         }
     }
 }

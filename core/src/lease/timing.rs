@@ -205,15 +205,26 @@ impl Adaptive {
         ceiling: PROMISE_MAX,
         quiet: Duration::from_secs(600),
     };
+
+    /// The range of [`Timing::grows_under_load`]: from the default profile's promise, three steps up. The low ceiling
+    /// limits how long a sick holder can linger.
+    const UNDER_LOAD: Self = Self {
+        floor: Profile::Default.span().promise,
+        ceiling: Duration::from_millis(675),
+        quiet: Self::WIDEST.quiet,
+    };
 }
 
 /// All timers of the lease protocol. Only `span` and `promise_max` affect safety; the others affect speed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timing {
-    /// The initial durations. They change only if `adaptive` is set.
+    /// The initial durations. They change only with `adaptive` or `grows_under_load`.
     pub span: Span,
     /// If set, the holder adapts the promise duration within these limits.
     pub adaptive: Option<Adaptive>,
+    /// Whether the promise grows after late renewals while there are at least three voters. Unlike with `adaptive`,
+    /// timeouts and takeover timers stay those of `span`.
+    pub grows_under_load: bool,
     /// The longest promise that this node makes. A HOLD that requests more is refused.
     pub promise_max: Duration,
     /// How long before its expiry an unrenewed lease is released. [`super::Input::ReleaseMargin`] overrides it.
@@ -245,6 +256,7 @@ impl Timing {
         Self {
             span,
             adaptive: None,
+            grows_under_load: false,
             promise_max: PROMISE_MAX,
             release_margin: RELEASE_MARGIN,
             patience: promise * 10,
@@ -258,7 +270,13 @@ impl Timing {
         }
     }
 
-    /// Returns the longest durations that this node may request.
+    /// Returns the limits within which the promise adapts in a fleet with that many voters, if it does.
+    pub(crate) fn adaptive_limits(&self, voters: usize) -> Option<Adaptive> {
+        // A standby of a pair takes over after one promise, so both must know its length.
+        self.adaptive.or((self.grows_under_load && voters >= 3).then_some(Adaptive::UNDER_LOAD))
+    }
+
+    /// Returns the durations on which timeouts are based: those of `span`, or the longest of `adaptive`.
     #[must_use]
     pub fn longest(&self) -> Span {
         self.adaptive.map_or(self.span, |adaptive| Span::from_promise(adaptive.ceiling))

@@ -112,6 +112,7 @@ impl Lease {
         }
         let until = now.after(hold.promise_duration);
         self.granted_promise = Some(Promise { to: from, term: hold.term, seq: hold.seq, until });
+        self.follow_holder_promise(now, hold.promise_duration);
         self.schedule_campaign_after_promise(until, hold.promise_duration, hold.successor_hint);
         while let Some(obsolete) = self.deferred_vote_requests.remove_first(|_| true) {
             out.push(Effect::Drop(obsolete.ticket));
@@ -161,6 +162,7 @@ impl Lease {
         out: &mut Effects,
     ) {
         let previous_voters = std::mem::replace(&mut self.voters, new_voters);
+        self.reset_grown_promise();
         if !previous_voters.contains(self.config.id) {
             self.delay_first_campaign(now);
             self.record_leader_contact(now);

@@ -43,6 +43,10 @@ impl VoterSet {
         self.voters[..self.len].iter()
     }
 
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
+
     pub(super) fn get(&self, id: NodeId) -> Option<&Voter> {
         self.iter().find(|voter| voter.id == id)
     }

@@ -61,7 +61,7 @@ pub(super) struct NodeSettings {
     /// For a group whose set has not been configured.
     unknown_set: SetSettings,
     pub(super) voters: BTreeSet<NodeId>,
-    /// The longest promise that this node may request.
+    /// The promise on which the takeover timers are based.
     pub(super) promise: Duration,
     pub(super) is_stopping: bool,
     /// Groups that this node cannot serve even if it is eligible.

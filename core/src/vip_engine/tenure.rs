@@ -7,7 +7,7 @@ use super::engine::Engine;
 use super::group::{Group, GroupState};
 use super::holder_signs::HolderSign;
 use super::input::Input;
-use crate::lease::{self, Loss, Message, Phase, Profile, Span, Standing, Timing};
+use crate::lease::{self, GrowthCause, Loss, Message, Phase, Profile, Span, Standing, Timing};
 use crate::model::internal::SetName;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
@@ -20,6 +20,8 @@ const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 
 /// Time within which three expiries of the lease show that its timing does not suit the network or the machines.
 const EXPIRY_WINDOW: Duration = Duration::from_secs(300);
+
+const REALTIME_ADVICE: &str = "on a machine that is short of CPU time, set `beat.realtime = true`";
 
 /// Whether this node holds a failover set, with or without a lease. `epoch` identifies the tenure to the reconciler.
 /// In the default set, it is the Raft term.
@@ -117,16 +119,33 @@ impl Engine {
     pub fn expiry_warning(&self, now: Mono, timing: &Timing) -> Option<String> {
         self.tenure.expired_at[0].filter(|at| now.since(*at) < EXPIRY_WINDOW)?;
         self.default_groups().next()?;
-        let is_longest = timing.longest().promise >= Profile::Wan.span().promise;
-        let advice = match timing.adaptive {
-            None if is_longest => "no `beat.profile` tolerates longer delays",
-            None => "set `beat.profile = \"adaptive\"` in agent.toml on the directors",
-            Some(_) => {
-                "if that continues, set `beat.profile = \"wan\"` in agent.toml on the directors"
+        let longest = timing.adaptive_limits(self.settings.voters.len());
+        let longest = longest.map_or(timing.span.promise, |limits| limits.ceiling);
+        let slower =
+            [Profile::Relaxed, Profile::Wan].into_iter().find(|it| it.span().promise > longest);
+        let advice = match slower.map(Profile::name) {
+            Some(profile) => {
+                format!("set `beat.profile = \"{profile}\"` in agent.toml on the voters")
             }
+            None => "no `beat.profile` tolerates longer delays".to_owned(),
         };
         Some(format!(
-            "its lease has expired three times in five minutes, as it does under congestion or overload; {advice}"
+            "its lease has expired three times in five minutes, as it does under congestion or overload; {advice}; \
+             {REALTIME_ADVICE}"
+        ))
+    }
+
+    /// Describes the promise and the cause if it is longer than that of `timing`, which is this node's.
+    #[must_use]
+    pub fn lengthened_promise_note(&self, timing: &Timing) -> Option<String> {
+        let cause = match self.lease.growth_cause()? {
+            GrowthCause::LateAcks => "the voters answered late, as under congestion".to_owned(),
+            GrowthCause::Stall => format!("its lease thread ran late; {REALTIME_ADVICE}"),
+            GrowthCause::OtherHolder => "an earlier holder's renewals were late".to_owned(),
+        };
+        let [from, to] = [timing.span, self.lease.span()].map(|it| it.promise.as_millis());
+        Some(format!(
+            "a failover takes {to} ms instead of {from} ms until the promise shrinks again, because {cause}"
         ))
     }
 

@@ -1,4 +1,4 @@
-//! Tests the promise duration that the adaptive profile chooses for a constant round-trip time.
+//! Tests the promise duration that the adaptive profile, or a node without timing keys, chooses for a round-trip time.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,7 @@ use super::*;
 struct LatencySim {
     node: Node,
     round_trip_ms: u64,
+    dead_voter: Option<NodeId>,
     /// Pending inputs, keyed by arrival time and then by order of scheduling.
     in_flight: BTreeMap<(u64, u64), Input>,
     scheduled_count: u64,
@@ -25,12 +26,17 @@ impl LatencySim {
             release_margin: duration_ms(release_margin),
             ..Profile::Default.timing()
         };
+        Self::with_timing(timing, 3, round_trip_ms)
+    }
+
+    fn with_timing(timing: Timing, voters: u64, round_trip_ms: u64) -> Self {
         let mut node = Node { lease: Lease::new(LeaseConfig::new(ME, timing, 4), Mono(0)) };
-        node.step_at(0, voters_input(1..=3));
+        node.step_at(0, voters_input(1..=voters));
         node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
         let mut sim = Self {
             node,
             round_trip_ms,
+            dead_voter: None,
             in_flight: BTreeMap::new(),
             scheduled_count: 0,
             term: 4,
@@ -53,7 +59,9 @@ impl LatencySim {
     fn step_node_at(&mut self, at: u64, input: Input) {
         for effect in self.node.step_at(at, input) {
             match effect {
-                Effect::Send { to, message: Message::Hold { term, seq, stamp, .. } } => {
+                Effect::Send { to, message: Message::Hold { term, seq, stamp, .. } }
+                    if Some(to) != self.dead_voter =>
+                {
                     let reply = ack(term, seq, stamp.0 / 1_000_000);
                     self.schedule_input(at + self.round_trip_ms, datagram_from(to, reply));
                 }
@@ -180,4 +188,77 @@ fn lease_expiry_lengthens_the_promise_only_if_late_acks_arrive() {
             "{hold_sent_at}"
         );
     }
+}
+
+#[test]
+fn late_copy_of_a_counted_ack_does_not_lengthen_the_promise() {
+    let mut holder = lapsed_adaptive_holder();
+    holder.step_at(1175, datagram_from(X, ack(5, 1, 1000)));
+    holder.step_at(1176, datagram_from(X, ack(5, 8, 1175)));
+    holder.step_at(1200, Input::Timer);
+    assert_eq!(holder.lease.status(ms(1200)).span.promise, duration_ms(200));
+}
+
+const MINUTE: u64 = 60_000;
+
+fn growing_timing() -> Timing {
+    Timing { grows_under_load: true, ..Profile::Default.timing() }
+}
+
+#[test]
+fn default_promise_grows_to_its_ceiling_and_shrinks_to_200_ms() {
+    let mut sim = LatencySim::with_timing(growing_timing(), 3, 350);
+    sim.run_until(MINUTE);
+    assert_eq!(sim.promise_at(MINUTE), duration_ms(675));
+    assert!(sim.node.lease.may_emit(ms(MINUTE)));
+    sim.round_trip_ms = 1;
+    sim.run_until(12 * MINUTE);
+    assert_eq!(sim.promise_at(12 * MINUTE), Duration::from_micros(607_500));
+    sim.run_until(140 * MINUTE);
+    assert_eq!(sim.promise_at(140 * MINUTE), duration_ms(200));
+}
+
+#[test]
+fn default_promise_does_not_grow_with_two_voters() {
+    let mut pair = LatencySim::with_timing(growing_timing(), 2, 140);
+    pair.run_until(MINUTE);
+    assert_eq!(pair.promise_at(MINUTE), duration_ms(200));
+
+    let mut shrinking = LatencySim::with_timing(growing_timing(), 3, 140);
+    shrinking.run_until(MINUTE);
+    assert_eq!(shrinking.promise_at(MINUTE), duration_ms(300));
+    shrinking.schedule_input(MINUTE + 1, voters_input(1..=2));
+    shrinking.run_until(2 * MINUTE);
+    assert_eq!(shrinking.promise_at(2 * MINUTE), duration_ms(200));
+}
+
+#[test]
+fn dead_voter_does_not_lengthen_the_default_promise() {
+    let mut sim = LatencySim::with_timing(growing_timing(), 3, 1);
+    for (minute, dead_voter) in (1..).zip([Some(X), None, Some(Y)]) {
+        sim.dead_voter = dead_voter;
+        sim.run_until(minute * MINUTE);
+        assert_eq!(sim.promise_at(minute * MINUTE), duration_ms(200));
+    }
+}
+
+#[test]
+fn standby_adopts_a_grown_promise_at_once_and_forgets_it_slowly() {
+    let mut node = Node { lease: Lease::new(LeaseConfig::new(ME, growing_timing(), 4), Mono(0)) };
+    node.step_at(0, voters_input(1..=3));
+    let mut promise_after_hold = |minute: u64, requested_ms: u64| {
+        let hold = Message::Hold {
+            group: 0,
+            epoch: 5,
+            term: 5,
+            seq: minute,
+            stamp: Mono(0),
+            promise: duration_ms(requested_ms),
+            hint: None,
+        };
+        node.step_at(minute * MINUTE, datagram_from(X, hold));
+        node.lease.span().promise.as_millis()
+    };
+    let holds = [(1, 100), (2, 450), (3, 200), (12, 200), (13, 200), (14, 2000)];
+    assert_eq!(holds.map(|(at, it)| promise_after_hold(at, it)), [200, 450, 450, 450, 405, 675]);
 }

@@ -59,7 +59,16 @@ fn vip_is_served_and_fails_over_when_promise_duration_is_60_ms() {
 
 #[test]
 fn late_acknowledgements_lengthen_an_adaptive_promise() {
-    let fleet = start_fleet("adaptive");
+    assert_late_acknowledgements_lengthen_the_promise("adaptive");
+}
+
+#[test]
+fn late_acknowledgements_lengthen_the_promise_without_timing_keys() {
+    assert_late_acknowledgements_lengthen_the_promise("");
+}
+
+fn assert_late_acknowledgements_lengthen_the_promise(timing: &str) {
+    let fleet = start_fleet(timing);
     let (holder, promise) = eventually("somebody holds", TIMEOUT, || holder_and_promise(&fleet));
     assert!(promise >= 200, "nothing shortens it before ten minutes have passed: {promise}");
     let others: Vec<_> =
@@ -80,5 +89,8 @@ fn late_acknowledgements_lengthen_an_adaptive_promise() {
     assert!(longer >= 300, "half as long again: {longer}");
     let message = "changing the lease duration";
     assert!(fleet.node_names().iter().any(|name| fleet.agent(name).read_log().contains(message)));
+    fleet.wait_for_status("status names the promise and its cause", TIMEOUT, |status| {
+        status.all_warnings().contains("instead of 200 ms until the promise shrinks again, because")
+    });
     fleet.wait_until_converged();
 }

@@ -88,9 +88,10 @@ impl LeaseThread {
     }
 
     /// Updates the promise duration gauge, and logs a change of the requested durations.
-    fn report_lease_durations(&self, previous: Span, current: Span) {
+    fn report_lease_durations(&mut self, previous: Span, current: Span) {
         self.outputs.counters.promise.set(current.promise);
         if current != previous {
+            self.outputs.is_status_outdated = true;
             tracing::info!(promise = ?current.promise, lease = ?current.lease, beat = ?current.beat, before = ?previous.promise, "changing the lease duration");
         }
     }
@@ -210,6 +211,7 @@ impl LeaseThread {
         let mut new_status = LeaseStatus { is_waiting_to_vote, sets, ..LeaseStatus::default() };
         self.for_each_group(|group, context| group.add_to_status(now, context, &mut new_status));
         new_status.faults.extend(self.engine.expiry_warning(now, &self.timing));
+        new_status.lengthened_promise = self.engine.lengthened_promise_note(&self.timing);
         self.outputs.status_tx.send_if_modified(|status| {
             let changed = *status != new_status;
             *status = new_status;

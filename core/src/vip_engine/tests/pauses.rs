@@ -145,7 +145,9 @@ fn repeated_lease_expiries_cause_a_warning_that_names_a_profile_and_ends() {
         director.run(1000);
         assert_eq!(director.state(), GroupState::HoldingWithLease);
     }
-    assert!(warning(&director).unwrap().contains("`beat.profile = \"adaptive\"`"));
+    let advice = warning(&director).unwrap();
+    assert!(advice.contains("`beat.profile = \"relaxed\"`"), "{advice}");
+    assert!(advice.contains("`beat.realtime = true`"), "{advice}");
     director.pause(300_000);
     assert_eq!(warning(&director), None);
 }

@@ -194,6 +194,7 @@ impl Model {
         let timing = Timing {
             span,
             adaptive: None,
+            grows_under_load: false,
             promise_max: span.promise.max(self.requested_durations(true).promise),
             release_margin: ticks(0),
             // Giving up is an explicit action in this model, so it needs no timeout.
