@@ -27,7 +27,7 @@ use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::kernel_planner::{self, ServiceView};
-use lvsmesh_core::model::{Document, Member, NodeId};
+use lvsmesh_core::model::{Document, Member, NoQuorum, NodeId};
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -382,6 +382,9 @@ fn collect_warnings(
                     .push(format!("VIP group {}: `{key}` lists {description}: {name}", vip.name));
             }
         }
+    }
+    if state.document().fleet.no_quorum == NoQuorum::Strict {
+        warnings.set_context(Severity::Note, "lvsctl fleet set no_quorum=auto");
     }
     warnings.extend(no_quorum_policy_warning(state.document(), state, raft));
     warnings

@@ -63,7 +63,7 @@ pub(super) fn summarize_names(names: &[&str]) -> String {
 /// The warning and the remedy for a fleet of two voters under `no_quorum: strict`.
 pub const STRICT_TWO_VOTER_WARNING: (&str, &str) = (
     "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down (a clean stop is safe)",
-    "add a third voter, or set `no_quorum: auto`, which allows two holders if the client network is partitioned",
+    "add a third voter, or add the line `no_quorum: auto` under `fleet:`, which allows two holders if the client network is partitioned",
 );
 
 /// Returns a warning if `fleet.no_quorum` does not suit the number of voters, of which `directors` are directors. Also
@@ -76,9 +76,15 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
             let (warning, remedy) = STRICT_TWO_VOTER_WARNING;
             Some(format!("{warning}; {remedy}"))
         }
+        (NoQuorum::Strict, 3.., 1) => Some(
+            "fleet.no_quorum: under `strict` the VIPs go down if both voting real servers stop, although no other \
+             director could take them; add the line `no_quorum: auto` under `fleet:`"
+                .to_owned(),
+        ),
         // With more directors, `auto` behaves like `strict`. Named sets rule out `strict`.
-        (NoQuorum::Auto, 3.., ..=2) if document.named_sets().next().is_none() => Some(format!(
-            "fleet.no_quorum: {voters} voters keep a quorum when one fails, so `strict` prevents a split brain at no cost"
+        (NoQuorum::Auto, 3.., 2) if document.named_sets().next().is_none() => Some(format!(
+            "fleet.no_quorum: {voters} voters keep a quorum when one fails, so `strict` could rule out a split brain; \
+             the VIPs would then be down while no two of them run and reach each other"
         )),
         (NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback | NoQuorum::Auto, ..) => None,
     }
@@ -411,10 +417,12 @@ mod tests {
         let cases = [
             // policy                voters  directors  recommendation
             (NoQuorum::Strict,       1,      1,         None),
-            (NoQuorum::Strict,       2,      2,         Some("set `no_quorum: auto`")),
+            (NoQuorum::Strict,       2,      2,         Some("add the line `no_quorum: auto`")),
+            (NoQuorum::Strict,       3,      1,         Some("add the line `no_quorum: auto`")),
+            (NoQuorum::Auto,         3,      1,         None),
             (NoQuorum::Strict,       3,      2,         None),
             (NoQuorum::Auto,         2,      2,         None),
-            (NoQuorum::Auto,         3,      2,         Some("`strict`")),
+            (NoQuorum::Auto,         3,      2,         Some("the VIPs would then be down")),
             (NoQuorum::Auto,         3,      3,         None),
             (NoQuorum::VrrpFallback, 3,      2,         None),
         ];
