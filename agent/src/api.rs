@@ -46,6 +46,7 @@ use lvsmesh_proto::internal::v1::peer_server::PeerServer;
 use lvsmesh_proto::v1::control_server::ControlServer;
 use tokio::net::TcpListener;
 use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
@@ -60,6 +61,7 @@ pub(crate) use push_pool_members::PoolSync;
 
 use crate::raft::transport::MAX_BATCH_BYTES;
 use crate::transport::incoming_connections;
+use crate::transport::peer_routes::check_spare_call;
 use crate::transport::unix_socket::LocalSocket;
 
 pub use crate::released_paths::aliases::api::*;
@@ -147,6 +149,13 @@ impl Api {
             .max_decoding_message_size(MAX_CONTROL_REQUEST_LEN);
         let peer = PeerServer::new(PeerService::new(handles.clone()))
             .max_decoding_message_size(MAX_PEER_REQUEST_LEN);
+        let readiness = handles.doctor.failover_readiness.subscribe();
+        let check_path = move |request: tonic::Request<()>| {
+            let own_incarnation = || readiness.borrow().paths.offer.as_ref()?.incarnation;
+            check_spare_call(request.metadata(), own_incarnation).map(|()| request)
+        };
+        let control = InterceptedService::new(control, check_path.clone());
+        let peer = InterceptedService::new(peer, check_path);
         let health = HealthServer::new(HealthService::new(fleet.clone(), shutdown.clone()));
         let (reflection_v1, reflection_v1alpha) =
             (reflection::v1_service(shutdown)?, reflection::v1alpha_service(shutdown)?);

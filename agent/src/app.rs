@@ -79,6 +79,7 @@ use crate::telemetry::Telemetry;
 use crate::tls::credentials::Credentials;
 use crate::transport::channels::Channels;
 use crate::transport::dial::Connector;
+use crate::transport::peer_routes::PeerRoutes;
 
 /// Maximum wait for the previous agent's guard process to finish.
 const OLD_GUARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -180,7 +181,7 @@ impl Agent {
             .map_err(system_error("open the applied index file"))?;
         let guard = start_guard(config).await?;
 
-        let connector = Connector::new(credentials.clone());
+        let connector = Connector::new(credentials.clone()).with_routes(PeerRoutes::default());
         let (inputs, receiver) =
             lease::queue().map_err(system_error("create the lease thread's queue"))?;
         let incarnation = generate_incarnation()?;

@@ -23,6 +23,7 @@ pub mod local_journal_commit;
 pub(crate) mod mandatory_tracking;
 pub mod membership;
 pub mod override_expiry;
+pub(crate) mod peer_paths;
 pub mod real_server_readiness;
 pub(crate) mod routing_rollback;
 pub(crate) mod set_authority;

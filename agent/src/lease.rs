@@ -28,6 +28,7 @@ mod failover_timing;
 mod handle;
 mod interface;
 mod persisted_lease_promise;
+mod probe_inbox;
 mod realtime;
 mod report_inbox;
 mod segment;

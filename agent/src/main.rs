@@ -146,8 +146,11 @@ fn run_doctor(config: &Path, options: &MachineOptions) -> Result<(), Failure> {
         .build()
         .map_err(map_error_with_hint(|_: &io::Error| None))?;
     let Examined { node, findings } = runtime.block_on(doctor::examine(config, options));
-    let response =
-        ExamineResponse { node, findings: findings.iter().map(Into::into).collect(), stall: None };
+    let response = ExamineResponse {
+        node,
+        findings: findings.iter().map(Into::into).collect(),
+        ..Default::default()
+    };
     let text = serde_json::to_string(&response)
         .map_err(map_error_with_hint(|_: &serde_json::Error| None))?;
     // Ignore a closed pipe.

@@ -7,5 +7,6 @@ pub mod listening_sockets;
 pub mod owned_kernel_objects;
 pub mod private_file;
 pub mod sandbox_paths;
+pub(crate) mod spare_records;
 
 pub use crate::released_paths::aliases::node::*;

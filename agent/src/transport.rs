@@ -5,6 +5,8 @@ pub mod channels;
 pub mod dial;
 pub mod incoming_connections;
 pub mod lease_hmac;
+pub(crate) mod peer_routes;
 pub mod rate_limit;
+mod routed_channel;
 pub mod trailers;
 pub mod unix_socket;

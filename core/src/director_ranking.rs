@@ -40,6 +40,9 @@ pub struct Fitness {
     pub incomplete: BTreeMap<String, String>,
     /// Whether an operator has drained the director.
     pub drained: bool,
+    /// Whether a majority of the voters answers at their registered addresses. `Some(false)` only while spare paths
+    /// stand in for those.
+    pub reaches_voters: Option<bool>,
 }
 
 /// The combined result of a director's tracked items.
@@ -107,6 +110,8 @@ pub enum Criterion {
     RealServers,
     /// The director cannot write its Raft log.
     Log,
+    /// The director reaches a majority only through spare paths, so real servers and operators may not reach it.
+    Voters,
 }
 
 /// The reason why one director ranks below another.
@@ -141,6 +146,7 @@ impl Fitness {
             && !matches!(self.programs, Programs::Fail(_))
             && self.score.lowered.is_none()
             && self.log.is_none()
+            && self.reaches_voters != Some(false)
     }
 
     pub(crate) fn serves_all_groups(&self) -> bool {
@@ -202,6 +208,7 @@ impl Fitness {
         let other_can_replace = !other.drained
             && other.programs != Programs::Unknown
             && other.reachability_vs_leader() >= self.reachability_vs_leader();
+        let needs_spares = (self.reaches_voters, other.reaches_voters) == (Some(false), Some(true));
         let deficits = [
             (
                 Criterion::AnyGroup,
@@ -216,6 +223,11 @@ impl Fitness {
             (Criterion::Weights, weight_reason),
             (Criterion::RealServers, cut_off),
             (Criterion::Log, self.log.clone().filter(|_| other.log.is_none())),
+            (
+                Criterion::Voters,
+                needs_spares
+                    .then(|| "it reaches the other voters only through spare paths".to_owned()),
+            ),
         ];
         deficits.into_iter().find_map(|(criterion, reason)| {
             Some(Deficit { criterion, reason: reason?, needs_lease })

@@ -40,6 +40,7 @@ pub mod model;
 pub mod notify;
 pub mod packet;
 pub mod peer_identity;
+pub mod peer_paths;
 pub mod pki;
 pub mod plan;
 #[doc(hidden)]

@@ -90,6 +90,8 @@ pub enum Feature {
     ConflictEvents,
     /// A join token records that it is for several machines.
     SharedTokens,
+    /// Voters reach each other through spare addresses too.
+    SecondPath,
 }
 
 impl Feature {
@@ -153,6 +155,7 @@ impl Feature {
             | Self::LocalDiscovery
             | Self::ConflictEvents
             | Self::SharedTokens => 7,
+            Self::SecondPath => 8,
         }
     }
 
@@ -193,6 +196,9 @@ impl Feature {
             Self::LocalDiscovery => "discovery continues without a quorum",
             Self::ConflictEvents => "events for address conflicts",
             Self::SharedTokens => "the last use of a token for several machines replaces no node",
+            Self::SecondPath => {
+                "voters also reach each other on the VIPs' networks, so the management network may fail"
+            }
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

@@ -141,6 +141,13 @@ groups:
         annotations:
           summary: "The failure of one node would take the VIPs down"
           description: "`lvsctl status` names the node and the reason."
+      - alert: LvsmeshPathDown
+        expr: lvsmesh_paths_down > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "One of two paths between voters has stopped working"
+          description: "`lvsctl status` names the voter and the address."
       - alert: LvsmeshNotReadyToTakeOver
         expr: lvsmesh_takeover_obstacles > 0
         for: 10m

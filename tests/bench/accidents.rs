@@ -38,7 +38,9 @@ struct Measurement {
 }
 
 fn run_round(accident: &Accident, software: Software) -> Measurement {
-    let mut cluster = Cluster::allowing_double_answers(software, timing::profile());
+    // Without a timing key, as installed.
+    let profile = Some(timing::profile()).filter(|it| *it != "default").unwrap_or_default();
+    let mut cluster = Cluster::allowing_double_answers(software, profile);
     let clients = accident.set_up(&mut cluster);
     let (capture, started_at) = (cluster.lab.start_capture(), Instant::now());
     (accident.inject_fault)(&mut cluster);

@@ -6,6 +6,7 @@
 //! target/debug/idle --seconds 20 pair    # only the pair
 //! target/debug/idle sets                 # only the cost of a named failover set, in pairs with two VIPs
 //! target/debug/idle pool --real-servers 1000 --connections 10000      # also a real server in a checked pool
+//! target/debug/idle three --management --routes 100000     # with a second path, and a large routing table
 //! ```
 //!
 //! The fleet has default timing. keepalived runs at the same time, with an advert interval that gives about the same
@@ -45,6 +46,12 @@ struct Options {
     /// For `pool`: the number of established connections on the real server that has an agent.
     #[arg(long, default_value_t = 0)]
     connections: u16,
+    /// Give the agents a management network, so that they have a second path.
+    #[arg(long)]
+    management: bool,
+    /// Give this version's directors that many IPv4 routes, and a fifth as many IPv6 routes.
+    #[arg(long, default_value_t = 0)]
+    routes: u32,
     /// Measure only this kind of fleet.
     only: Option<Setup>,
 }
@@ -61,18 +68,34 @@ enum Setup {
     Pool,
 }
 
+fn add_routes(lab: &Lab, name: &str, count: u32) {
+    let ipv4 =
+        (0..count).map(|it| format!("{} via {}", Ipv4Addr::from_bits(0x6440_0000 + it), RS_1.1));
+    let ipv6 =
+        (0..count / 5).map(|it| format!("2001:db8:{:x}:{:x}::/64 dev eth0", it >> 16, it & 0xffff));
+    let batch: String = ipv4.chain(ipv6).map(|route| format!("route add {route}\n")).collect();
+    let file = lab.directory(name).join("routes");
+    std::fs::write(&file, batch).expect("the lab's directory is writable");
+    let enable_ipv6 = "sysctl -qw net.ipv6.conf.all.disable_ipv6=0";
+    lab.run_on(name, &format!("{enable_ipv6}; ip -batch {}", file.display()));
+}
+
 /// Starts a fleet whose directors have a default gateway, and waits until the first director holds the default set.
 fn start_fleet(
-    setup: Setup,
+    (setup, options): (Setup, &Options),
     release_directory: Option<PathBuf>,
     extra_vip_groups: String,
 ) -> Fleet {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, CLIENT]);
+    let lab = if options.management { lab.with_management_network() } else { lab };
     for name in DIRECTORS {
         lab.run_on(name, &format!("ip route add default via {}", RS_1.1));
+        if options.routes > 0 && release_directory.is_none() {
+            add_routes(&lab, name, options.routes);
+        }
     }
     let options = FleetOptions {
-        timing_profile: "default".to_owned(),
+        timing_profile: String::new(),
         dedicated_directors: true,
         without_witness: matches!(setup, Setup::Pair | Setup::Sets),
         extra_real_servers: if setup == Setup::Pool { &[RS_2.0] } else { &[] },
@@ -94,15 +117,20 @@ fn start_fleet(
 }
 
 /// Starts the fleets to compare, and returns them with their labels.
-fn start_fleets(setup: Setup) -> Vec<(&'static str, Fleet)> {
+fn start_fleets(setup: Setup, options: &Options) -> Vec<(&'static str, Fleet)> {
     if setup != Setup::Sets {
-        let start = |(label, directory)| (label, start_fleet(setup, directory, String::new()));
+        let start =
+            |(label, directory)| (label, start_fleet((setup, options), directory, String::new()));
         return compared_releases().into_iter().map(start).collect();
     }
     let [named, default] = ["db", "default"].map(|set| {
         let keys =
             format!("interface: eth0, attach: address, vrrp: {{ vrid: 52 }}, failover_set: {set}");
-        start_fleet(setup, None, format!("  - {{ name: db, addresses: [{SECOND_VIP}], {keys} }}\n"))
+        start_fleet(
+            (setup, options),
+            None,
+            format!("  - {{ name: db, addresses: [{SECOND_VIP}], {keys} }}\n"),
+        )
     });
     eventually("the second director holds the named set", TIMEOUT, || {
         (named.ctl.run(&["failover", "--vip", "db", "--to", LVS_2.0]).code == 0).then_some(())
@@ -180,7 +208,7 @@ fn measure(setup: Setup, options: &Options) {
         Keepalived::start(&keepalived_lab, keepalived_lab.node(name), &instances)
     });
     keepalived[0].wait_for_state("MASTER", TIMEOUT);
-    let fleets = start_fleets(setup);
+    let fleets = start_fleets(setup, options);
     let with_pool = fleets.iter().filter(|_| setup == Setup::Pool);
     let _listeners: Vec<Socket> = with_pool
         .map(|(_, fleet)| add_pool(fleet, options).expect("root may open sockets"))

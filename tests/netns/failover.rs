@@ -15,6 +15,7 @@ mod on_call_commands;
 mod own_packets;
 pub(crate) mod partial_faults;
 mod reach;
+mod second_path;
 mod split_segment;
 mod stop_evidence;
 mod survival;

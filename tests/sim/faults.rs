@@ -12,6 +12,8 @@ pub(crate) enum Fault {
     Loss { permille: u64 },
     /// Latency spikes delay messages, which also reorders them.
     Spikes { permille: u64 },
+    /// The network delays every message.
+    Delay { delay: Time },
     /// Threads wake up late.
     Sluggish { permille: u64 },
     /// The agent is killed and later restarted. A container loses its guard and its run directory too.
@@ -31,6 +33,13 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    pub(crate) const fn is_of_network(&self) -> bool {
+        matches!(
+            self,
+            Self::Cut { .. } | Self::Loss { .. } | Self::Spikes { .. } | Self::Delay { .. }
+        )
+    }
+
     /// Returns the node under which the fault is traced, or 0 if the fault affects several nodes.
     pub(crate) fn node(&self) -> usize {
         match self {
@@ -44,6 +53,7 @@ impl Fault {
             | Self::GroupChange
             | Self::Loss { .. }
             | Self::Spikes { .. }
+            | Self::Delay { .. }
             | Self::Sluggish { .. } => 0,
         }
     }
@@ -63,7 +73,7 @@ pub(crate) fn random_schedule(rng: &mut Rng) -> Vec<(Time, Fault, Time)> {
 }
 
 /// Returns a random fault and its maximum duration in milliseconds.
-fn random_fault(rng: &mut Rng) -> (Fault, Time) {
+pub(crate) fn random_fault(rng: &mut Rng) -> (Fault, Time) {
     const ALL_NODES: u8 = (1 << NODE_COUNT) - 1;
     let node = rng.index(NODE_COUNT);
     let node_bit = 1 << node;

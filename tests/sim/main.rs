@@ -18,7 +18,8 @@
 //! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
 //! [`world::holders`] covers all timing profiles, and other hosts on the segment.
 //! [`confirmations`] covers the faults that the successor confirms, and those that it must not.
-//! [`twins`] compares suspects and confirmations with waiting.
+//! [`twins`] compares suspects and confirmations with waiting, and two paths between the voters with one.
+//! [`two_networks`] covers faults of both paths, and clones.
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
@@ -47,6 +48,7 @@ mod rng;
 mod rollback_checker;
 mod site;
 mod twins;
+mod two_networks;
 mod world;
 
 use std::ops::Range;

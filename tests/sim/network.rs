@@ -1,4 +1,4 @@
-//! The management network: link cuts, and message loss, delay and duplication.
+//! A network between the agents: link cuts, and message loss, delay and duplication.
 
 use crate::rng::Rng;
 use crate::world::{MS, NODE_COUNT, Time};
@@ -10,7 +10,7 @@ pub(crate) enum Plane {
     Raft,
 }
 
-/// Current faults of the management network.
+/// Current faults of a network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Network {
     /// Number of active cuts, indexed by plane, sender and receiver.
@@ -18,6 +18,7 @@ pub(crate) struct Network {
     pub(crate) loss_permille: u64,
     /// Share of messages that are delayed by up to 250 ms.
     pub(crate) spike_permille: u64,
+    pub(crate) delay: Time,
 }
 
 impl Network {
@@ -29,12 +30,6 @@ impl Network {
 
     pub(crate) const fn is_link_up(&self, plane: Plane, from: usize, to: usize) -> bool {
         self.cuts[plane as usize][from][to] == 0
-    }
-
-    /// Whether the Raft plane works in both directions between two nodes.
-    pub(crate) const fn is_raft_connected(&self, first: usize, second: usize) -> bool {
-        let cuts = &self.cuts[Plane::Raft as usize];
-        cuts[first][second] == 0 && cuts[second][first] == 0
     }
 
     /// Returns the arrival times of a message sent now: none if it is lost, two if it is duplicated.
@@ -55,7 +50,7 @@ impl Network {
             } else {
                 0
             };
-            now + delay + spike
+            now + self.delay + delay + spike
         };
         let first = (!is_lost).then(&mut arrival_time);
         let second = first.map(|_| arrival_time());

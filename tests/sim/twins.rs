@@ -1,7 +1,8 @@
 //! Twin runs: one seeded schedule of faults and requests runs with the shortcuts of ADR 0017, and without them. The
 //! shortcuts must do no worse, apart from [`TOLERANCE`] and the trades that the manual lists.
 //!
-//! [`pools`] compares with `suspect: false`, and [`crate::world::twins`] with cluster version 6.
+//! [`pools`] compares with `suspect: false`, [`crate::world::twins`] with cluster version 6, and
+//! [`second_path::scenarios`] with a single network.
 
 mod pools;
 mod schedulers;
@@ -9,7 +10,7 @@ mod schedulers;
 use lvsmesh_core::model::Scheduler;
 
 use crate::world::twins::{self, Fault, Trade};
-use crate::world::{MS, RunConfig, Time, Violation};
+use crate::world::{MS, RunConfig, Time, Violation, second_path};
 use crate::{default_config, selected_seeds};
 
 /// For how long clients may fare worse with the shortcuts: the time until a suspect is checked again.
@@ -89,6 +90,12 @@ fn split_that_leaves_the_standby_alone_with_the_clients() {
 fn lasting_fault_of_a_director() {
     let saved = assert_no_worse(500, |config| twins::compare(config, Fault::Lasting));
     assert!(saved > 0 || selected_seeds().1, "no confirmation has ever helped");
+}
+
+#[test]
+fn faults_with_a_second_path_that_works_or_is_dead_slow_filtered_or_flapping() {
+    let saved = assert_no_worse(500, second_path::scenarios::compare);
+    assert!(saved > 0 || selected_seeds().1, "the second path has never helped");
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod moves;
 mod operations_and_faults;
 pub(crate) mod pairs;
 pub(crate) mod restores;
+pub(crate) mod second_path;
 mod segments;
 mod sets;
 mod threads;
@@ -27,6 +28,7 @@ use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::{Disk, StoreError};
 use lvsmesh_core::lease::{Adaptive, Faults, Input, Profile, Span, Timing};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::peer_paths::internal::{Call, Offer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::Input as EngineInput;
@@ -46,6 +48,7 @@ use crate::site::NETWORK_COUNT;
 pub(crate) use agent_tasks::DisabledRule;
 use agent_tasks::LivenessState;
 use moves::PlannedMoves;
+use second_path::{DatagramKind, SecondPath};
 use segments::Segments;
 
 /// True time in nanoseconds since the simulation's start.
@@ -137,6 +140,7 @@ pub(crate) struct Summary {
 enum Event {
     Datagram {
         to: usize,
+        kind: DatagramKind,
         datagram: Vec<u8>,
     },
     RaftMessage {
@@ -176,10 +180,20 @@ enum Event {
         incarnation: u64,
         input: Box<EngineInput>,
     },
-    /// A heartbeat of the named failover sets.
-    Heartbeat {
-        to: usize,
-        datagram: Vec<u8>,
+    PathTick {
+        node: usize,
+        incarnation: u64,
+    },
+    PathCallEnded {
+        node: usize,
+        incarnation: u64,
+        call: Call,
+        offer: Option<Offer>,
+    },
+    /// A fault of the second network begins or ends.
+    SpareFault {
+        fault: Fault,
+        is_active: bool,
     },
     InstallGroups {
         node: usize,
@@ -212,6 +226,8 @@ pub(crate) struct World {
     rng: Rng,
     pub(crate) machines: Vec<Machine>,
     network: Network,
+    /// Set only in runs with two networks between the agents.
+    second_path: Option<SecondPath>,
     segments: Segments,
     checker: InvariantChecker,
     clients: Clients,
@@ -295,6 +311,7 @@ impl World {
             sequence: 0,
             machines,
             network: Network::default(),
+            second_path: None,
             segments: Segments { has_gateway: true, ..Segments::default() },
             checker: InvariantChecker::default(),
             rollback_checker: RollbackChecker::default(),
@@ -450,7 +467,7 @@ impl World {
             }
         }
         match event {
-            Event::Datagram { to, datagram } => self.receive_datagram(to, &datagram),
+            Event::Datagram { to, kind, datagram } => self.receive_datagram(to, kind, &datagram),
             Event::RaftMessage { to, message } => {
                 self.queue_raft_input(to, NodeInput::Message(message));
             }
@@ -479,7 +496,11 @@ impl World {
                 self.handle_raft_effects(node, effects)?;
             }
             Event::TableReady { node, input, .. } => self.queue_engine_input(node, *input),
-            Event::Heartbeat { to, datagram } => self.receive_heartbeat(to, &datagram),
+            Event::PathTick { node, .. } => self.tick_peer_paths(node),
+            Event::PathCallEnded { node, call, offer, .. } => {
+                self.end_path_call(node, call, offer.as_ref());
+            }
+            Event::SpareFault { fault, is_active } => self.set_spare_fault(fault, is_active)?,
             Event::InstallGroups { node, .. } => self.install_groups(node),
             Event::HostSends { generation } => self.send_from_host(generation),
             Event::ProposeChange => self.propose_random_change(),
@@ -504,13 +525,13 @@ impl World {
     /// Returns the node that an event is for and the incarnation that it requires, or `None` for a global event.
     fn event_target(&self, event: &Event) -> Option<(usize, Option<u64>)> {
         match event {
-            Event::Datagram { to, .. }
-            | Event::Heartbeat { to, .. }
-            | Event::RaftMessage { to, .. } => Some((*to, None)),
+            Event::Datagram { to, .. } | Event::RaftMessage { to, .. } => Some((*to, None)),
             Event::LeaseWakeup { node, incarnation }
             | Event::RaftWakeup { node, incarnation }
             | Event::LeaseTimer { node, incarnation, .. }
             | Event::RaftTick { node, incarnation }
+            | Event::PathTick { node, incarnation }
+            | Event::PathCallEnded { node, incarnation, .. }
             | Event::InstallGroups { node, incarnation }
             | Event::RaftWriteCompleted { node, incarnation, .. }
             | Event::TableReady { node, incarnation, .. } => Some((*node, Some(*incarnation))),
@@ -526,6 +547,7 @@ impl World {
             | Event::PlannedMove
             | Event::FaultBegins(_)
             | Event::FaultEnds(_)
+            | Event::SpareFault { .. }
             | Event::StartAgent { .. }
             | Event::Heal => None,
         }
@@ -547,6 +569,7 @@ impl World {
         self.schedule(first_tick_at, Event::RaftTick { node, incarnation });
         self.checker.record_restart(node);
         self.start_agent_tasks(node);
+        self.start_peer_paths(node);
         self.configure_groups(node);
         self.handle_raft_effects(node, effects)?;
         self.initialize_sole_voter(node)?;

@@ -122,6 +122,13 @@ fn boot_with_full_disks_and_grown_logs(cluster: &mut Cluster) {
     cluster.converge_on_first_director();
 }
 
+const MANAGEMENT_OUTAGE: &str = "ip link set br-eth1 down";
+
+fn boot_with_spare_paths(cluster: &mut Cluster) {
+    cluster.boot(Topology::WithWitness);
+    cluster.wait_for_spare_paths();
+}
+
 fn boot_with_slow_disks(cluster: &mut Cluster) {
     cluster.boot(Topology::WithWitness);
     cluster.delay_disk_syncs(STANDBY, Duration::from_millis(400));
@@ -290,9 +297,17 @@ pub const ACCIDENTS: &[Accident] = &[
     },
     Accident {
         name: "the_management_switch_fails",
-        inject_fault: |it| it.lab.run_on_switch("ip link set br-eth1 down"),
-        keeps_quorum: false,
+        prepare: boot_with_spare_paths,
+        inject_fault: |it| it.lab.run_on_switch(MANAGEMENT_OUTAGE),
         ..NO_FAILOVER
+    },
+    Accident {
+        name: "the_management_switch_fails_and_then_the_holder_dies",
+        prepare: |it| {
+            boot_with_spare_paths(it);
+            it.lab.run_on_switch(MANAGEMENT_OUTAGE);
+        },
+        ..HOLDER_POWER_OFF
     },
     Accident { name: "the_holder_of_a_pair_dies", keeps_quorum: false, ..PAIR_HOLDER_POWER_OFF },
     Accident {

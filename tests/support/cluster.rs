@@ -9,7 +9,8 @@ mod clients;
 use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::net::{Ipv4Addr, Shutdown, TcpListener};
+use std::io::Write as _;
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::Duration;
@@ -78,6 +79,9 @@ pub struct Cluster {
     pub check_timing: [u32; 4],
     /// The processes created by [`Self::track_process`], by machine name.
     tracked_processes: BTreeMap<&'static str, Process>,
+    has_ipv6_agents: bool,
+    /// Whether the agents join with their addresses on the first service network. Set it before [`Self::boot`].
+    pub has_single_network: bool,
     pub lab: Lab,
 }
 
@@ -114,6 +118,8 @@ impl Cluster {
             echo_servers: DIRECTORS.map(|name| (name, Echo::start(lab.node(name)))).into(),
             check_timing: [1; 4],
             tracked_processes: BTreeMap::new(),
+            has_ipv6_agents: false,
+            has_single_network: false,
             lab,
         }
     }
@@ -191,6 +197,39 @@ impl Cluster {
         self.lab.run_on(name, &format!("echo 'table inet lab {{ {chain}; }}' | nft -f -"));
     }
 
+    /// Makes every machine drop the agents' traffic on the service networks, so that voters have no second path.
+    pub fn block_spare_paths(&self) {
+        let rule = "ip daddr 192.168.0.0/16 meta l4proto { tcp, udp } th dport { 7400, 7401 } drop";
+        let chain = format!("chain input {{ type filter hook input priority 0; {rule}; }}");
+        for name in [LVS_1.0, LVS_2.0, RS_1.0, RS_2.0] {
+            self.lab.run_on(name, &format!("echo 'table ip spares {{ {chain}; }}' | nft -f -"));
+        }
+    }
+
+    /// Returns the whole value of a metric without labels on machine `name`.
+    #[must_use]
+    pub fn metric(&self, name: &str, metric: &str) -> Option<u64> {
+        let fetch = || {
+            let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, 7402)).ok()?;
+            stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").ok()?;
+            std::io::read_to_string(stream).ok()
+        };
+        let text = self.lab.node(name).namespace.run_inside(fetch)?;
+        let value = text.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' '))?;
+        value.trim_end_matches(".0").parse().ok()
+    }
+
+    /// Waits until each running agent has a spare path to all the others.
+    pub fn wait_for_spare_paths(&self) {
+        let running: Vec<&Agent> = self.agents.values().filter(|it| it.is_running()).collect();
+        for agent in &running {
+            timing::eventually("it has its spare paths", Duration::from_secs(30), || {
+                let count = self.metric(&agent.name, "lvsmesh_paths_spares")?;
+                (count + 1 >= running.len() as u64).then_some(())
+            });
+        }
+    }
+
     /// Waits until an `lvsctl` command on machine `name` exits with `code` and prints `text`. Panics with the last
     /// output after 40 s (scaled).
     #[track_caller]
@@ -206,6 +245,39 @@ impl Cluster {
     #[must_use]
     pub fn is_load_balancing(&self) -> bool {
         !self.health_check_listeners.is_empty()
+    }
+
+    /// Adds fd00::/64 to the management network and 2001:db8::/64 to the first service network, and makes the agents
+    /// join with those addresses. Call this before [`Self::boot`].
+    pub fn use_ipv6_between_agents(&mut self) {
+        for Node { name, address, .. } in self.lab.nodes() {
+            let host = address.octets()[3];
+            self.lab.run_on(
+                name,
+                &format!(
+                    "sysctl -qw net.ipv6.conf.all.disable_ipv6=0; ip address add fd00::{host}/64 dev eth1 nodad
+                    ip address add 2001:db8::{host}/64 dev eth0 nodad"
+                ),
+            );
+        }
+        self.has_ipv6_agents = true;
+    }
+
+    /// Starts an agent on machine `name` with a copy of the configuration and the data of the stopped `original`.
+    pub fn start_clone(&mut self, original: &str, name: &str) {
+        let source = &self.agents[original];
+        let (data, config) = (source.data_directory(), source.config_path());
+        let mut config = std::fs::read_to_string(config).expect("the agent has a configuration");
+        for directory in [Lab::run_directory, Lab::directory] {
+            let [from, to] =
+                [original, name].map(|it| directory(&self.lab, it).display().to_string());
+            config = config.replace(&from, &to);
+        }
+        let clone = self.create_agent(name, "realserver");
+        std::fs::write(clone.config_path(), config).expect("the lab's directory is writable");
+        let copied = Command::new("cp").arg("-aT").args([data, clone.data_directory()]).status();
+        assert!(copied.is_ok_and(|it| it.success()));
+        self.start(name);
     }
 
     /// Renames a director's `eth0`. Call this before [`Self::boot`].
@@ -280,12 +352,19 @@ pools:
         }
     }
 
+    /// Returns the IPv4 address with which a machine's agent joins.
+    #[must_use]
+    pub fn agent_address(&self, name: &str) -> Ipv4Addr {
+        let service_address = self.lab.node(name).address;
+        match self.has_single_network {
+            true => service_address,
+            false => Ipv4Addr::new(10, 0, 0, service_address.octets()[3]),
+        }
+    }
+
     fn create_agent(&mut self, name: &str, role: &'static str) -> &Agent {
         let service_address = self.lab.node(name).address;
-        let node = Node {
-            address: Ipv4Addr::new(10, 0, 0, service_address.octets()[3]),
-            ..self.lab.node(name).clone()
-        };
+        let node = Node { address: self.agent_address(name), ..self.lab.node(name).clone() };
         let settings = Settings {
             roles: vec![role],
             tls: None,
@@ -296,13 +375,18 @@ pools:
         };
         let agent = Agent::new(&self.lab, &node, &settings).with_own_ca();
         let mut config = std::fs::read_to_string(agent.config_path()).expect("it was just written");
-        if role == "realserver" {
+        if role == "realserver" && !self.has_single_network {
             let quoted_address = format!("\"{}\"", node.address);
             config = config.replacen(
                 &quoted_address,
                 &format!("{quoted_address}, \"{service_address}\""),
                 1,
             );
+        }
+        if self.has_ipv6_agents {
+            config =
+                config.replace("\"10.0.0.", "\"fd00::").replace("\"192.168.3.", "\"2001:db8::");
+            config += "[listen]\ngrpc = '[::]:7400'\nlease = '[::]:7401'\n";
         }
         if let Some(interface) = self.renamed_interfaces.get(name) {
             config = format!("interfaces.eth0 = {interface:?}\n{config}");
@@ -326,7 +410,9 @@ pools:
     pub fn run_join_command(&mut self, name: &str) {
         let role = if DIRECTORS.contains(&name) { "director" } else { "realserver" };
         let token = self.create_join_token(role);
-        self.create_agent(name, role).run_subcommand_ok(&["join", "10.0.0.101", "--token", &token]);
+        let leader = self.agent_address(LVS_1.0).to_string();
+        let leader = if self.has_ipv6_agents { "[fd00::101]:7400" } else { &leader };
+        self.create_agent(name, role).run_subcommand_ok(&["join", leader, "--token", &token]);
     }
 
     /// Creates a join token for `roles`. Panics without a quorum.

@@ -96,7 +96,9 @@ pub(super) async fn ensure_not_running(
     member: &Member,
 ) -> Result<(), CallError> {
     let is_running = member.id == fleet.identity.id
-        || query_incarnation(&fleet.channels, member, fleet.timeouts.answer).await.is_some();
+        || query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
+            .await
+            .is_some();
     match is_running {
         true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
         false => Ok(()),

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
+use lvsmesh_core::doctor::Severity;
 use lvsmesh_proto::v1::control_server::Control;
 use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
 use lvsmesh_proto::version::client_level;
@@ -326,10 +327,13 @@ impl Control for ControlService {
             &context,
             name.as_ref().unwrap_or(own_name),
             async || {
-                let findings = self.handles.doctor.examine().await;
+                let (notes, findings): (Vec<_>, Vec<_>) = (self.handles.doctor.examine().await)
+                    .into_iter()
+                    .partition(|finding| finding.severity == Severity::Note);
                 Ok(v1::ExamineResponse {
                     node: own_name.clone(),
                     findings: findings.iter().map(Into::into).collect(),
+                    notes: notes.iter().map(Into::into).collect(),
                     stall: self.handles.fleet.local.status().status.and_then(|node| node.stall),
                 })
             },

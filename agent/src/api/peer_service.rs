@@ -356,7 +356,12 @@ impl Peer for PeerService {
             check_sender(&request, hint.node)?;
             self.handles.hints.receive(hint);
         }
-        Ok(Response::new(wire::PingResponse {}))
+        let offer = self.handles.doctor.failover_readiness.borrow().paths.offer.clone();
+        let offer = offer.map(|offer| wire::SpareOffer {
+            incarnation: offer.incarnation.unwrap_or_default(),
+            addresses: offer.addresses.iter().map(ToString::to_string).collect(),
+        });
+        Ok(Response::new(wire::PingResponse { offer }))
     }
 
     async fn sync_log(

@@ -101,7 +101,10 @@ pub(super) async fn force_remove_node(
     if let Some(member) = member
         && fleet.raft.status.borrow().voters.len() <= 2
     {
-        if query_incarnation(&fleet.channels, &member, fleet.timeouts.answer).await.is_none() {
+        if query_incarnation(fleet.channels.peer_client(&member), &member, fleet.timeouts.answer)
+            .await
+            .is_none()
+        {
             if fleet.raft.force_sole_voter(member.id).await {
                 tracing::warn!(
                     node = member.name,
@@ -125,7 +128,9 @@ pub(super) async fn force_remove_node(
 pub(super) async fn exclude_unreachable_voter(fleet: &FleetHandle, member: &Member) -> bool {
     let is_pair = fleet.raft.status.borrow().voters.len() == 2;
     let excluded = is_pair
-        && query_incarnation(&fleet.channels, member, fleet.timeouts.answer).await.is_none()
+        && query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
+            .await
+            .is_none()
         && fleet.raft.exclude(member.id).await;
     if excluded {
         tracing::warn!(

@@ -17,8 +17,8 @@ use crate::controllers::failover_readiness;
 use crate::controllers::{
     auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
     failback, failover_trace, hash_scheduler_sync, local_journal_commit, mandatory_tracking,
-    membership, override_expiry, real_server_readiness, routing_rollback, set_authority,
-    sole_voter_consent, uplinks, vip_handover,
+    membership, override_expiry, peer_paths, real_server_readiness, routing_rollback,
+    set_authority, sole_voter_consent, uplinks, vip_handover,
 };
 use crate::crash_guard::Guard;
 use crate::data_path::DataPath;
@@ -581,6 +581,11 @@ impl<'a> Wiring<'a> {
             doctor: handles.doctor.clone(),
         };
         spawn.spawn_task("failover readiness", failover_readiness::run(prober, stop()));
+        if self.local_node.credentials.is_some() {
+            let readiness = self.local_node.failover_readiness.clone();
+            let paths = peer_paths::run(self.fleet(), Arc::clone(startup_config), readiness);
+            spawn.spawn_task("peer paths", self.when_director_or_voter(self.until_shutdown(paths)));
+        }
         if self.is_director() {
             let authority = set_authority::run(self.fleet(), observer.failover_state.clone());
             spawn.spawn_task("set authority", self.until_shutdown(authority));

@@ -133,6 +133,7 @@ impl Doctor {
         findings.extend(self.interface_findings(has_fault));
         findings.extend(self.strict_pair_warning(&state));
         findings.extend(self.readiness_findings());
+        findings.extend(self.failover_readiness.borrow().paths.findings.clone());
         findings.extend(self.failover_findings(&lease_status));
         findings.extend(self.blocked_port_findings(&state).await);
         findings.extend(routes::bgp_route_findings(

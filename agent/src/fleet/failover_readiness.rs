@@ -1,5 +1,7 @@
 //! Results of this node's failover readiness checks.
 
+use lvsmesh_core::doctor::{Finding, Severity};
+use lvsmesh_core::peer_paths::internal::Offer;
 use lvsmesh_proto::internal::v1::Links;
 
 use super::local_service_health::CheckProgress;
@@ -19,6 +21,27 @@ pub struct FailoverReadiness {
     pub single_points: Option<usize>,
     /// Name of another VRRP daemon that runs on this director, such as keepalived.
     pub vrrp_daemon: Option<String>,
+    pub(crate) paths: PathStatus,
+}
+
+/// The state of both paths to the other voters. Updated by [`crate::controllers::peer_paths`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PathStatus {
+    /// `None` until this node knows its peers and its networks.
+    pub(crate) offer: Option<Offer>,
+    /// At most one for each peer.
+    pub(crate) findings: Vec<Finding>,
+    /// See [`Fitness::reaches_voters`](lvsmesh_core::director_ranking::Fitness::reaches_voters).
+    pub(crate) reaches_voters: Option<bool>,
+    /// The number of peers whose spare is verified.
+    pub(crate) spare_count: usize,
+}
+
+impl PathStatus {
+    /// Returns a message for each path that has stopped working.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.findings.iter().filter(|it| it.severity != Severity::Note).map(|it| it.what.clone())
+    }
 }
 
 impl FailoverReadiness {

@@ -73,6 +73,7 @@ pub(crate) fn encode(
         real_servers,
         log,
         drained,
+        reaches_voters,
     } = &node.fitness;
     let flags = |group: &String| {
         (FLAG_GROUP_UNCLAIMABLE * u8::from(unclaimable.contains_key(group)))
@@ -90,6 +91,7 @@ pub(crate) fn encode(
         programs: programs.clone(),
         score: score.clone(),
         drained: *drained,
+        reaches_voters: *reaches_voters,
         ..Fitness::default()
     };
     compact_fitness.log = log.as_ref().map(|_| String::new());

@@ -68,8 +68,12 @@ impl FleetHandle {
     async fn check_if_caller_is_clone(&self, member: &Member, incarnation: u64) -> Claimant {
         let found = if member.id == self.identity.id {
             Some(self.incarnation)
+        } else if self.channels.routes().uses_spare(member.grpc) {
+            // The query would only hold up the caller's Raft messages until its timeout.
+            None
         } else {
-            removal_detection::query_incarnation(&self.channels, member, self.timeouts.answer).await
+            let peer = self.channels.registered_client(member);
+            removal_detection::query_incarnation(peer, member, self.timeouts.answer).await
         };
         match found {
             Some(found) if found == incarnation => Claimant::Original,

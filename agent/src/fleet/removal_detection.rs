@@ -16,6 +16,7 @@ use std::time::Duration;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::RaftRole;
+use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use lvsmesh_proto::internal::v1::{GreetRequest, SelfRequest, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::node::identity::Identity;
 use crate::raft::{RaftHandle, RaftStatus};
+use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::Channels;
 
 /// Interval between membership checks while no leader messages arrive. Longer than the maximum heartbeat interval of a
@@ -312,18 +314,18 @@ async fn detect_being_a_clone(
     member: &Member,
     request_timeout: Duration,
 ) -> Option<NonMember> {
-    let found = query_incarnation(channels, member, request_timeout).await?;
+    let found =
+        query_incarnation(channels.registered_client(member), member, request_timeout).await?;
     (found != incarnation).then(|| NonMember::copy(identity.id, member.grpc))
 }
 
-/// Returns the incarnation of the agent at `member`'s address. Returns `None` if there is no response, another node
+/// Returns the incarnation of `member`'s agent at `peer`. Returns `None` if there is no response, another node
 /// responds, or the agent's version reports no incarnation.
 pub(crate) async fn query_incarnation(
-    channels: &Channels,
+    mut peer: PeerClient<PeerChannel>,
     member: &Member,
     request_timeout: Duration,
 ) -> Option<u64> {
-    let mut peer = channels.peer_client(member);
     let response =
         timeout(request_timeout, peer.self_(SelfRequest {})).await.ok()?.ok()?.into_inner();
     let is_same_node = response.status.is_some_and(|status| status.id == member.id.0);

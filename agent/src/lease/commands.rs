@@ -11,6 +11,7 @@ use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::packet::arp::Mac;
+use lvsmesh_core::peer_paths::internal::{Probe, VerifiedSpare};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::MoveError;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
@@ -91,6 +92,10 @@ pub enum LeaseCommand {
     OwnMacs(BTreeSet<Mac>),
     /// Hand a named failover set over to another director.
     MoveSet { set: SetName, to: NodeId, reply: MoveReply },
+    /// This run of the agent if it accepts copies of datagrams, and the spares to which it sends them.
+    Spares { own_incarnation: Option<u64>, spares: BTreeMap<NodeId, VerifiedSpare> },
+    /// Send each probe on the path that it names.
+    PathProbes(Vec<(NodeId, Probe)>),
     /// Release the VIPs and stop the thread.
     Stop,
 }

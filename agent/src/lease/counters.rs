@@ -68,6 +68,7 @@ pub struct Counters {
     /// For each failover set: how often this node has taken it over from another director, and the latest timestamps.
     pub(crate) failovers: watch::Sender<BTreeMap<SetName, (u64, Takeover)>>,
     pub(crate) probe_senders: ProbeSenders,
+    pub(crate) path_probes: super::probe_inbox::ProbeInbox,
     pub(crate) report_inbox: super::report_inbox::ReportInbox,
 }
 

@@ -7,11 +7,13 @@
 //! |---|---|
 //! | `state.rs` | the thread's resources |
 //! | `effects.rs` | steps the engine and performs its effects |
+//! | `datagrams.rs` | sends to the other members, on both paths |
 //! | `handle_commands.rs`, `receive.rs` | turn commands, datagrams and packets into the engine's inputs |
 //! | `named_sets.rs` | heartbeats, tenures and planned moves of named failover sets |
 //! | `vip_group_setup.rs` | follows the desired groups and their interfaces |
 //! | `socket_opener.rs`, `interface_poller.rs` | run blocking calls on other threads |
 
+mod datagrams;
 mod effects;
 mod failovers;
 mod handle_commands;

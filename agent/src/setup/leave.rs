@@ -44,6 +44,7 @@ pub async fn leave(config: &Config, insecure: bool) -> Result<(), BootstrapError
     let log = take_out_of_service(config, insecure, "its agent has left the fleet").await?;
     Identity::remove(&config.data_dir)?;
     KeyStore::remove_all(&config.data_dir)?;
+    remove_if_exists(crate::node::spare_records::spares_path(&config.data_dir))?;
     remove_if_exists(crate::config::derived_keys_path(&config.data_dir))?;
     drop(log);
     remove_if_exists(log_path(&config.data_dir))

@@ -186,6 +186,7 @@ impl LocalStatus for LocalNode {
                 routes.warnings(),
                 checks.warnings(),
                 readiness.warnings(&checks),
+                readiness.paths.warnings().collect(),
                 self.clone_warnings(&applied),
                 if status.leading { self.joins.warnings(&applied, Instant::now()) } else { vec![] },
                 self.config_differences.to_vec(),
@@ -324,6 +325,7 @@ impl LocalStatus for LocalNode {
             score,
             real_servers,
             log: self.raft.fault(),
+            reaches_voters: self.failover_readiness.borrow().paths.reaches_voters,
         }
     }
 

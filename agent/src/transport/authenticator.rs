@@ -13,10 +13,10 @@ use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::peer_identity::{Claim, FleetView, Mismatch};
 use lvsmesh_core::state::State;
 use tonic::body::Body;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
-use tower::{BoxError, Service};
+use tower::{BoxError, Service, ServiceExt as _};
 
+use super::routed_channel::RoutedChannel;
 use crate::tls::peer_identity::{Peer, PeerKind, node_certificate};
 
 const FLEET_ID_HEADER: &str = "lvsmesh-fleet-id";
@@ -120,7 +120,9 @@ fn parse_header<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
 /// A channel to another member.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerChannel {
-    pub(super) channel: Channel,
+    pub(super) channel: RoutedChannel,
+    /// Whether calls go to the registered address even while the spare is chosen.
+    pub(super) avoids_spare: bool,
     pub(super) authenticator: Option<Authenticator>,
     pub(super) expected_node: Option<NodeId>,
 }
@@ -130,8 +132,9 @@ impl Service<Request<Body>> for PeerChannel {
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Response<Body>, BoxError>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.channel.poll_ready(cx).map_err(Into::into)
+    /// Each call waits for the channel of the path that it takes.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
@@ -144,9 +147,12 @@ impl Service<Request<Body>> for PeerChannel {
                 headers.insert(CALLEE_HEADER, node.0.into());
             }
         }
-        let call = self.channel.call(request);
+        let channel = match self.avoids_spare {
+            true => self.channel.registered(),
+            false => self.channel.chosen(&mut request),
+        };
         Box::pin(async move {
-            let response = call.await?;
+            let response = channel.oneshot(request).await?;
             // Skip the check for an error response: it has no result to use, and its own message is more helpful.
             let failed =
                 Status::from_header_map(response.headers()).is_some_and(|it| it.code() != Code::Ok);

@@ -1,7 +1,7 @@
 //! Cache of gRPC channels to other agents, and helpers for the status of a failed call.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 
 use super::authenticator::{Callee, PeerChannel};
 use super::dial::Connector;
+use super::peer_routes::PeerRoutes;
 use super::trailers::REASON;
 
 /// A channel is closed if no call has started on it for this long. Open streams keep their connection.
@@ -37,14 +38,14 @@ impl Channels {
     /// Returns a client for the operator API of the agent at `address`. Its calls carry no node identity.
     #[must_use]
     pub fn control(&self, address: SocketAddr) -> ControlClient<Channel> {
-        ControlClient::new(self.channel(address.into()).channel)
+        ControlClient::new(self.channel(address.into()).channel.registered())
             .max_decoding_message_size(MAX_RESPONSE_LEN)
     }
 
     /// Returns a client for the `Peer` RPCs that need no membership: joining and certificate renewal.
     #[must_use]
     pub fn peer(&self, address: SocketAddr) -> PeerClient<Channel> {
-        PeerClient::new(self.channel(address.into()).channel)
+        PeerClient::new(self.channel(address.into()).channel.registered())
             .max_decoding_message_size(MAX_RESPONSE_LEN)
     }
 
@@ -56,6 +57,25 @@ impl Channels {
     /// Returns a client for calls between members.
     pub(crate) fn peer_client(&self, callee: impl Into<Callee>) -> PeerClient<PeerChannel> {
         PeerClient::new(self.channel(callee.into())).max_decoding_message_size(MAX_RESPONSE_LEN)
+    }
+
+    /// Like [`Self::peer_client`], but never uses a spare path, at which a clone could answer.
+    pub(crate) fn registered_client(&self, callee: impl Into<Callee>) -> PeerClient<PeerChannel> {
+        PeerClient::new(PeerChannel { avoids_spare: true, ..self.channel(callee.into()) })
+            .max_decoding_message_size(MAX_RESPONSE_LEN)
+    }
+
+    /// Returns a client with a new connection to the member's spare `address`.
+    pub(crate) fn spare_test_client(
+        &self,
+        callee: impl Into<Callee>,
+        address: IpAddr,
+    ) -> PeerClient<PeerChannel> {
+        PeerClient::new(self.connector.spare_test_channel(callee.into(), address))
+    }
+
+    pub(crate) fn routes(&self) -> PeerRoutes {
+        self.connector.routes()
     }
 
     fn channel(&self, callee: Callee) -> PeerChannel {
@@ -73,6 +93,7 @@ impl Channels {
     pub(crate) async fn close_idle(self, shutdown: CancellationToken) {
         while shutdown.run_until_cancelled(sleep(IDLE_TIMEOUT / 2)).await.is_some() {
             self.retain_recently_used(|used| used.elapsed() < IDLE_TIMEOUT);
+            self.routes().forget_unused();
         }
     }
 

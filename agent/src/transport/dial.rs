@@ -1,12 +1,13 @@
 //! Outgoing connections to other agents.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use lvsmesh_core::peer_identity::SECOND_INIT;
+use lvsmesh_core::peer_paths::internal::VerifiedSpare;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
@@ -17,6 +18,8 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::authenticator::{Authenticator, Callee, PeerChannel};
+use super::peer_routes::{ANY_INCARNATION, Closable, PeerRoutes, Route, route_closed_error};
+use super::routed_channel::RoutedChannel;
 use crate::tls::credentials::{Credentials, SERVER_NAME};
 
 /// Timeout for the TCP handshake, and again for the TLS handshake.
@@ -34,6 +37,8 @@ pub struct Connector {
     client_auth: ClientAuth,
     uses_join_timeout: bool,
     authenticator: Option<Authenticator>,
+    /// `None` outside a running agent, which knows no spares.
+    routes: Option<PeerRoutes>,
 }
 
 /// How this end of a connection authenticates.
@@ -57,6 +62,7 @@ impl Connector {
             client_auth: credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate),
             uses_join_timeout: false,
             authenticator: None,
+            routes: None,
         }
     }
 
@@ -67,6 +73,7 @@ impl Connector {
             client_auth: ClientAuth::Anonymous(config),
             uses_join_timeout: false,
             authenticator: None,
+            routes: None,
         }
     }
 
@@ -82,10 +89,30 @@ impl Connector {
         Self { authenticator: Some(authenticator), ..self }
     }
 
+    /// Makes the channels to members follow `routes`.
+    pub(crate) fn with_routes(self, routes: PeerRoutes) -> Self {
+        Self { routes: Some(routes), ..self }
+    }
+
+    pub(super) fn routes(&self) -> PeerRoutes {
+        self.routes.clone().unwrap_or_default()
+    }
+
     /// Like [`Self::channel`], for calls to another member.
     pub(crate) fn peer_channel(&self, callee: Callee) -> PeerChannel {
+        self.peer_channel_on(callee, self.routes().current(callee.address))
+    }
+
+    /// Returns a channel to whichever run of the member's agent answers at an unverified spare `address`.
+    pub(super) fn spare_test_channel(&self, callee: Callee, address: IpAddr) -> PeerChannel {
+        let spare = Some(VerifiedSpare { address, incarnation: ANY_INCARNATION });
+        self.peer_channel_on(callee, Arc::new(Route { spare, ..Route::default() }))
+    }
+
+    fn peer_channel_on(&self, callee: Callee, route: Arc<Route>) -> PeerChannel {
         PeerChannel {
-            channel: self.connect(callee),
+            channel: RoutedChannel::new(self, callee, route),
+            avoids_spare: false,
             authenticator: self.authenticator.clone(),
             expected_node: callee.node,
         }
@@ -94,10 +121,15 @@ impl Connector {
     /// Returns a channel that connects on first use and reconnects when needed. Must be called inside a Tokio runtime.
     #[must_use]
     pub fn channel(&self, addr: SocketAddr) -> Channel {
-        self.connect(addr.into())
+        self.connect(addr.into(), Arc::default())
     }
 
-    fn connect(&self, Callee { address: addr, node }: Callee) -> Channel {
+    /// Returns a channel whose connections end when `route` is closed. Without TLS there is no other route.
+    pub(super) fn connect(
+        &self,
+        Callee { address: addr, node }: Callee,
+        route: Arc<Route>,
+    ) -> Channel {
         let uri = |scheme| {
             format!("{scheme}://{addr}").parse::<Uri>().expect("a socket address makes a URI")
         };
@@ -122,16 +154,19 @@ impl Connector {
                 ClientAuth::Anonymous(config) => Ok(Arc::clone(config)),
                 ClientAuth::Nothing => Err(io::Error::other("TLS is not configured")),
             };
-            let authenticator = authenticator.clone();
+            let (authenticator, route) = (authenticator.clone(), Arc::clone(&route));
             async move {
-                let connected = connect_tls(config?, addr, handshake_timeout).await;
-                let Some(authenticator) = authenticator else { return connected.map(TokioIo::new) };
+                let connecting = connect_tls(config?, addr, handshake_timeout);
+                let connected = route.closed.run_until_cancelled(connecting).await;
+                let connected = connected.ok_or_else(route_closed_error)?;
+                let wrap = |stream| TokioIo::new(Closable::new(stream, &route));
+                let Some(authenticator) = authenticator else { return connected.map(wrap) };
                 let stream = connected.map_err(add_untrusted_ca_hint)?;
                 let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 authenticator
                     .check_server(node, leaf.map_or(&[], |leaf| leaf))
                     .map_err(io::Error::other)?;
-                Ok(TokioIo::new(stream))
+                Ok(wrap(stream))
             }
         });
         endpoint.origin(uri("https")).connect_with_connector_lazy(connect)

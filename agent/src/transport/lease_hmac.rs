@@ -7,6 +7,7 @@ use hmac::{Hmac, Mac as _};
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{self, AUTHENTICATOR_LEN, Header, MAX_LEN};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::peer_paths::internal::Probe;
 use lvsmesh_core::vip_engine::internal::Heartbeat;
 use sha2::Sha256;
 
@@ -17,6 +18,8 @@ const PROBE_MAGIC: [u8; 2] = *b"LP";
 const REPORT_MAGIC: [u8; 2] = *b"LF";
 /// Prefix of the heartbeat of named failover sets.
 const SET_HEARTBEAT_MAGIC: [u8; 2] = *b"LS";
+/// Prefix of the probe of one path between voters.
+const PATH_PROBE_MAGIC: [u8; 2] = *b"LQ";
 const PROBE_LEN: usize = PROBE_MAGIC.len() + size_of::<u64>() + AUTHENTICATOR_LEN;
 
 /// An HMAC key for lease datagrams. The secret never appears in logs or `Debug` output.
@@ -133,6 +136,15 @@ impl Authenticator {
     /// Returns `None` unless the datagram is a member's heartbeat for named failover sets.
     pub(crate) fn read_set_heartbeat(&self, datagram: &[u8]) -> Option<Heartbeat> {
         Heartbeat::decode(self.verify(SET_HEARTBEAT_MAGIC, datagram)?)
+    }
+
+    pub(crate) fn write_path_probe(&self, probe: &Probe) -> Option<Vec<u8>> {
+        self.sign(PATH_PROBE_MAGIC, &probe.encode())
+    }
+
+    /// Returns `None` unless the datagram is a member's probe of one path.
+    pub(crate) fn read_path_probe(&self, datagram: &[u8]) -> Option<Probe> {
+        Probe::decode(self.verify(PATH_PROBE_MAGIC, datagram)?)
     }
 
     /// Verifies and decodes a lease datagram.

@@ -122,9 +122,11 @@ impl Damping {
                 && now.since(better_since) >= delay * u32::from(!is_confirmed) + backoff
         };
         let due = match criterion {
-            Criterion::AnyGroup | Criterion::Groups | Criterion::Drained | Criterion::Log => {
-                has_persisted(CONFIRM_DELAY)
-            }
+            Criterion::AnyGroup
+            | Criterion::Groups
+            | Criterion::Drained
+            | Criterion::Log
+            | Criterion::Voters => has_persisted(CONFIRM_DELAY),
             Criterion::Programs | Criterion::Weights => {
                 has_persisted(CONFIRM_DELAY + self.track_interval)
             }

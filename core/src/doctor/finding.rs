@@ -9,6 +9,8 @@ pub enum Severity {
     Fault,
     /// The problem may cause trouble later or in some situations.
     Warning,
+    /// Worth knowing, but the machine is healthy.
+    Note,
 }
 
 impl Severity {
@@ -18,6 +20,7 @@ impl Severity {
         match self {
             Self::Fault => "fault",
             Self::Warning => "warning",
+            Self::Note => "note",
         }
     }
 }
@@ -106,6 +109,8 @@ checks! {
     Tracking "tracking",
     /// A director's firewall drops packets of connections that it has accepted.
     Firewall "firewall",
+    /// One of the two paths to another voter does not work.
+    Path "path",
 }
 
 /// One problem that the doctor found.
@@ -130,6 +135,12 @@ impl Finding {
     #[must_use]
     pub fn warning(check: Check, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { severity: Severity::Warning, ..Self::fault(check, problem, remedy) }
+    }
+
+    /// Creates a finding that does not make the machine unhealthy.
+    #[must_use]
+    pub fn note(check: Check, fact: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { severity: Severity::Note, ..Self::fault(check, fact, advice) }
     }
 }
 

@@ -106,7 +106,9 @@ impl FleetView {
                 .questions
                 .iter()
                 .any(|it| matches!(it.subject, Subject::Uplink(_)) && is_confirmed(it)),
-            Criterion::Drained | Criterion::RealServers | Criterion::Log => false,
+            Criterion::Drained | Criterion::RealServers | Criterion::Log | Criterion::Voters => {
+                false
+            }
         }
     }
 }

@@ -104,6 +104,7 @@ impl NodeView {
         fitness.real_servers = report.real_servers;
         // The set needs no disk, so a log counts only by the entries that it lacks.
         fitness.log = report.is_outdated.then(|| OUTDATED_REASON.to_owned());
+        fitness.reaches_voters = None;
     }
 }
 

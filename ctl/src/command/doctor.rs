@@ -123,7 +123,7 @@ pub(super) async fn diagnose_node(
     let single_finding = |finding: Finding| v1::ExamineResponse {
         node: name.clone(),
         findings: vec![(&finding).into()],
-        stall: None,
+        ..Default::default()
     };
     let unreachable_report = |reason: String| {
         let remedy =
@@ -199,6 +199,6 @@ impl From<DoctorOutput> for v1::ExamineResponse {
         let findings = findings.into_iter().map(|FindingJson { name, severity, what, remedy }| {
             v1::Finding { name, severity, what, remedy }
         });
-        Self { node, findings: findings.collect(), stall: None }
+        Self { node, findings: findings.collect(), ..Self::default() }
     }
 }

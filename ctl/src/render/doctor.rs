@@ -9,9 +9,10 @@ use super::node::stall_note;
 pub(crate) fn render_findings(reports: &[ExamineResponse]) -> String {
     let mut text = String::new();
     // List the faults of all nodes before any warning.
-    for severity in [Severity::Fault, Severity::Warning] {
-        for ExamineResponse { node, findings, .. } in reports {
-            for finding in findings.iter().filter(|finding| finding.severity == severity.name()) {
+    for severity in [Severity::Fault, Severity::Warning, Severity::Note] {
+        for ExamineResponse { node, findings, notes, .. } in reports {
+            for finding in findings.iter().chain(notes).filter(|it| it.severity == severity.name())
+            {
                 let Finding { name, severity, what, remedy } = finding;
                 let line = format!("{severity}: {node}: {what}; {remedy} [{name}]");
                 text += &(super::escape_to_one_line(&line) + "\n");
@@ -69,7 +70,7 @@ mod tests {
             remedy: "put it right".to_owned(),
         };
         let findings = findings.iter().map(finding).collect();
-        ExamineResponse { node: node.to_owned(), findings, stall: None }
+        ExamineResponse { node: node.to_owned(), findings, ..ExamineResponse::default() }
     }
 
     #[test]

@@ -417,7 +417,7 @@ impl Control for MockAgent {
         }
         let node = request.get_ref().node.clone();
         let findings = self.placeholder_list();
-        self.respond(request, v1::ExamineResponse { node, findings, stall: None }).await
+        self.respond(request, v1::ExamineResponse { node, findings, ..Default::default() }).await
     }
 
     async fn describe(

@@ -54,6 +54,7 @@ impl From<Fitness> for internal::Fitness {
             has_clients: fitness.has_clients.into_iter().collect(),
             starting: fitness.programs == Programs::Unknown,
             log: fitness.log,
+            reaches_voters: fitness.reaches_voters,
             failing: fitness.score.failing,
             priority: fitness.score.priority.map_or(0, u32::from),
             adjustment: fitness.score.adjustment,
@@ -76,6 +77,7 @@ impl From<internal::Fitness> for Fitness {
             programs: if fitness.starting { Programs::Unknown } else { Programs::Pass },
             real_servers: HealthView::default(),
             log: fitness.log,
+            reaches_voters: fitness.reaches_voters,
             score: Score {
                 failing: fitness.failing,
                 priority: u8::try_from(fitness.priority).ok().filter(|priority| *priority > 0),

@@ -57,6 +57,7 @@ accidents![
     the_holder_dies_and_the_standbys_interface_has_another_name_and_a_label,
     the_holder_dies_some_time_after_the_witness,
     the_management_switch_fails,
+    the_management_switch_fails_and_then_the_holder_dies,
     the_holder_of_a_pair_dies,
     the_holder_of_a_pair_loses_two_networks_and_then_dies,
     the_last_director_of_a_pair_loses_a_link_for_three_seconds,

@@ -104,6 +104,7 @@ fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
 fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
     let (cluster, clients) = start_serving_fleet("strict", Topology::WithWitness);
     let _capture = cluster.lab.start_capture();
+    cluster.block_spare_paths();
     cluster.drop_incoming(HOLDER, "ip saddr 10.0.0.102");
     cluster.drop_incoming(STANDBY, "ip saddr 10.0.0.101");
     cluster.set_tracked_app_health(HOLDER, false);
@@ -114,6 +115,7 @@ fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
 fn assert_survives_one_way_loss(faulty: &str, lost: Direction) {
     let (cluster, clients) = start_serving_fleet("auto", Topology::Pair);
     cluster.lab.unplug(GATEWAY.0);
+    cluster.block_spare_paths();
     cluster.lab.run_on_switch("ip link set br-eth1 down");
     assert_vip_stays_on(&clients, HOLDER);
     cluster.lab.cut_one_way(faulty, lost);

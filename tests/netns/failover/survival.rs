@@ -66,6 +66,7 @@ fn blocked_lease_port_is_reported_before_it_causes_an_outage() {
 #[test]
 fn leader_cannot_be_stopped_if_followers_cannot_reach_each_other() {
     let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
+    cluster.block_spare_paths();
     // The standby's management address.
     cluster.drop_incoming(RS_1.0, "ip saddr 10.0.0.102");
     wait_for_warnings(

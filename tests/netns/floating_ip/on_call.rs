@@ -72,6 +72,7 @@ fn status_of_a_pair_names_each_cause_once_on_one_screen() {
 
     cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
     wait_for_screen(&cluster, 0, "SERVING: lvs-2 serves web", None);
+    cluster.block_spare_paths();
     cluster.lab.run_on_switch("ip link set eth1-lvs-2 down");
     let cause = "the fleet is split: lvs-2 is running";
     wait_for_screen(&cluster, 6, "UNKNOWN: no reachable director holds web", Some(cause));

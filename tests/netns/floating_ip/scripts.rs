@@ -133,6 +133,7 @@ fn group_without_addresses_reruns_master_script_on_the_winner_when_a_split_heals
     wait_for_calls(&cluster, A, "role", "BACKUP MASTER");
     cluster.wait_for_output(B, "status", 0, "role");
 
+    cluster.block_spare_paths();
     cluster.lab.run_on_switch("ip link set eth1-lvs-2 down");
     std::thread::sleep(Duration::from_secs(6));
     wait_for_calls(&cluster, B, "role", "BACKUP");

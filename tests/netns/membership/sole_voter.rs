@@ -135,6 +135,7 @@ fn restored_sole_voter_does_not_become_a_second_holder() {
     // removed it.
     cluster.stop(DIRECTOR_1);
     restore_data_directory(&cluster);
+    cluster.block_spare_paths();
     cluster.lab.run_on_switch("ip link set eth1-lvs-1 down");
     cluster.start(DIRECTOR_1);
     assert_does_not_lead(&cluster, DIRECTOR_1);

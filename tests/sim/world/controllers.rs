@@ -81,8 +81,7 @@ impl World {
     }
 
     pub(super) fn can_reach(&self, plane: Plane, from: usize, to: usize) -> bool {
-        self.machines[to].agent.is_some()
-            && (from == to || self.network.is_link_up(plane, from, to))
+        self.machines[to].agent.is_some() && (from == to || self.is_connected(plane, from, to))
     }
 
     fn fleet_view(&self, node: usize, nodes: BTreeMap<NodeId, NodeView>) -> FleetView {
@@ -139,7 +138,8 @@ impl World {
         let rival = engine.default_groups().filter_map(|group| group.rival(local)).max();
         let learning =
             engine.groups().filter(|it| it.is_learning()).map(|it| it.vip().name.clone()).collect();
-        let mut fitness = Fitness { log: log_error, ..Fitness::default() };
+        let reaches_voters = self.peer_paths(node).and_then(|it| it.reaches_voters(local));
+        let mut fitness = Fitness { log: log_error, reaches_voters, ..Fitness::default() };
         let Machine { agent, kernel, .. } = &self.machines[node];
         for (group, (_, link)) in
             agent.iter().flat_map(|it| it.installed_groups.range(..NETWORK_COUNT))

@@ -95,6 +95,7 @@ impl World {
             Fault::Cut { .. } => self.set_cut(fault, true),
             Fault::Loss { permille } => self.network.loss_permille += permille,
             Fault::Spikes { permille } => self.network.spike_permille += permille,
+            Fault::Delay { delay } => self.network.delay += delay,
             Fault::Sluggish { permille } => self.late_wakeup_permille += permille,
             Fault::Kill { node, kills_guard, loses_run_directory } => {
                 if !kills_guard {
@@ -129,6 +130,7 @@ impl World {
             Fault::Cut { .. } => self.set_cut(fault, false),
             Fault::Loss { permille } => self.network.loss_permille -= permille,
             Fault::Spikes { permille } => self.network.spike_permille -= permille,
+            Fault::Delay { delay } => self.network.delay -= delay,
             Fault::Sluggish { permille } => self.late_wakeup_permille -= permille,
             Fault::Kill { node, .. } | Fault::PowerCut { node, .. } => {
                 if self.machines[node].agent.is_none() {

@@ -11,9 +11,11 @@ use lvsmesh_core::membership::{self, UnavailableMembers};
 use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use raft::Storage as _;
 
+use super::second_path::SecondPath;
 use super::{Event, MS, RunConfig, Time, Violation, World};
 use crate::faults::Fault;
 use crate::fleet;
+use crate::network::Plane;
 
 const STEP_COUNT: usize = 40;
 const POLL_INTERVAL: Time = 20 * MS;
@@ -56,23 +58,27 @@ pub(crate) enum Scenario {
 }
 
 pub(crate) fn run(config: RunConfig, scenario: Scenario) -> Result<RunOutcome, Violation> {
-    run_with_pair_state(config, scenario, PairState::default())
+    run_with_pair_state(World::new(config), scenario, PairState::default())
+}
+
+pub(crate) fn run_with_two_networks(config: RunConfig) -> Result<RunOutcome, Violation> {
+    let world = World { second_path: Some(SecondPath::new()), ..World::new(config) };
+    run_with_pair_state(world, Scenario::Random, PairState::default())
 }
 
 pub(crate) fn run_without_peer_consent(config: RunConfig) -> Result<RunOutcome, Violation> {
     run_with_pair_state(
-        config,
+        World::new(config),
         Scenario::TwoSoleVoters,
         PairState { trusts_disk: true, ..PairState::default() },
     )
 }
 
 fn run_with_pair_state(
-    config: RunConfig,
+    mut world: World,
     scenario: Scenario,
     initial: PairState,
 ) -> Result<RunOutcome, Violation> {
-    let mut world = World::new(config);
     world.pair_state = Some(PairState { victim: world.rng.index(2), ..initial });
     let result = world.run_pair(scenario);
     result
@@ -108,6 +114,13 @@ impl World {
                     self.begin_fault(cut)?;
                     healed_at = healed_at.max(self.now + self.rng.in_range(0..1500 * MS));
                     self.schedule(healed_at, Event::FaultEnds(cut));
+                    if self.second_path.is_some() && self.rng.chance_permille(500) {
+                        self.set_spare_fault(cut, true)?;
+                        self.schedule(
+                            healed_at,
+                            Event::SpareFault { fault: cut, is_active: false },
+                        );
+                    }
                 }
                 6 => self.power_off(node),
                 7 if node == victim && may_restore && !is_running => self.restore_disk(node),
@@ -316,14 +329,15 @@ impl World {
     }
 
     fn request_consent_to_lead_alone(&mut self, node: usize) {
+        let is_connected =
+            self.is_connected(Plane::Raft, 0, 1) && self.is_connected(Plane::Raft, 1, 0);
         let Ok([own, other]) = self.machines.get_disjoint_mut([node, 1 - node]) else { return };
         let (Some(agent), Some(peer), Some(pair)) =
             (&mut own.agent, &mut other.agent, &mut self.pair_state)
         else {
             return;
         };
-        let sends_request =
-            !agent.raft.view().awaited.is_empty() && self.network.is_raft_connected(0, 1);
+        let sends_request = !agent.raft.view().awaited.is_empty() && is_connected;
         let position = agent.raft.position();
         let decision = sends_request.then(|| peer.raft.consent(own.id, position));
         if node == pair.victim {

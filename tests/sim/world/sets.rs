@@ -21,9 +21,9 @@ use lvsmesh_core::vip_engine::internal::{
     Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure,
 };
 
-use super::{Event, MS, Time, Violation, World, node_index};
+use super::second_path::DatagramKind;
+use super::{MS, Time, Violation, World, node_index};
 use crate::fleet;
-use crate::network::Plane;
 use crate::site::{Accident, NETWORK_COUNT};
 
 /// Number of VIP groups in all sets. The first [`NETWORK_COUNT`] are the default set's.
@@ -149,10 +149,7 @@ impl World {
     }
 
     pub(super) fn send_heartbeat(&mut self, node: usize, to: NodeId, heartbeat: &Heartbeat) {
-        let to = node_index(to);
-        for at in self.network.send(self.now, Plane::Lease, node, to, &mut self.rng) {
-            self.schedule(at, Event::Heartbeat { to, datagram: heartbeat.encode() });
-        }
+        self.send_datagram(node, to, (DatagramKind::Heartbeat, &heartbeat.encode()));
     }
 
     pub(super) fn receive_heartbeat(&mut self, to: usize, datagram: &[u8]) {

@@ -11,8 +11,8 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::vip_engine::internal::{Effect as EngineEffect, Input as EngineInput, Tenure};
 use lvsmesh_proto::convert;
 
+use super::second_path::DatagramKind;
 use super::{ENTRIES_PER_SNAPSHOT, Event, MS, Time, Violation, World, node_index};
-use crate::network::Plane;
 use crate::node::Machine;
 use crate::site::DiskFault;
 
@@ -128,11 +128,7 @@ impl World {
                 };
                 let mut buffer = [0; MAX_LEN];
                 let length = wire::encode(&header, &message, &mut buffer);
-                let to = node_index(to);
-                for at in self.network.send(self.now, Plane::Lease, node, to, &mut self.rng) {
-                    let datagram = buffer[..length].to_vec();
-                    self.schedule(at, Event::Datagram { to, datagram });
-                }
+                self.send_datagram(node, to, (DatagramKind::Lease, &buffer[..length]));
             }
             Effect::Pass(ticket) => self.queue_raft_input(node, NodeInput::Pass(ticket)),
             Effect::Drop(ticket) => self.queue_raft_input(node, NodeInput::Drop(ticket)),
@@ -164,7 +160,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn receive_datagram(&mut self, to: usize, datagram: &[u8]) {
+    pub(super) fn receive_lease_message(&mut self, to: usize, datagram: &[u8]) {
         let (header, message) = wire::decode(datagram).expect("the network does not damage bytes");
         self.queue_lease_input(to, Input::Datagram { from: header.sender, message });
     }
@@ -256,8 +252,8 @@ impl World {
             match effect {
                 NodeEffect::Send(message) => {
                     let to = node_index(NodeId(message.to));
-                    match self.network.send(self.now, Plane::Raft, node, to, &mut self.rng).next() {
-                        Some(at) => {
+                    match self.route_raft_message(node, to) {
+                        Some((at, to)) => {
                             let message = Box::new(message);
                             self.schedule(at, Event::RaftMessage { to, message });
                         }

@@ -196,7 +196,7 @@ impl Schedule {
 }
 
 impl World {
-    fn measure_downtime(&mut self, duration: Time) -> Result<Vec<Time>, Violation> {
+    pub(super) fn measure_downtime(&mut self, duration: Time) -> Result<Vec<Time>, Violation> {
         let step = |_| {
             self.advance_one_interval()?;
             let works = |node: &usize| {

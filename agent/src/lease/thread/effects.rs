@@ -168,16 +168,6 @@ impl LeaseThread {
         }
     }
 
-    /// Sends to a member's lease port, and returns whether that worked. A failed send is like a lost datagram, which
-    /// every receiver tolerates.
-    pub(super) fn send_datagram(&self, to: NodeId, datagram: &[u8]) -> bool {
-        let Some(address) = self.transport.member_lease_addresses.get(&to) else { return false };
-        let Err(error) = self.transport.socket.send_to(datagram, address) else { return true };
-        self.outputs.counters.send_errors.add();
-        tracing::trace!(%to, %error, "cannot send a lease datagram");
-        false
-    }
-
     fn set_holding(&mut self, is_holding: bool) {
         // Record for the next run that VIPs may be left. On failure claim anyway, because the addresses expire.
         self.persist_promise_record(Mono(0), is_holding);

@@ -29,6 +29,10 @@ impl LeaseThread {
                     }
                 }
             }
+            LeaseCommand::Spares { own_incarnation, spares } => {
+                self.set_spares(own_incarnation, spares);
+            }
+            LeaseCommand::PathProbes(probes) => self.send_path_probes(&probes),
             LeaseCommand::Report(to, report) => {
                 if let Some(datagram) = self.transport.authenticator.write_report(&report) {
                     self.send_datagram(to, &datagram);
@@ -92,16 +96,5 @@ impl LeaseThread {
                 }
             }
         }
-    }
-
-    /// Sends the voters' lease addresses to the guard, which needs them for its RELINQUISH.
-    fn send_voters_to_guard(&self) {
-        let Some(guard) = &self.kernel.guard else { return };
-        let voters = self
-            .transport
-            .member_lease_addresses
-            .iter()
-            .filter(|(id, _)| self.fleet.voters.contains(id));
-        guard.set_voter_addresses(voters.map(|(_, address)| *address).collect());
     }
 }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use lvsmesh_core::lease::wire::{Header, RelinquishSender};
 use lvsmesh_core::lease::{self, Message};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::peer_paths::internal::open_copy;
 use lvsmesh_core::vip_engine::internal::{AddressClaim, Group, GroupId, GroupState, Input, Packet};
 
 use super::state::LeaseThread;
@@ -15,7 +16,7 @@ use crate::lease::vip_group::VipGroup;
 use crate::transport::lease_hmac::DatagramError;
 
 /// Limit on datagrams read in one loop iteration, so that a flood cannot starve the timers.
-const MAX_DATAGRAMS_PER_ITERATION: usize = 64;
+const MAX_DATAGRAMS_PER_ITERATION: usize = 128;
 /// Receive buffer size, larger than any lease message, heartbeat or fitness report.
 const MAX_DATAGRAM_LEN: usize = 1500;
 
@@ -62,17 +63,21 @@ impl LeaseThread {
                 // ICMP errors caused by earlier sends are reported by later calls.
                 Err(_) => continue,
             };
-            if let Some(report) = self.transport.authenticator.read_report(&buffer[..length]) {
+            let own_incarnation = self.transport.spare_paths.own_incarnation;
+            let Some(datagram) = open_copy(&buffer[..length], own_incarnation) else { continue };
+            if let Some(probe) = self.transport.authenticator.read_path_probe(datagram) {
+                self.outputs.counters.path_probes.push(self.clock.now(), probe);
+                continue;
+            }
+            if let Some(report) = self.transport.authenticator.read_report(datagram) {
                 self.outputs.counters.report_inbox.push(report);
                 continue;
             }
-            if let Some(heartbeat) =
-                self.transport.authenticator.read_set_heartbeat(&buffer[..length])
-            {
+            if let Some(heartbeat) = self.transport.authenticator.read_set_heartbeat(datagram) {
                 self.step(Input::Heartbeat(heartbeat));
                 continue;
             }
-            match self.transport.authenticator.read_lease_message(&buffer[..length]) {
+            match self.transport.authenticator.read_lease_message(datagram) {
                 Ok((Header { sender: from, incarnation, .. }, message)) => {
                     self.outputs.counters.datagrams_received.add();
                     let had_promise = self.has_promise_to(from);
@@ -84,7 +89,7 @@ impl LeaseThread {
                 }
                 Err(DatagramError::Unauthenticated) => self.outputs.counters.auth_failures.add(),
                 Err(DatagramError::Malformed) => {
-                    match self.transport.authenticator.read_probe(&buffer[..length]) {
+                    match self.transport.authenticator.read_probe(datagram) {
                         Some(from) => self.outputs.counters.probe_senders.record(from),
                         None => self.outputs.counters.malformed.add(),
                     }

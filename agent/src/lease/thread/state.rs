@@ -14,6 +14,7 @@ use lvsmesh_core::vip_engine::internal::{Engine, GroupId, LocalAddresses, Previo
 use lvsmesh_kernel::internal::bind_with_priority;
 use tokio::sync::watch;
 
+use super::datagrams::SparePaths;
 use super::interface_poller::InterfacePoller;
 use super::named_sets::NamedSets;
 use super::receive::Dispatch;
@@ -72,6 +73,7 @@ pub(super) struct LeaseTransport {
     fleet_name: String,
     wants_realtime_priority: bool,
     pub(super) socket: UdpSocket,
+    pub(super) spare_paths: SparePaths,
     pub(super) member_lease_addresses: BTreeMap<NodeId, SocketAddr>,
     /// The incarnation in each voter's last lease message, and its time of arrival.
     pub(super) last_heard: BTreeMap<NodeId, (u64, Mono)>,
@@ -169,6 +171,8 @@ impl LeaseThread {
                 fleet_name: config.fleet,
                 wants_realtime_priority: config.realtime,
                 socket,
+                spare_paths: SparePaths::open(config.listen.ip())
+                    .map_err(system_error("socket for spare paths"))?,
                 member_lease_addresses: BTreeMap::new(),
                 last_heard: BTreeMap::new(),
             },

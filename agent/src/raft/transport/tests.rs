@@ -131,7 +131,7 @@ impl Peer for RecordingPeerService {
         &self,
         _: Request<wire::PingRequest>,
     ) -> Result<Response<wire::PingResponse>, Status> {
-        Ok(Response::new(wire::PingResponse {}))
+        Ok(Response::new(wire::PingResponse::default()))
     }
 
     async fn sync_log(

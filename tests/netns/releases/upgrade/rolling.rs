@@ -321,3 +321,35 @@ fn a_mixed_pair_fails_over_in_both_directions() {
     }
     assert!(fleet.metrics(LVS_1.0).contains("lvsmesh_lease_malformed_total 0"));
 }
+
+#[test]
+fn a_mixed_fleet_uses_spare_paths_only_once_it_is_upgraded_and_finalized() {
+    let release_directory = Some(release_dir("previous"));
+    let options = Options { dedicated_directors: true, release_directory, ..Options::default() };
+    let mut fleet = Fleet::start_on(reference_lab().with_management_network(), &options);
+    let _capture = fleet.lab.start_capture();
+    fleet.apply(&lvsmesh_tests::document::Document::vip_only());
+    let upgrade = |fleet: &mut Fleet, name: &str| {
+        fleet.agent_mut(name).set_release(None);
+        fleet.agent_mut(name).restart();
+        fleet.wait_until_converged();
+    };
+    let has_spares = |fleet: &Fleet, name: &str, count: usize| {
+        fleet.metrics(name).contains(&format!("\nlvsmesh_paths_spares {count}.0\n"))
+    };
+    [LVS_1.0, LVS_2.0].into_iter().for_each(|name| upgrade(&mut fleet, name));
+    timing::assert_no_fault_for("no spare is used", Duration::from_secs(3), || {
+        (!has_spares(&fleet, LVS_1.0, 0)).then(|| "it has one".to_owned())
+    });
+    assert!(fleet.metrics(RS_1.0).contains("lvsmesh_lease_malformed_total 0"));
+
+    upgrade(&mut fleet, RS_1.0);
+    let _finalized = fleet.ctl.run(&["upgrade", "finalize"]).expect_success();
+    eventually("all have their spares", Duration::from_secs(30), || {
+        NODES.iter().all(|name| has_spares(&fleet, name, 2)).then_some(())
+    });
+    fleet.lab.run_on_switch("ip link set br-mgmt0 down");
+    eventually("a planned move works", Duration::from_secs(30), || {
+        (fleet.ctl.run(&["failover"]).code == 0).then_some(())
+    });
+}
