@@ -108,9 +108,9 @@ fn desired_voters<'a>(
 ///
 /// 1. Members that are not in the configuration become learners.
 /// 2. Desired voters that are active, caught-up learners are promoted; a witness only if that leads to three voters.
-///    If that would enlarge the majority, a voter that is being replaced and may be dead goes first. Otherwise the
-///    quorum would depend on the learner, which may just have stopped too. One of two voters that is stopping is
-///    demoted.
+///    If that would enlarge the majority, and the learner lacks an entry that a majority of the remaining voters has,
+///    a voter that was removed goes first: the learner may just have stopped too. One of two voters that is stopping
+///    is demoted.
 /// 3. Non-members are removed: learners first, then inactive voters, then active voters. This does not wait for a
 ///    lagging learner, because a removed node may be dead and then only makes a majority harder to reach.
 /// 4. Surplus voters are demoted once all desired voters vote.
@@ -143,16 +143,13 @@ pub fn next_change<'a>(
     // Remove the leader last, because its removal waits for a successor and must not delay the others.
     let removal_order = |id: &NodeId| (*id == config.leader, config.heard.contains(id), *id);
     if let Some(id) = promotable.iter().find(|id| directors.contains(id) || may_promote_witness) {
-        let enlarges_majority = config.voters.len() % 2 == 1;
-        let may_be_dead = |id: &NodeId| !members.contains(id) || unavailable.silent.contains(id);
-        let replaced = config.voters.difference(&desired).copied().filter(|id| {
-            enlarges_majority && may_be_dead(id) && *id != config.leader && config.can_spare(*id)
+        let is_risky = config.voters.len() % 2 == 1 && !config.has_last_commit(*id);
+        let replaced = config.voters.difference(&members).copied().filter(|voter| {
+            is_risky && *voter != config.leader && config.has_current_majority_without(*voter)
         });
-        return Some(match replaced.min_by_key(removal_order) {
-            Some(voter) if members.contains(&voter) => Change::Demote(voter),
-            Some(voter) => Change::Remove(voter),
-            None => Change::Promote(*id),
-        });
+        return Some(
+            replaced.min_by_key(removal_order).map_or(Change::Promote(*id), Change::Remove),
+        );
     }
     let stopping =
         config.voters.intersection(&unavailable.stopping).find(|id| **id != config.leader);
@@ -185,6 +182,17 @@ impl Configuration<'_> {
         self.heard.contains(&id)
             && matched > 0
             && matched.saturating_add(MAX_PROMOTION_LAG) >= self.commit
+    }
+
+    fn has_last_commit(&self, id: NodeId) -> bool {
+        self.matched.get(&id).is_some_and(|matched| *matched >= self.commit)
+    }
+
+    /// Like [`Self::can_spare`], but with newer evidence: a voter that has just stopped is still active.
+    fn has_current_majority_without(&self, voter: NodeId) -> bool {
+        let remaining = self.voters.iter().filter(|id| **id != voter);
+        let current = remaining.clone().filter(|id| self.has_last_commit(**id)).count();
+        self.can_spare(voter) && current > remaining.count() / 2
     }
 
     /// Returns whether a majority of the other voters is active, so that a quorum would remain without `voter`.
@@ -293,14 +301,12 @@ mod tests {
         #[rustfmt::skip]
         let table = [
             // members              voters          learners    silent  stopping    change
-            ("1d 2d 3r 4r",         "1 2 3",        "4",        "3",    "",         "demote 3"),
-            ("1d 2d 3r 4r",         "1 2",          "3 4",      "3",    "",         "promote 4"),
+            ("1d 2d 3r 4r",         "1 2 3",        "4",        "3",    "",         "promote 4"),
             ("1d 2d 3r 4r",         "1 2 3 4",      "",         "3",    "",         "demote 3"),
             ("1d 2d 3r 4r",         "1 2 4",        "3",        "",     "",         ""),
             ("1d 2d 3r 4r",         "1 2 3",        "4",        "3 4",  "",         ""),
             ("1d 2d 3r 4r",         "1 2 3",        "4",        "2",    "",         ""),
-            ("1d 2d 3d 4d 5d 6d",   "1 2 3 4 5",    "6",        "2",    "",         "demote 2"),
-            ("1d 2d 3d 4d 5d 6d",   "1 3 4 5",      "2 6",      "2",    "",         "promote 6"),
+            ("1d 2d 3d 4d 5d 6d",   "1 2 3 4 5",    "6",        "2",    "",         "promote 6"),
             ("1d 2d",               "1 2",          "",         "",     "2",        "demote 2"),
             ("1d 2d",               "1",            "2",        "",     "2",        ""),
             ("1d 2d",               "1",            "2",        "",     "",         "promote 2"),
@@ -357,12 +363,9 @@ mod tests {
             ("1d 2d", "1", "2", 1, "1 2", "promote 2"),
             ("1d 2d 3r", "1 2", "3", 1, "1 2 3", "promote 3"),
             ("1d 2d 3r 4r", "1 2 3", "4", 1, "1 2 3 4", "-"),
-            // Node 3 was wiped and rejoined as 4: add it, remove the old ID, then promote it.
+            // Node 3 was wiped and rejoined as 4: add it, promote it, then remove the old ID.
             ("1d 2d 4r", "1 2 3", "", 1, "1 2", "learn 4"),
-            ("1d 2d 4r", "1 2 3", "4", 1, "1 2 4", "remove 3"),
-            ("1d 2d 4r", "1 2", "4", 1, "1 2 4", "promote 4"),
-            // A third voter does not enlarge the majority.
-            ("1d 3d", "1 2", "3", 1, "1 2 3", "promote 3"),
+            ("1d 2d 4r", "1 2 3", "4", 1, "1 2 4", "promote 4"),
             ("1d 2d 4r", "1 2 3 4", "", 1, "1 2 4", "remove 3"),
             // Removal of a dead voter does not wait for a lagging learner.
             ("1d 2d 4r", "1 2 3", "4", 1, "1 2", "remove 3"),
@@ -395,12 +398,22 @@ mod tests {
         }
     }
 
+    /// Node 2 has crashed, and the running witness is removed while the leader still counts node 2 as active.
+    #[test]
+    fn removed_voter_stays_while_a_remaining_voter_may_have_stopped() {
+        let matched =
+            [(1, 100), (2, 99), (3, 100), (4, 99)].map(|(id, at)| (NodeId(id), at)).into();
+        let found = next_change_for("1d 2d 4r", "1 2 3", "4", 1, &matched, &parse_ids("1 2 3 4"));
+        assert_eq!(found, parse_change("promote 4"));
+    }
+
     /// Both real servers stop, and the witness rejoins as node 5 while the leader still counts them as active.
     #[test]
     fn running_voters_keep_a_majority_when_a_stopped_learner_replaces_a_stopped_witness() {
         let (mut voters, mut learners) = (parse_ids("1 2 3"), parse_ids("4 5"));
         let (members, heard) = (parse_members("1d 2d 4r 5r"), parse_ids("1 2 3 4"));
-        let matched = heard.iter().map(|id| (*id, 100)).collect();
+        let matched =
+            [(1, 100), (2, 100), (3, 99), (4, 99)].map(|(id, at)| (NodeId(id), at)).into();
         while let Some(change) = next_change(
             &members,
             Configuration {
