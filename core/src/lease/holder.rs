@@ -19,6 +19,9 @@ const MAX_STALL_EXTENSIONS: u8 = 3;
 /// commit its first entry in time.
 const MAX_CLAIM_TIMEOUT_DOUBLINGS: u8 = 6;
 
+/// How long two voters keep a promise that has grown with three. Replacing a voter passes through two.
+const PAIR_SETTLING_TIME: Duration = Duration::from_secs(10);
+
 impl Lease {
     /// Starts a tenure if Raft has made this node the leader of a term in which it may hold.
     pub(super) fn begin_tenure_if_leader(&mut self, now: Mono) {
@@ -307,6 +310,7 @@ impl Lease {
 
     /// Follows another holder's promise, if this node's grows under load.
     pub(super) fn follow_holder_promise(&mut self, now: Mono, promise: Duration) {
+        self.reset_grown_promise(now);
         if let Some(limits) = self.adaptive_limits().filter(|_| self.config.timing.grows_under_load)
         {
             let next =
@@ -315,15 +319,18 @@ impl Lease {
         }
     }
 
-    /// Returns to the configured durations if too few voters remain for a promise that grows under load.
-    pub(super) fn reset_grown_promise(&mut self) {
-        if self.config.timing.grows_under_load && self.adaptive_limits().is_none() {
+    /// Returns to the configured durations once too few voters remain for a promise that grows under load.
+    fn reset_grown_promise(&mut self, now: Mono) {
+        if !self.config.timing.grows_under_load || self.adaptive_limits().is_some() {
+            self.too_few_voters_since = None;
+        } else if now.since(*self.too_few_voters_since.get_or_insert(now)) >= PAIR_SETTLING_TIME {
             self.desired_durations = self.config.timing.span;
         }
     }
 
     /// Chooses the durations that the next HOLD requests, if the promise adapts.
     pub(super) fn adapt_promise_duration(&mut self, now: Mono) {
+        self.reset_grown_promise(now);
         let (Some(limits), Some(tenure)) = (self.adaptive_limits(), self.tenure.as_ref()) else {
             return;
         };

@@ -37,6 +37,8 @@ pub struct Lease {
     /// The durations that the next HOLD requests.
     pub(super) desired_durations: Span,
     pub(super) renewal_history: RenewalHistory,
+    /// Since when there have been too few voters for a promise that grows under load.
+    pub(super) too_few_voters_since: Option<Mono>,
     /// How long before its expiry an unrenewed lease is released.
     pub(super) release_margin: Duration,
 }
@@ -67,6 +69,7 @@ impl Lease {
             pending_relinquish: None,
             campaign_timers: CampaignTimers::default(),
             desired_durations: config.timing.span,
+            too_few_voters_since: None,
             renewal_history: RenewalHistory::default(),
             release_margin: config.timing.release_margin,
         }

@@ -162,7 +162,6 @@ impl Lease {
         out: &mut Effects,
     ) {
         let previous_voters = std::mem::replace(&mut self.voters, new_voters);
-        self.reset_grown_promise();
         if !previous_voters.contains(self.config.id) {
             self.delay_first_campaign(now);
             self.record_leader_contact(now);

@@ -233,6 +233,18 @@ fn default_promise_does_not_grow_with_two_voters() {
 }
 
 #[test]
+fn replacing_a_voter_keeps_a_grown_promise() {
+    let mut sim = LatencySim::with_timing(growing_timing(), 3, 350);
+    sim.run_until(MINUTE);
+    sim.schedule_input(MINUTE + 1, voters_input(1..=2));
+    sim.schedule_input(MINUTE + 5000, voters_input(1..=3));
+    for at in (MINUTE + 100..MINUTE + 20_000).step_by(100) {
+        sim.run_until(at);
+        assert_eq!(sim.promise_at(at), duration_ms(675));
+    }
+}
+
+#[test]
 fn dead_voter_does_not_lengthen_the_default_promise() {
     let mut sim = LatencySim::with_timing(growing_timing(), 3, 1);
     for (minute, dead_voter) in (1..).zip([Some(X), None, Some(Y)]) {
