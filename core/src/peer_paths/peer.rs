@@ -73,6 +73,10 @@ pub(super) struct Peer {
     pub(super) registered_link: Link,
     pub(super) spare_link: Link,
     spare: Option<Spare>,
+    /// The incarnation that the last call to the registered address has reached, if it succeeded.
+    learnt_incarnation: Option<u64>,
+    /// An incarnation at the spare that a later call to the registered address did not reach: a clone, or a past run.
+    disproved_incarnation: Option<u64>,
     /// Whether gRPC uses the spare.
     has_chosen_spare: bool,
 }
@@ -85,6 +89,8 @@ impl Peer {
             registered_link: Link::default(),
             spare_link: Link::default(),
             spare: cached.map(|it| Spare::new(now, it.address, it.has_worked)),
+            learnt_incarnation: None,
+            disproved_incarnation: None,
             has_chosen_spare: false,
         }
     }
@@ -99,7 +105,9 @@ impl Peer {
     pub(super) fn verified_spare(&self) -> Option<VerifiedSpare> {
         let spare = self.spare?;
         let incarnation = spare.tested_incarnation?;
-        let is_original = self.registered_link.incarnation.is_none_or(|it| it == incarnation);
+        let at_registered = [self.registered_link.incarnation, self.learnt_incarnation];
+        let is_original = at_registered.into_iter().flatten().all(|it| it == incarnation)
+            && self.disproved_incarnation != Some(incarnation);
         is_original.then_some(VerifiedSpare { address: spare.address, incarnation })
     }
 
@@ -131,6 +139,7 @@ impl Peer {
     /// Records the result of a call to the registered address.
     pub(super) fn record_offer(&mut self, now: Mono, offer: Option<&Offer>, networks: &Networks) {
         self.registered_link.call.finish();
+        self.learnt_incarnation = offer.and_then(|it| it.incarnation);
         let Some(offer) = offer else {
             if !self.registered_link.is_heard(now) {
                 self.registered_link.incarnation = None;
@@ -138,6 +147,11 @@ impl Peer {
             return;
         };
         self.registered_link.incarnation = offer.incarnation;
+        let tested = self.spare.and_then(|it| it.tested_incarnation);
+        self.disproved_incarnation = [tested, self.disproved_incarnation]
+            .into_iter()
+            .flatten()
+            .find(|it| Some(*it) != offer.incarnation);
         let current = self.spare.map(|it| it.address);
         let selected = networks.select_spare(self.registered, &offer.addresses, current);
         if selected != current {
@@ -155,6 +169,9 @@ impl Peer {
             if incarnation.is_some() { 0 } else { spare.failed_tests.saturating_add(1) };
         if spare.failed_tests == 1 {
             self.spare_link.call.expedite();
+        }
+        if incarnation.is_some() && incarnation != spare.tested_incarnation {
+            self.registered_link.call.expedite();
         }
         if incarnation.is_some() || spare.failed_tests >= MAX_FAILED_TESTS {
             spare.tested_incarnation = incarnation;

@@ -219,10 +219,31 @@ fn restart_during_an_outage_uses_the_cached_spare() {
 }
 
 #[test]
-fn spare_that_leads_to_a_clone_is_not_used_while_the_original_answers() {
+fn clone_that_was_found_beside_its_original_is_not_used_in_a_later_outage() {
     let mut pair = Pair::settled();
     pair.clone = Some(999);
     pair.run(11_000);
+    assert_eq!(pair.copies(), [false, true]);
+    pair.registered = DOWN;
+    pair.run(30_000);
+    assert_eq!(pair.copies(), [false, true]);
+    pair.clone = None;
+    pair.run(11_000);
+    assert_eq!(pair.dials_spare(), [true; 2]);
+}
+
+#[test]
+fn probe_of_a_clone_does_not_verify_it() {
+    let mut pair = Pair::settled();
+    let clone = Offer { incarnation: Some(999), addresses: Vec::new() };
+    pair.nodes[0].record_test(IDS[1], ip("192.0.2.2"), Some(&clone));
+    let probe = Probe {
+        sender: IDS[1],
+        incarnation: Some(999),
+        path: Path::Registered,
+        hears_recipient: false,
+    };
+    pair.nodes[0].receive_probe(pair.now, &probe);
     assert_eq!(pair.copies(), [false, true]);
 }
 
