@@ -15,6 +15,8 @@ pub(super) const RETURN_DELAY: Duration = Duration::from_secs(3);
 const MIN_SPARE_UPTIME: Duration = Duration::from_millis(100);
 /// Consecutive failed tests after which a spare is no longer used. One may be a busy machine.
 const MAX_FAILED_TESTS: u8 = 2;
+/// Consecutive failed calls, beside a working spare, after which the registered path is down although probes pass.
+const MAX_FAILED_LEARNS: u8 = 3;
 /// How long a spare must fail beside a working registered path before that is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
 
@@ -77,6 +79,9 @@ pub(super) struct Peer {
     learnt_incarnation: Option<u64>,
     /// An incarnation at the spare that a later call to the registered address did not reach: a clone, or a past run.
     disproved_incarnation: Option<u64>,
+    /// Consecutive calls to the registered address that failed while both paths seemed to work. Probes show gaps, but
+    /// neither a steady delay nor a filter for TCP.
+    failed_learns: u8,
     /// Whether gRPC uses the spare.
     has_chosen_spare: bool,
 }
@@ -91,6 +96,7 @@ impl Peer {
             spare: cached.map(|it| Spare::new(now, it.address, it.has_worked)),
             learnt_incarnation: None,
             disproved_incarnation: None,
+            failed_learns: 0,
             has_chosen_spare: false,
         }
     }
@@ -111,6 +117,10 @@ impl Peer {
         is_original.then_some(VerifiedSpare { address: spare.address, incarnation })
     }
 
+    fn spare_works(&self, now: Mono) -> bool {
+        self.verified_spare().is_some() && self.spare_link.works(now)
+    }
+
     pub(super) fn chosen_spare(&self) -> Option<VerifiedSpare> {
         self.verified_spare().filter(|_| self.has_chosen_spare)
     }
@@ -122,12 +132,13 @@ impl Peer {
             Path::Registered => &mut self.registered_link,
             Path::Spare => &mut self.spare_link,
         };
+        let is_too_slow = probe.path == Path::Registered && self.failed_learns >= MAX_FAILED_LEARNS;
         let is_new_run =
             probe.incarnation.is_some_and(|it| link.incarnation.replace(it) != Some(it));
         let has_returned = !link.is_heard(now) && !is_verified;
         link.record_probe(now, probe.hears_recipient);
         // A clone's probes arrive too, and it hears nothing.
-        if is_verified && !probe.hears_recipient {
+        if is_too_slow || (is_verified && !probe.hears_recipient) {
             link.record_denial();
         }
         if is_new_run || has_returned {
@@ -143,9 +154,18 @@ impl Peer {
         let Some(offer) = offer else {
             if !self.registered_link.is_heard(now) {
                 self.registered_link.incarnation = None;
+            } else if self.failed_learns < MAX_FAILED_LEARNS
+                && self.registered_link.works(now)
+                && self.spare.is_some_and(|it| it.failed_tests == 0)
+                && self.spare_works(now)
+            {
+                self.failed_learns += 1;
+                self.registered_link.call.expedite();
+                self.spare_link.call.expedite();
             }
             return;
         };
+        self.failed_learns = 0;
         self.registered_link.incarnation = offer.incarnation;
         let tested = self.spare.and_then(|it| it.tested_incarnation);
         self.disproved_incarnation = [tested, self.disproved_incarnation]
@@ -190,7 +210,10 @@ impl Peer {
             self.registered_link.call.expedite();
         }
         let is_verified = self.verified_spare().is_some();
-        let spare_works = is_verified && self.spare_link.works(now);
+        let spare_works = self.spare_works(now);
+        if !spare_works {
+            self.failed_learns = 0;
+        }
         if let Some(spare) = self.spare.as_mut().filter(|_| spare_works) {
             (spare.has_worked, spare.worked_at) = (true, now);
         }

@@ -145,6 +145,21 @@ fn grpc_uses_the_spare_only_while_the_registered_path_is_down() {
 }
 
 #[test]
+fn registered_path_is_down_while_only_its_probes_pass() {
+    let mut pair = Pair::settled();
+    pair.registered = Network { tcp: false, ..UP };
+    pair.run(13_000);
+    for _ in 0..240 {
+        pair.run(250);
+        assert_eq!(pair.faults(), [Some(PathFault::RegisteredIsDown); 2]);
+    }
+    assert_eq!(pair.nodes[0].reaches_voters(pair.now), Some(false));
+    pair.registered = UP;
+    pair.run(14_000);
+    assert_eq!((pair.dials_spare(), pair.faults()), ([false; 2], [None; 2]));
+}
+
+#[test]
 fn grpc_returns_at_once_if_the_spare_fails_after_a_repair() {
     let mut pair = Pair::settled();
     pair.registered = DOWN;
