@@ -20,6 +20,7 @@ pub(crate) mod join_tracker;
 pub mod leader_forwarding;
 pub(crate) mod leader_task;
 pub mod local_service_health;
+pub(crate) mod member_interfaces;
 pub(crate) mod node_faults;
 mod node_request_dispatch;
 pub mod node_status;

@@ -3,6 +3,7 @@
 //! The [`v1::StatusResponse`] is a pure function of the replicated state, the Raft status and each member's status
 //! response. The queries are in [`crate::fleet::node_status`].
 
+mod addressing;
 mod causes;
 pub mod diagnostics;
 pub(crate) mod director_states;
@@ -38,6 +39,7 @@ use lvsmesh_proto::v1;
 use crate::fleet::failure_impact::{BrokenLink, FailureImpact, critical_real_server_nodes};
 use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::fleet_view::liveness_evidence;
+use crate::fleet::member_interfaces::MemberInterfaces;
 use crate::fleet::node_status::NodeError;
 use crate::fleet::node_status::{
     NodeResponses, base_node_status, holds_any_set, successful_responses,
@@ -316,6 +318,11 @@ fn collect_warnings(
         }
     }
     add_service_warnings(&mut warnings, services, facts);
+    addressing::add_document_warnings(
+        &mut warnings,
+        state,
+        &MemberInterfaces::new(state, responses),
+    );
     warnings.set_context(Severity::Trouble, "lvsctl doctor --all");
     for BrokenLink { nodes, port, warning } in impact.broken_links() {
         warnings.push_about(Topic::BrokenLink { nodes, port }, warning);

@@ -4,6 +4,7 @@
 //! observed values and a remedy. State that could not be read produces no finding. The agent's own startup errors reuse
 //! the messages in these modules.
 
+mod addressing;
 pub mod clocks;
 pub mod disk;
 mod finding;
@@ -35,6 +36,9 @@ pub use crate::released_paths::aliases::doctor::*;
 
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
+    pub use super::addressing::{
+        MisplacedVip, OwnInterface, UnmanagedServers, check_addressing, interface_of,
+    };
     pub use super::firewall::{check_conntrack_table, check_firewall};
 
     pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";

@@ -8,3 +8,4 @@ mod plans;
 mod restart;
 mod safe_changes;
 mod schema;
+mod wrong_addresses;

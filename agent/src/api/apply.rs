@@ -347,8 +347,7 @@ async fn propose_document(
 /// Returns warnings about effects of the document that its author may not expect.
 pub(super) async fn document_warnings(fleet: &FleetHandle, document: &Document) -> Vec<String> {
     let state = fleet.applied_state();
-    let mut warnings =
-        vip_interface_check::missing_interface_warnings(fleet, &state, document).await;
+    let mut warnings = vip_interface_check::interface_warnings(fleet, &state, document).await;
     warnings.extend(document::advice_on_change(state.document(), document));
     warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(&state, document));
     warnings.extend(document::attach_changes(document, state.document()));

@@ -1,24 +1,64 @@
-//! Warns if a director lacks a VIP group's interface. The document is valid, but that director could never hold the
-//! group.
+//! Warns if a valid document does not fit the members' interfaces: a director could never hold a VIP group, or clients
+//! could not reach a VIP or a real server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::doctor::internal::UnmanagedServers;
 use lvsmesh_core::model::{Document, NodeId, Vip};
 use lvsmesh_core::state::State;
 
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::member_interfaces::MemberInterfaces;
 use crate::fleet::node_status::NodeResponses;
 
-/// Returns a warning for each interface that directors lack. Checks only if a director needs a new interface.
-pub(super) async fn missing_interface_warnings(
+/// Returns the warnings about `document`. Queries members only about interfaces, VIPs and real servers that are new.
+pub(super) async fn interface_warnings(
     fleet: &FleetHandle,
     state: &State,
     document: &Document,
 ) -> Vec<String> {
-    if needed_interfaces(state, document).is_subset(&needed_interfaces(state, state.document())) {
-        return Vec::new();
+    let before = state.document();
+    let mut warnings = Vec::new();
+    let has_new_interface =
+        !needed_interfaces(state, document).is_subset(&needed_interfaces(state, before));
+    let placements: BTreeSet<_> = before.held().map(|it| (&it.interface, &it.addresses)).collect();
+    let changed: Vec<&Vip> = document
+        .held()
+        .filter(|it| !placements.contains(&(&it.interface, &it.addresses)))
+        .collect();
+    if has_new_interface || !changed.is_empty() {
+        let reports = fleet.query_directors().await;
+        warnings.extend(format_missing_interfaces(state, &reports, document));
+        let directors = MemberInterfaces::new(state, &reports);
+        warnings
+            .extend(changed.iter().flat_map(|vip| placement_warnings(&directors, document, vip)));
     }
-    format_missing_interfaces(state, &fleet.query_directors().await, document)
+    let servers = UnmanagedServers::new(state, document);
+    if servers.has_more_than(&UnmanagedServers::new(state, before)) {
+        let members = MemberInterfaces::new(state, &fleet.collect_statuses().await);
+        warnings
+            .extend(members.unregistered_servers(&servers).iter().map(|(_, it)| it.to_string()));
+    }
+    warnings
+}
+
+fn placement_warnings(
+    directors: &MemberInterfaces<'_>,
+    document: &Document,
+    vip: &Vip,
+) -> Vec<String> {
+    let without_mac = directors.directors_without_mac(document, vip);
+    if !without_mac.is_empty() {
+        return vec![format!(
+            "vips/{}: {} has no MAC address on {}, so this group cannot be served there; use an Ethernet interface, or \
+             a routed VIP",
+            vip.name,
+            vip.interface,
+            without_mac.join(", ")
+        )];
+    }
+    let misplacements = directors.misplacements(document, vip).into_iter();
+    misplacements.map(|it| format!("{}; run `{}`", it.line, it.command)).collect()
 }
 
 /// Returns the VIP groups whose interface exists on none of their reachable directors, each with a reason.

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::doctor::Doctor;
+use crate::doctor::own_addresses::own_interfaces;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::FailureImpact;
 use crate::fleet::handle::FleetHandle;
@@ -28,7 +29,7 @@ use voter_connectivity::LinkTester;
 
 const LINK_TEST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval between checks of files, scripts and single points of failure.
+/// Interval between checks of files, addresses, scripts and single points of failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Dependencies of the failover readiness checks.
@@ -48,6 +49,7 @@ pub async fn run(prober: Prober, shutdown: CancellationToken) {
         () = monitor_voter_links(&prober) => {}
         () = monitor_log_writability(&prober.fleet) => {}
         () = monitor_files_and_modules(&prober) => {}
+        () = monitor_addresses(&prober) => {}
         () = monitor_script_availability(&prober) => {}
         () = monitor_other_vrrp_daemon(&prober), if prober.config.borrow().roles.contains(&Role::Director) => {}
         () = count_single_points_of_failure(&prober) => {}
@@ -113,6 +115,18 @@ async fn monitor_files_and_modules(prober: &Prober) {
         if changed.is_ok_and(|changed| changed.is_err()) {
             std::future::pending::<()>().await;
         }
+    }
+}
+
+async fn monitor_addresses(prober: &Prober) {
+    loop {
+        let (config, state) = (Arc::clone(&prober.config.borrow()), prober.fleet.applied_state());
+        if let Ok(interfaces) =
+            spawn_blocking(move || own_interfaces(&config, state.document())).await
+        {
+            prober.readiness.send_modify(|readiness| readiness.interfaces = interfaces);
+        }
+        sleep(CHECK_INTERVAL).await;
     }
 }
 

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::own_addresses::own_interfaces;
 use super::{firewall, read, routes, state_consistency};
 use crate::config::Config;
 use crate::fleet::failover_readiness::FailoverReadiness;
@@ -142,11 +143,22 @@ impl Doctor {
             &self.observer.routes.borrow(),
         ));
         findings.extend(self.redundancy_findings(&state).await);
+        findings.extend(self.addressing_findings(&state).await);
         findings.extend(member.map(missing_address_findings).unwrap_or_default());
         findings.extend(diverged);
         findings.extend(firewall_findings);
         doctor::sort(&mut findings);
         findings
+    }
+
+    async fn addressing_findings(&self, state: &Arc<State>) -> Vec<Finding> {
+        let (config, state, id) =
+            (Arc::clone(&self.config), Arc::clone(state), self.fleet.identity.id);
+        let examine = move || {
+            let interfaces = own_interfaces(&config, state.document());
+            Some(doctor::internal::check_addressing(&state, state.member(id)?, &interfaces))
+        };
+        tokio::task::spawn_blocking(examine).await.ok().flatten().unwrap_or_default()
     }
 
     /// Reports health checks that cannot run on this node now, or could not after a takeover.

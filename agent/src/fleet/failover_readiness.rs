@@ -1,5 +1,6 @@
 //! Results of this node's failover readiness checks.
 
+use lvsmesh_core::doctor::internal::OwnInterface;
 use lvsmesh_core::doctor::{Finding, Severity};
 use lvsmesh_core::peer_paths::internal::Offer;
 use lvsmesh_proto::internal::v1::Links;
@@ -22,6 +23,7 @@ pub struct FailoverReadiness {
     /// Name of another VRRP daemon that runs on this director, such as keepalived.
     pub vrrp_daemon: Option<String>,
     pub(crate) paths: PathStatus,
+    pub(crate) interfaces: Vec<OwnInterface>,
 }
 
 /// The state of both paths to the other voters. Updated by [`crate::controllers::peer_paths`].

@@ -270,6 +270,7 @@ impl LocalStatus for LocalNode {
             checks: checks.to_proto(),
             refused: report.refused.iter().map(ToString::to_string).collect(),
             links: readiness.links,
+            own_interfaces: readiness.interfaces.iter().map(Into::into).collect(),
             missing_modules: readiness.missing_modules,
             uncommitted: uncommitted
                 .iter()

@@ -1,15 +1,17 @@
 //! Blocking listing of the addresses of all interfaces.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use ipnet::IpNet;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressMessage;
+use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use super::{local_address, send_request};
+use super::{Interface, hardware_address, local_address, send_request};
 
 /// Lists all addresses in the calling thread's network namespace, each with the index of its interface. getifaddrs(3)
 /// cannot do that, because it reports an address's label in place of its interface.
@@ -23,6 +25,30 @@ pub fn machine_addresses() -> io::Result<Vec<(u32, IpNet)>> {
     let parse = |message: RouteNetlinkMessage| {
         let RouteNetlinkMessage::NewAddress(message) = message else { return None };
         Some((message.header.index, local_address(&message)?))
+    };
+    Ok(messages.into_iter().filter_map(parse).collect())
+}
+
+/// Lists all interfaces in the calling thread's network namespace, by name.
+///
+/// # Errors
+///
+/// As [`machine_addresses`].
+pub fn machine_interfaces() -> io::Result<BTreeMap<String, Interface>> {
+    let mut by_index = BTreeMap::<u32, Vec<IpNet>>::new();
+    for (index, address) in machine_addresses()? {
+        by_index.entry(index).or_default().push(address);
+    }
+    let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
+    let messages = send_request(&Socket::new(NETLINK_ROUTE)?, request, NLM_F_DUMP)?;
+    let parse = |message: RouteNetlinkMessage| {
+        let RouteNetlinkMessage::NewLink(link) = message else { return None };
+        let name = link.attributes.iter().find_map(|attribute| {
+            if let LinkAttribute::IfName(name) = attribute { Some(name.clone()) } else { None }
+        })?;
+        let index = link.header.index;
+        let addresses = by_index.remove(&index).unwrap_or_default();
+        Some((name, Interface { index, mac: hardware_address(&link), addresses }))
     };
     Ok(messages.into_iter().filter_map(parse).collect())
 }

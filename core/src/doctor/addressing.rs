@@ -1,0 +1,296 @@
+//! Compares a machine's own addresses with its registration, the VIP groups and the pools.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::finding::{Check, Finding};
+use crate::kernel_planner::Interfaces;
+use crate::model::{Document, Member, Vip};
+use crate::state::State;
+
+/// Maximum number of addresses that are considered for one interface.
+const MAX_ADDRESSES: usize = 256;
+/// Maximum number of similar findings.
+const MAX_FINDINGS: usize = 5;
+
+/// A network interface of a member's machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnInterface {
+    /// The names by which a document can refer to it, the preferred one first.
+    pub names: Vec<String>,
+    pub has_mac: bool,
+    /// Its addresses, except VIPs, loopback addresses and link-local addresses.
+    pub addresses: Vec<IpNet>,
+}
+
+impl OwnInterface {
+    /// Describes the interface that the kernel calls `name`.
+    #[must_use]
+    pub fn new(
+        name: &str,
+        has_mac: bool,
+        addresses: &[IpNet],
+        mapping: &Interfaces,
+        vips: &BTreeSet<IpAddr>,
+    ) -> Self {
+        let aliases = mapping.0.keys().map(String::as_str).filter(|it| *it != name);
+        let names = aliases.chain([name]).filter(|it| mapping.local(it) == name);
+        let is_own = |it: &IpNet| is_global(it.addr()) && !vips.contains(&it.addr());
+        Self {
+            names: names.map(str::to_owned).collect(),
+            has_mac,
+            addresses: addresses.iter().copied().filter(is_own).take(MAX_ADDRESSES).collect(),
+        }
+    }
+
+    /// Returns the subnet of each of its addresses that has one.
+    pub fn subnets(&self) -> impl Iterator<Item = IpNet> {
+        self.addresses.iter().filter(|it| it.prefix_len() < it.max_prefix_len()).map(IpNet::trunc)
+    }
+
+    fn subnet_of(&self, address: IpAddr) -> Option<IpNet> {
+        self.subnets().filter(|it| it.contains(&address)).max_by_key(IpNet::prefix_len)
+    }
+}
+
+fn is_global(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
+        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
+    }
+}
+
+/// Returns the interface of a VIP group, if the machine has it.
+#[must_use]
+pub fn interface_of<'a>(vip: &Vip, interfaces: &'a [OwnInterface]) -> Option<&'a OwnInterface> {
+    interfaces.iter().find(|it| it.names.contains(&vip.interface))
+}
+
+/// A VIP whose subnet is on another interface than its group's.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MisplacedVip<'a> {
+    group: &'a str,
+    address: IpAddr,
+    configured: &'a str,
+    matching: &'a str,
+    subnet: IpNet,
+}
+
+impl<'a> MisplacedVip<'a> {
+    /// Returns the group's first such VIP. A missing interface is a fault of its own.
+    #[must_use]
+    pub fn find(vip: &'a Vip, interfaces: &'a [OwnInterface]) -> Option<Self> {
+        let own = interface_of(vip, interfaces)?;
+        let mut outside = vip.addresses.iter().filter(|it| own.subnet_of(**it).is_none());
+        outside.find_map(|&address| {
+            let matches = interfaces
+                .iter()
+                .filter_map(|it| Some((it.subnet_of(address)?, it.names.first()?)));
+            let (subnet, matching) = matches.max_by_key(|(subnet, _)| subnet.prefix_len())?;
+            Some(Self { group: &vip.name, address, configured: &vip.interface, matching, subnet })
+        })
+    }
+
+    /// Returns the command that moves the group to the matching interface.
+    #[must_use]
+    pub fn command(&self) -> String {
+        format!("lvsctl vip set {} interface={}", self.group, self.matching)
+    }
+}
+
+impl fmt::Display for MisplacedVip<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, address, configured, matching, subnet } = self;
+        write!(
+            f,
+            "VIP group {group} uses {configured}, but the subnet of {address} ({subnet}) is on {matching}, so clients \
+             there may not reach it"
+        )
+    }
+}
+
+/// Returns a note if a VIP is in no subnet of the machine, although its interface has one of that family.
+fn off_subnet_note(vip: &Vip, interfaces: &[OwnInterface]) -> Option<Finding> {
+    let own = interface_of(vip, interfaces)?;
+    let address = vip.addresses.iter().copied().find(|address| {
+        is_global(*address)
+            && own.subnets().any(|it| it.addr().is_ipv4() == address.is_ipv4())
+            && interfaces.iter().all(|it| it.subnet_of(*address).is_none())
+    })?;
+    Some(Finding::note(
+        Check::Interface,
+        format!("{address} of VIP group {} is in no subnet of this machine", vip.name),
+        format!("check the address, unless a router sends it to the network of {}", vip.interface),
+    ))
+}
+
+/// The real servers that need a VIP on their machine, but are no member's address.
+#[derive(Debug)]
+pub struct UnmanagedServers<'a> {
+    /// The first pool of each address.
+    pools: BTreeMap<IpAddr, &'a str>,
+    has_several_directors: bool,
+}
+
+impl<'a> UnmanagedServers<'a> {
+    /// Collects those of `document`, which need not be the current one.
+    #[must_use]
+    pub fn new(state: &'a State, document: &'a Document) -> Self {
+        let registered: BTreeSet<&IpAddr> = state.members().flat_map(|it| &it.addresses).collect();
+        let (mut pools, mut visited) = (BTreeMap::new(), BTreeSet::new());
+        for service in &document.services {
+            if !visited.insert((&service.pool, service.forwarding.keeps_ports())) {
+                continue;
+            }
+            for pool in document.tiers(service) {
+                for server in state.real_servers(pool) {
+                    let needs_vip = service.forwarding_to(server).keeps_ports();
+                    if needs_vip && !registered.contains(&server.address) {
+                        pools.entry(server.address).or_insert(pool.name.as_str());
+                    }
+                }
+            }
+        }
+        let director_count = state.members().filter(|it| it.is_director()).count();
+        Self { pools, has_several_directors: director_count > 1 }
+    }
+
+    /// Returns whether this has an address that `before` has not.
+    #[must_use]
+    pub fn has_more_than(&self, before: &Self) -> bool {
+        self.pools.keys().any(|address| !before.pools.contains_key(address))
+    }
+
+    /// Returns a finding for each of them that is on the machine of `member`.
+    #[must_use]
+    pub fn findings(&self, member: &Member, interfaces: &[OwnInterface]) -> Vec<Finding> {
+        // IPVS delivers to a local address by itself.
+        if member.is_director() && !self.has_several_directors {
+            return Vec::new();
+        }
+        let own = interfaces.iter().flat_map(|it| &it.addresses).map(IpNet::addr);
+        let name = &member.name;
+        let finding = |(address, pool): (IpAddr, &&str)| {
+            Finding::warning(
+                Check::Configuration,
+                format!(
+                    "pool {pool} lists {address}, an address that {name} has not registered, so its agent sets up no \
+                     VIP for that real server"
+                ),
+                format!(
+                    "add it to `addresses` in agent.toml on {name}, and rejoin the node (docs/recovery.md); or list {} \
+                     in the pool",
+                    member.grpc.ip()
+                ),
+            )
+        };
+        own.filter_map(|it| Some((it, self.pools.get(&it)?)))
+            .take(MAX_FINDINGS)
+            .map(finding)
+            .collect()
+    }
+}
+
+/// Finds misplaced VIPs and unregistered real servers on the machine of `member`.
+#[must_use]
+pub fn check_addressing(
+    state: &State,
+    member: &Member,
+    interfaces: &[OwnInterface],
+) -> Vec<Finding> {
+    let document = state.document();
+    let groups = || document.held().filter(|vip| document.may_hold(&vip.failover_set, member));
+    let misplaced = groups().filter_map(|vip| MisplacedVip::find(vip, interfaces)).map(|it| {
+        let remedy = format!(
+            "run `{}`; if the directors' interfaces have different names, set `interfaces` in agent.toml instead",
+            it.command()
+        );
+        Finding::warning(Check::Interface, it.to_string(), remedy)
+    });
+    let notes = groups().filter_map(|vip| off_subnet_note(vip, interfaces));
+    let servers = UnmanagedServers::new(state, document).findings(member, interfaces);
+    misplaced.take(MAX_FINDINGS).chain(notes.take(MAX_FINDINGS)).chain(servers).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Candidate;
+    use crate::model::{Forwarding, NodeId, Pool, RealServer, Role, Service};
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    /// Returns a machine whose `ens5` is `eth0` in documents, and has the VIP 192.0.2.100.
+    fn machine() -> Vec<OwnInterface> {
+        let mapping = Interfaces([("eth0".to_owned(), "ens5".to_owned())].into());
+        let describe = |(name, addresses): (&str, &str)| {
+            let addresses: Vec<IpNet> =
+                addresses.split_whitespace().map(|it| it.parse().unwrap()).collect();
+            OwnInterface::new(name, true, &addresses, &mapping, &[ip("192.0.2.100")].into())
+        };
+        let links = [
+            ("lo", "127.0.0.1/8"),
+            ("ens5", "192.0.2.1/24 fe80::1/64"),
+            ("eth1", "198.51.100.1/24 2001:db8::1/64 fe80::2/64 192.0.2.100/24"),
+            ("eth2", ""),
+        ];
+        links.map(describe).into()
+    }
+
+    #[test]
+    fn vip_is_misplaced_only_if_another_interface_has_its_subnet() {
+        #[rustfmt::skip]
+        let cases = [
+            // interface  address           matching  noted
+            ("eth0",      "192.0.2.100",    None,         false),
+            ("ens5",      "192.0.2.100",    None,         false),
+            ("eth1",      "192.0.2.100",    Some("eth0"), false),
+            ("eth2",      "192.0.2.100",    Some("eth0"), false),
+            ("eth0",      "2001:db8::100",  Some("eth1"), false),
+            ("eth0",      "fe80::100",      None,         false),
+            ("eth0",      "203.0.113.100",  None,         true),
+            ("eth2",      "203.0.113.100",  None,         false),
+            ("missing",   "192.0.2.100",    None,         false),
+        ];
+        let machine = machine();
+        for (interface, address, matching, is_noted) in cases {
+            let vip = Vip::new("www", interface, 51, vec![ip(address)]);
+            let found = MisplacedVip::find(&vip, &machine).map(|it| it.matching);
+            let result = (found, off_subnet_note(&vip, &machine).is_some());
+            assert_eq!(result, (matching, is_noted), "{address} on {interface}");
+        }
+    }
+
+    #[test]
+    fn unregistered_address_is_reported_only_where_the_server_needs_the_vip() {
+        let count = |role: Role, forwarding: Forwarding, server: &str| {
+            let own = ip("192.0.2.1");
+            let candidate = Candidate {
+                name: "node".into(),
+                roles: [role].into(),
+                addresses: vec![own],
+                grpc: (own, 7400).into(),
+                lease: (own, 7401).into(),
+            };
+            let document = Document {
+                pools: vec![Pool::new("web", vec![RealServer::new(ip(server), 80, 1)])],
+                services: vec![Service { forwarding, ..Service::new("http", "www", 80, "web") }],
+                ..Document::default()
+            };
+            let state = State::init("shop", candidate);
+            let member = state.member(NodeId(1)).unwrap();
+            UnmanagedServers::new(&state, &document).findings(member, &machine()).len()
+        };
+        let direct = Service::new("http", "www", 80, "web").forwarding;
+        assert_eq!(count(Role::RealServer, direct, "198.51.100.1"), 1);
+        assert_eq!(count(Role::RealServer, direct, "192.0.2.1"), 0);
+        assert_eq!(count(Role::RealServer, direct, "198.51.100.2"), 0);
+        assert_eq!(count(Role::RealServer, Forwarding::Nat, "198.51.100.1"), 0);
+        assert_eq!(count(Role::Director, direct, "198.51.100.1"), 0);
+    }
+}

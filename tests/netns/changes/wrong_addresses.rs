@@ -1,0 +1,55 @@
+//! A document that does not fit the machines' addresses is reported where it is applied, and afterwards.
+
+use lvsmesh_tests::cluster::{Cluster, Software, Topology};
+use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::timing;
+
+const A: &str = LVS_1.0;
+
+fn run(cluster: &Cluster, command: &str) -> String {
+    cluster.ctl(A).run(&command.split(' ').collect::<Vec<_>>()).expect_success()
+}
+
+#[test]
+fn vip_on_the_wrong_interface_is_reported_and_the_advice_repairs_it() {
+    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), timing::profile());
+    cluster.lab.run_on(LVS_2.0, "ip tuntap add tun0 mode tun");
+    cluster.boot(Topology::Pair);
+    let output =
+        run(&cluster, "vip add shop addresses=[192.168.3.110] interface=eth2 vrrp.vrid=53");
+    let warning = "the subnet of 192.168.3.110 (192.168.3.0/24) is on eth0";
+    assert!(output.contains(warning), "{output}");
+    cluster.wait_for_output(A, "doctor", 3, warning);
+    cluster.wait_for_output(A, "status", 0, warning);
+    let status = run(&cluster, "status");
+    assert!(status.starts_with("DEGRADED"), "{status}");
+    let advice = status.lines().find_map(|it| it.trim().strip_prefix("next: lvsctl "));
+    assert!(!run(&cluster, advice.expect("a next step")).contains("warning"));
+    cluster.wait_for_output(A, "status", 0, "SERVING");
+
+    let output = run(&cluster, "vip set shop addresses=[203.0.113.10]");
+    assert!(!output.contains("warning"), "{output}");
+    cluster.wait_for_output(A, "status", 0, "SERVING");
+    assert!(
+        cluster
+            .ctl(A)
+            .run(&["doctor"])
+            .out
+            .contains("203.0.113.10 of VIP group shop is in no subnet")
+    );
+
+    let output = run(&cluster, "vip set shop interface=tun0");
+    assert!(output.contains("tun0 has no MAC address on lvs-2"), "{output}");
+}
+
+#[test]
+fn real_server_at_an_unregistered_address_of_a_member_is_reported() {
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
+    let servers = "real_servers=[{ address: 192.168.4.3, port: 80 }]";
+    let _added = cluster.ctl(A).run(&["pool", "add", "web", servers]).expect_success();
+    let output = run(&cluster, "service add http vip=second port=80 pool=web");
+    let warning = "pool web lists 192.168.4.3, an address that rs-1 has not registered";
+    assert!(output.contains(warning), "{output}");
+    cluster.wait_for_status(A, warning, |it| it.warnings.iter().any(|it| it.contains(warning)));
+    cluster.wait_for_output(A, &format!("doctor {}", RS_1.0), 3, warning);
+}
