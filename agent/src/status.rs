@@ -36,7 +36,9 @@ use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use crate::fleet::failure_impact::{BrokenLink, FailureImpact, critical_real_server_nodes};
+use crate::fleet::failure_impact::{
+    ADD_DIRECTOR_COMMAND, BrokenLink, FailureImpact, critical_real_server_nodes, only_director_note,
+};
 use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::fleet_view::liveness_evidence;
 use crate::fleet::member_interfaces::MemberInterfaces;
@@ -374,6 +376,8 @@ fn collect_warnings(
             warnings.push_about(Topic::Node(name.clone()), format!("{name}: {note}"));
         }
     }
+    warnings.set_context(Severity::Note, ADD_DIRECTOR_COMMAND);
+    warnings.extend(only_director_note(state));
     warnings.set_context(Severity::Note, "lvsctl get");
     for vip in &state.document().vips {
         let preferred = vip.preference.iter().map(|name| ("preference", name));

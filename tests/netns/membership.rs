@@ -1,5 +1,6 @@
 //! Joining, leaving, and recovering from a lost quorum.
 
+mod addresses;
 mod disasters;
 mod members;
 mod rejoin;

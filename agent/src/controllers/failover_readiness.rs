@@ -181,13 +181,7 @@ async fn count_single_points_of_failure(prober: &Prober) {
         if prober.fleet.serving.is_leader_or_holder() {
             let (state, (voters, responses)) =
                 (prober.fleet.applied_state(), prober.fleet.query_voters().await);
-            count = Some(
-                FailureImpact::new(&state, &voters, &responses)
-                    .single_points_of_failure()
-                    .values()
-                    .map(Vec::len)
-                    .sum(),
-            );
+            count = Some(FailureImpact::new(&state, &voters, &responses).count_single_points());
         }
         prober.readiness.send_modify(|readiness| readiness.single_points = count);
     }

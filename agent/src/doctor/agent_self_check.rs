@@ -29,7 +29,7 @@ use super::own_addresses::own_interfaces;
 use super::{firewall, read, routes, state_consistency};
 use crate::config::Config;
 use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::failure_impact::FailureImpact;
+use crate::fleet::failure_impact::{ADD_DIRECTOR_COMMAND, FailureImpact, only_director_note};
 use crate::fleet::fleet_view::{LOG_LAG_WARNING, node_ids};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::held_sets::own_sets;
@@ -293,7 +293,14 @@ impl Doctor {
                 "fix the warnings in `lvsctl status` before any maintenance",
             )
         });
-        links.chain(single_points_of_failure).collect()
+        let only_director = only_director_note(state).map(|note| {
+            Finding::note(
+                Check::Redundancy,
+                note,
+                format!("to add one, run `{ADD_DIRECTOR_COMMAND}`"),
+            )
+        });
+        links.chain(single_points_of_failure).chain(only_director).collect()
     }
 
     /// Returns the kernel modules that this node would need as the holder. Omits IPVS itself, which the node's report

@@ -8,7 +8,7 @@ use lvsmesh_core::failover::internal::SetOutage;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::kernel_planner::ServiceView;
 use lvsmesh_core::kernel_planner::internal::set_directors;
-use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_core::routed_vips::{Director, route_without};
 use lvsmesh_core::state::State;
 
@@ -134,11 +134,35 @@ impl<'a> FailureImpact<'a> {
         points
     }
 
+    /// Counts the nodes whose failure would take VIPs down. That includes what is left of a pair, which its policy
+    /// shows. `auto` is also the advice for one director with two voting real servers, which must cause no alert.
+    pub(crate) fn count_single_points(&self) -> usize {
+        let is_half_of_pair = self.state.document().fleet.no_quorum == NoQuorum::Auto
+            && self.state.members().len() < 3
+            && only_director(self.state).is_some();
+        usize::from(is_half_of_pair)
+            + self.single_points_of_failure().values().map(Vec::len).sum::<usize>()
+    }
+
     /// Returns the warnings about single points of failure, one for each reason.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let points = self.single_points_of_failure();
         points.iter().map(|(reason, nodes)| single_point_warning(nodes, reason)).collect()
     }
+}
+
+/// The command that adds a standby.
+pub(crate) const ADD_DIRECTOR_COMMAND: &str = "lvsctl token create --roles director";
+
+fn only_director(state: &State) -> Option<&Member> {
+    let mut directors = state.members().filter(|it| it.is_director());
+    directors.next().filter(|_| directors.next().is_none() && !state.document().vips.is_empty())
+}
+
+/// Returns the note for a fleet that has VIPs and one director.
+pub(crate) fn only_director_note(state: &State) -> Option<String> {
+    only_director(state)
+        .map(|it| format!("{} is the only director, so there is no standby", it.name))
 }
 
 /// Returns the warning that a failure of one of `nodes` would take VIPs down.
