@@ -14,7 +14,7 @@ use lvsmesh_agent::node::sandbox_paths;
 use lvsmesh_agent::pki::join_token::JoinToken;
 use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
-use lvsmesh_agent::setup::initial_ca::Invitation;
+use lvsmesh_agent::setup::internal::instructions_after_init;
 use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions, lock};
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
@@ -257,14 +257,13 @@ async fn execute(
     let config = machine.config.clone();
     let data_dir = config.data_dir.display().to_string();
     match command {
-        Command::Init { fleet, .. } => {
+        Command::Init { fleet, machine: options, .. } => {
             let Started { identity, invitations } = bootstrap::init(machine, &fleet, insecure)
                 .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created; start the agent with `systemctl enable --now lvs-agent`");
+            let instructions = instructions_after_init(machine, &options, &invitations);
             // Ignore a closed pipe.
-            drop(
-                io::stdout().write_all(format_join_instructions(&config, &invitations).as_bytes()),
-            );
+            drop(io::stdout().write_all(instructions.as_bytes()));
         }
         Command::Join { address, token, token_file, replace, .. } => {
             machine.replaces = replace;
@@ -330,28 +329,6 @@ async fn execute(
         | Command::Scripts { .. } => {}
     }
     Ok(())
-}
-
-/// Formats the join commands that `init` prints for further machines.
-fn format_join_instructions(config: &Config, invitations: &[Invitation]) -> String {
-    if invitations.is_empty() {
-        return String::new();
-    }
-    let address = config.advertise.grpc;
-    let address =
-        if address.port() == 7400 { address.ip().to_string() } else { address.to_string() };
-    let mut text = "Once the agent runs here, other machines join with:\n".to_owned();
-    for Invitation { role, ticket } in invitations {
-        let role_name = match role {
-            Role::Director => "a director",
-            Role::RealServer => "a real server",
-        };
-        text.push_str(&format!("\n# {role_name}\nlvs-agent join {address} --token {ticket}\n"));
-    }
-    text.push_str(
-        "\nEach token is valid for one day and ten machines; `lvsctl token create` creates more.\n",
-    );
-    text
 }
 
 /// Sets up logging to stderr, like the agent's, for the guard and the script runner.

@@ -1,13 +1,20 @@
 //! Commands that run without the agent: init, join, leave, doctor, and recovery from a lost quorum.
 
+mod address_checks;
 pub mod bootstrap;
 pub mod doctor;
 pub mod enrol;
 mod error;
 pub mod initial_ca;
+mod instructions;
 pub mod leave;
 pub mod machine_config;
 pub mod recover;
 pub(crate) mod rejoin;
+
+/// Items that the program `lvs-agent` needs. They may change in any release.
+pub mod internal {
+    pub use super::instructions::instructions_after_init;
+}
 
 pub use crate::released_paths::aliases::setup::*;

@@ -277,7 +277,13 @@ fn collect_warnings(
     status: &v1::StatusResponse,
 ) -> Warnings {
     let mut warnings = Warnings::default();
-    if !status.quorum {
+    if let Some(own) = state.member(raft.id).filter(|_| !status.quorum && raft.voters.is_empty()) {
+        warnings.set_context(Severity::Trouble, "lvsctl status  # on another node");
+        warnings.push(format!(
+            "{} has not received the fleet's state: the leader must reach it at TCP {}, and it must reach the leader",
+            own.name, own.grpc
+        ));
+    } else if !status.quorum {
         let reachable_voters =
             raft.voters.iter().filter(|id| matches!(responses.get(id), Some(Ok(_)))).count();
         let voters = raft.voters.len();

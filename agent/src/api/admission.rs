@@ -1,4 +1,4 @@
-//! Admits a joining machine on the leader, with or without a join token, and guards the member that has its name.
+//! Admits a joining machine on the leader, with or without a token, and guards the members with its name or address.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -43,6 +43,7 @@ impl Admission<'_> {
     ) -> Result<(NodeId, Option<String>), CallError> {
         let Candidate { name, grpc, .. } = self.candidate;
         let _name_lock = joins.lock_name(name).await;
+        self.check_address(fleet).await?;
         let replaced = fleet.applied_state().member_by_name(name).cloned();
         let warning = replaced.as_ref().map(|Member { id, grpc, .. }| {
             format!("this machine has replaced node {name} (ID {id}, {grpc})")
@@ -64,6 +65,19 @@ impl Admission<'_> {
         let mut state = fleet.raft.state.clone();
         let is_applied = state.wait_for(|applied| applied.state.next_id() > id).await.is_ok();
         if is_applied { Ok((id, warning)) } else { Err(CallError::Stopping) }
+    }
+
+    /// Rejects the address of another running member, which a clone has in its `agent.toml`.
+    async fn check_address(&self, fleet: &FleetHandle) -> Result<(), CallError> {
+        let (state, Candidate { name, grpc, .. }) = (fleet.applied_state(), self.candidate);
+        let owners: Vec<&Member> =
+            state.members().filter(|it| it.grpc == *grpc && it.name != *name).collect();
+        for owner in owners {
+            if is_running(fleet, owner).await {
+                return Err(CallError::AddressTaken { name: owner.name.clone(), address: *grpc });
+            }
+        }
+        Ok(())
     }
 
     async fn check_replacement(
@@ -95,12 +109,15 @@ pub(super) async fn ensure_not_running(
     fleet: &FleetHandle,
     member: &Member,
 ) -> Result<(), CallError> {
-    let is_running = member.id == fleet.identity.id
-        || query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
-            .await
-            .is_some();
-    match is_running {
+    match is_running(fleet, member).await {
         true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
         false => Ok(()),
     }
+}
+
+async fn is_running(fleet: &FleetHandle, member: &Member) -> bool {
+    member.id == fleet.identity.id
+        || query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
+            .await
+            .is_some()
 }

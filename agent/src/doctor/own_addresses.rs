@@ -2,17 +2,21 @@
 
 use lvsmesh_core::doctor::internal::OwnInterface;
 use lvsmesh_core::model::{Document, Role};
+use lvsmesh_core::plan::LOOPBACK;
+use lvsmesh_kernel::interface::Interface;
 use lvsmesh_kernel::internal::machine_interfaces;
 
 use crate::config::Config;
 
-/// Returns the interfaces, or none if they cannot be read. Only a director has a use for those without an address.
+/// Returns the interfaces, or none if they cannot be read. A real server omits those without an address, except `lo`.
 pub(crate) fn own_interfaces(config: &Config, document: &Document) -> Vec<OwnInterface> {
     let vips = document.vips.iter().flat_map(|vip| vip.addresses.iter().copied()).collect();
     let links = machine_interfaces().unwrap_or_default();
-    let interfaces = links.iter().map(|(name, it)| {
-        OwnInterface::new(name, it.mac.is_some(), &it.addresses, &config.interfaces, &vips)
-    });
     let is_director = config.roles.contains(&Role::Director);
-    interfaces.filter(|it| is_director || !it.addresses.is_empty()).collect()
+    let describe = |(name, link): (&String, &Interface)| {
+        let own =
+            OwnInterface::new(name, link.mac.is_some(), &link.addresses, &config.interfaces, &vips);
+        (is_director || name == LOOPBACK || !own.addresses.is_empty()).then_some(own)
+    };
+    links.iter().filter_map(describe).collect()
 }

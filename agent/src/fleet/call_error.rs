@@ -120,6 +120,9 @@ pub enum CallError {
     },
     #[error("node `{name}` is already running at {address}")]
     NameTaken { name: String, address: std::net::SocketAddr },
+    /// A machine tried to join with the address of another member that is running.
+    #[error("{address} is the address of node `{name}`, which is running")]
+    AddressTaken { name: String, address: std::net::SocketAddr },
     /// A machine tried to replace a stopped member from another address, without an admin's approval.
     #[error("node `{name}` already exists at another address, {address}")]
     ReplacementRefused { name: String, address: std::net::SocketAddr },
@@ -287,7 +290,9 @@ impl CallError {
             | Self::Rejected(Rejection::TooManyTokens | Rejection::TooManyOperators) => {
                 Code::ResourceExhausted
             }
-            Self::NameTaken { .. } | Self::ReplacementRefused { .. } => Code::AlreadyExists,
+            Self::NameTaken { .. }
+            | Self::AddressTaken { .. }
+            | Self::ReplacementRefused { .. } => Code::AlreadyExists,
             Self::Field { .. }
             | Self::Document(_)
             | Self::Rejected(Rejection::OtherFleet { .. }) => Code::InvalidArgument,
@@ -424,6 +429,9 @@ impl CallError {
                 "on that node, stop the agent, run `lvs-agent leave`, and join again with a token from `lvsctl token create`".to_owned(),
             ),
             Self::TooManyTries { seconds, .. } => Some(format!("try again in {seconds} s")),
+            Self::AddressTaken { .. } => Some(
+                "give this machine's own address: --address, or `addresses` in its agent.toml".to_owned(),
+            ),
             Self::NameTaken { .. } => Some(
                 "give this machine another name: --name, or `name` in its agent.toml".to_owned(),
             ),
@@ -491,6 +499,7 @@ impl CallError {
             | Self::NotEntrusted { .. }
             | Self::TooManyTries { .. }
             | Self::NameTaken { .. }
+            | Self::AddressTaken { .. }
             | Self::ReplacementRefused { .. }
             | Self::NoCertificate
             | Self::Nobody(_)

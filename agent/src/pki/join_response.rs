@@ -27,8 +27,8 @@ impl Pki {
         let same_address =
             applied.members().filter(|other| other.id != id && Some(other.grpc) == address);
         let conflicts = same_address.map(|Member { name, grpc, .. }| {
-format!("node {name} has the same address, {grpc}; if it is gone, run `lvsctl node remove {name}`")
-});
+            format!("node {name} has the same address, {grpc}; if it is gone, run `lvsctl node remove {name}`")
+        });
         Ok(JoinResponse {
             warnings: strict_pair
                 .then(|| format!("{}; {}", STRICT_TWO_VOTER_WARNING.0, STRICT_TWO_VOTER_WARNING.1))
@@ -41,6 +41,7 @@ format!("node {name} has the same address, {grpc}; if it is gone, run `lvsctl no
             lease_key: Some(LeaseKey { id: key.id, key: key.secret.to_vec() }),
             members: applied.members().map(Into::into).collect(),
             epoch: identity.epoch,
+            leader: identity.id.0,
         })
     }
 }

@@ -12,6 +12,7 @@ use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
 
+use super::address_checks::{warn_of_missing_addresses, warn_of_unreachable_leader};
 pub use super::error::BootstrapError;
 use super::error::DEFAULT_GRPC_PORT;
 use super::initial_ca::{self, Invitation};
@@ -119,6 +120,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
     initial_log::bootstrap(&log, fleet, candidate(config), join_tokens)?;
     machine.save_derived_keys()?;
     identity.store(&config.data_dir)?;
+    warn_of_missing_addresses(config);
     Ok(Started { identity, invitations })
 }
 
@@ -159,6 +161,7 @@ pub async fn join(
     let invalid_response = |reason| BootstrapError::Answer { address, reason };
     let identity = identity_from_response(config, &response).map_err(invalid_response)?;
     response.warnings.iter().for_each(|line| tracing::warn!("{line}"));
+    let leader = NodeId(response.leader);
     let seed = initial_state_from_members(response).map_err(invalid_response)?;
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet)?;
@@ -169,6 +172,8 @@ pub async fn join(
     initial_log::join(&log, identity.id, &seed)?;
     machine.save_derived_keys()?;
     identity.store(&config.data_dir)?;
+    warn_of_missing_addresses(config);
+    warn_of_unreachable_leader(config, seed.member(leader)).await;
     Ok(identity)
 }
 

@@ -6,10 +6,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::internal::v1::{self as wire, EnrolRequest, EnrolResponse};
 use rcgen::KeyPair;
 
+use super::address_checks::{warn_of_missing_addresses, warn_of_unreachable_leader};
 use super::bootstrap::{
     self, candidate, prepare_data_dir_for_join, remove_if_exists, remove_old_identity,
     send_join_request,
@@ -113,6 +115,7 @@ async fn join_with_token(
     let identity =
         bootstrap::identity_from_response(&machine.config, &joined).map_err(invalid_response)?;
     joined.warnings.iter().for_each(|line| tracing::warn!("{line}"));
+    let leader = NodeId(joined.leader);
     let seed = bootstrap::initial_state_from_members(joined).map_err(invalid_response)?;
     let own_member = seed.member(identity.id).ok_or_else(incomplete_response)?;
     machine.set_roles(&own_member.roles);
@@ -125,6 +128,8 @@ async fn join_with_token(
     initial_log::join(log, identity.id, &seed)?;
     machine.save_derived_keys()?;
     identity.store(data_dir)?;
+    warn_of_missing_addresses(&machine.config);
+    warn_of_unreachable_leader(&machine.config, seed.member(leader)).await;
     Ok(identity)
 }
 

@@ -215,6 +215,11 @@ impl Machine {
         (!undecided).then_some(&self.config.roles)
     }
 
+    /// Returns whether `agent.toml` had no address.
+    pub(super) fn lacked_address(&self) -> bool {
+        self.draft.as_ref().is_some_and(|draft| draft.missing_keys.contains(&"addresses"))
+    }
+
     pub fn set_roles(&mut self, roles: &BTreeSet<Role>) {
         self.config.roles.clone_from(roles);
     }

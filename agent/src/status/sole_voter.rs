@@ -39,7 +39,7 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
     })
 }
 
-/// Returns the warning for an unreachable member that is the only voter, or that gave up its vote when it stopped.
+/// Returns the warning for an unreachable member that is the only voter, or that has no vote.
 pub(super) fn demotion_warning(
     state: &State,
     raft: &RaftStatus,
@@ -55,6 +55,14 @@ pub(super) fn demotion_warning(
     }
     let survivor = remaining_voter(state, raft, member)
         .filter(|_| raft.learners.contains(&member.id) && raft.awaited.is_empty())?;
+    if raft.leading && raft.matched.get(&member.id).is_none_or(|index| *index == 0) {
+        return Some(format!(
+            "director {name} has no Raft vote until {survivor} reaches it at TCP {}; it cannot take over while \
+             {survivor} is down; {}",
+            member.grpc,
+            sole_voter_reboot_warning(name, survivor)
+        ));
+    }
     Some(format!(
         "director {name} gave up its Raft vote when its agent stopped, and regains it on restart; \
          it cannot take over while {survivor} is down; {}",

@@ -63,6 +63,15 @@ fn is_global(address: IpAddr) -> bool {
     }
 }
 
+/// Returns those of `addresses` that the machine does not have. Without any interface, nothing is known.
+#[must_use]
+pub fn missing_addresses(addresses: &[IpAddr], interfaces: &[OwnInterface]) -> Vec<IpAddr> {
+    let is_present =
+        |address| interfaces.iter().flat_map(|it| &it.addresses).any(|it| it.addr() == address);
+    let checked = addresses.iter().copied().filter(|it| is_global(*it) && !interfaces.is_empty());
+    checked.filter(|it| !is_present(*it)).collect()
+}
+
 /// Returns the interface of a VIP group, if the machine has it.
 #[must_use]
 pub fn interface_of<'a>(vip: &Vip, interfaces: &'a [OwnInterface]) -> Option<&'a OwnInterface> {

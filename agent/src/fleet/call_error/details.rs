@@ -94,6 +94,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::NameTaken { name, .. } | CallError::ReplacementRefused { name, .. } => {
             ("NAME_TAKEN", node(name))
         }
+        CallError::AddressTaken { name, .. } => ("ADDRESS_TAKEN", node(name)),
         CallError::Field { .. } => ("INVALID_FIELD", vec![]),
         CallError::Document(faults) => {
             ("INVALID_DOCUMENT", vec![("faults", faults.faults.len().to_string())])
