@@ -276,7 +276,8 @@ fn collect_warnings(
     (facts, impact): (&Facts, &FailureImpact<'_>),
     status: &v1::StatusResponse,
 ) -> Warnings {
-    let mut warnings = Warnings::default();
+    let (mut warnings, interfaces) = (Warnings::default(), MemberInterfaces::new(state, responses));
+    addressing::add_lost_address_warnings(&mut warnings, raft, status.quorum, &interfaces);
     if let Some(own) = state.member(raft.id).filter(|_| !status.quorum && raft.voters.is_empty()) {
         warnings.set_context(Severity::Trouble, "lvsctl status  # on another node");
         warnings.push(format!(
@@ -326,11 +327,7 @@ fn collect_warnings(
         }
     }
     add_service_warnings(&mut warnings, services, facts);
-    addressing::add_document_warnings(
-        &mut warnings,
-        state,
-        &MemberInterfaces::new(state, responses),
-    );
+    addressing::add_document_warnings(&mut warnings, state, &interfaces);
     warnings.set_context(Severity::Trouble, "lvsctl doctor --all");
     for BrokenLink { nodes, port, warning } in impact.broken_links() {
         warnings.push_about(Topic::BrokenLink { nodes, port }, warning);

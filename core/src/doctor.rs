@@ -38,7 +38,7 @@ pub use crate::released_paths::aliases::doctor::*;
 pub mod internal {
     pub use super::addressing::{
         MisplacedVip, OwnInterface, UnmanagedServers, check_addressing, interface_of,
-        missing_addresses,
+        lost_address_findings, missing_addresses,
     };
     pub use super::firewall::{check_conntrack_table, check_firewall};
 

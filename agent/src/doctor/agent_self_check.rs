@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -18,8 +17,6 @@ use lvsmesh_core::model::{Document, Member, NoQuorum};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
 use lvsmesh_kernel::interface::next_hop;
-use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -144,7 +141,6 @@ impl Doctor {
         ));
         findings.extend(self.redundancy_findings(&state).await);
         findings.extend(self.addressing_findings(&state).await);
-        findings.extend(member.map(missing_address_findings).unwrap_or_default());
         findings.extend(diverged);
         findings.extend(firewall_findings);
         doctor::sort(&mut findings);
@@ -399,25 +395,6 @@ impl Doctor {
         clocks.sort_by(|left, right| left.member.cmp(&right.member));
         clocks
     }
-}
-
-/// Reports addresses that are registered for this node but missing on its machine.
-fn missing_address_findings(member: &Member) -> Vec<Finding> {
-    let Ok(listed) = getifaddrs() else { return Vec::new() };
-    let to_ip = |address: SockaddrStorage| {
-        let v4 = address.as_sockaddr_in().map(|to_ip| IpAddr::V4(to_ip.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|to_ip| IpAddr::V6(to_ip.ip())))
-    };
-    let present: BTreeSet<IpAddr> = listed.filter_map(|entry| to_ip(entry.address?)).collect();
-    let missing = member.addresses.iter().filter(|it| !it.is_loopback() && !present.contains(it));
-    let remedy = "restore the address, or change `addresses` in agent.toml, stop the agent and run `lvs-agent join ADDRESS --replace`";
-    let finding = |address| {
-        let problem = format!(
-            "this node is registered with address {address}, which this machine does not have"
-        );
-        Finding::warning(Check::Configuration, problem, remedy)
-    };
-    missing.map(finding).collect()
 }
 
 fn now_unix_ms() -> u64 {

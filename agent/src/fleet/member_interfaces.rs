@@ -31,9 +31,13 @@ impl<'a> MemberInterfaces<'a> {
         Self(members.collect())
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'a Member, &[OwnInterface])> {
+        self.0.iter().map(|(member, interfaces)| (*member, &interfaces[..]))
+    }
+
     fn directors_of(&self, document: &Document, vip: &Vip) -> Vec<(&'a str, &[OwnInterface])> {
-        let directors = self.0.iter().filter(|(it, _)| document.may_hold(&vip.failover_set, it));
-        directors.map(|(member, interfaces)| (member.name.as_str(), &interfaces[..])).collect()
+        let directors = self.iter().filter(|(it, _)| document.may_hold(&vip.failover_set, it));
+        directors.map(|(member, interfaces)| (member.name.as_str(), interfaces)).collect()
     }
 
     pub(crate) fn misplacements(&self, document: &Document, vip: &Vip) -> Vec<Misplacement> {
@@ -68,7 +72,7 @@ impl<'a> MemberInterfaces<'a> {
         servers: &UnmanagedServers<'_>,
     ) -> Vec<(&'a str, Finding)> {
         let mut found = Vec::new();
-        for (member, interfaces) in &self.0 {
+        for (member, interfaces) in self.iter() {
             found.extend(
                 servers
                     .findings(member, interfaces)

@@ -7,9 +7,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::SystemTime;
 
+use lvsmesh_core::doctor::internal::{check_addressing, lost_address_findings};
 use lvsmesh_core::doctor::ports::Obstacle;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, modules};
 use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
+use lvsmesh_core::model::Document;
 use lvsmesh_kernel::chain;
 
 use super::bootstrap;
@@ -17,6 +19,7 @@ use super::error::BootstrapError;
 use super::machine_config::{Machine, MachineOptions};
 use super::recover::{self, RecoverError};
 use crate::config::Config;
+use crate::doctor::own_addresses::own_interfaces;
 use crate::doctor::{listen_addresses, read};
 use crate::node::identity::IdentityError;
 
@@ -61,10 +64,26 @@ pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
         Ok((node_id, state)) => {
             let plan = plan_node_holding(&state, node_id, &Holdings::all_sets(state.document()));
             purpose.plan = Some(config.interfaces.plan(plan));
+            let interfaces = own_interfaces(&config, state.document());
+            findings.extend(
+                state
+                    .member(node_id)
+                    .into_iter()
+                    .flat_map(|it| check_addressing(&state, it, &interfaces)),
+            );
         }
         // The machine has not joined a fleet, or has not received its state yet.
         Err(RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Empty) => {}
-        Err(RecoverError::Running { .. }) => is_agent_running = true,
+        Err(RecoverError::Running { .. }) => {
+            is_agent_running = true;
+            let interfaces = own_interfaces(&config, &Document::default());
+            findings.extend(lost_address_findings(
+                &config.name,
+                &config.roles,
+                &config.addresses,
+                &interfaces,
+            ));
+        }
         Err(error) => {
             findings.push(startup_error_finding(Check::Configuration, &error, error.hint()));
         }

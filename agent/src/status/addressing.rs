@@ -1,11 +1,13 @@
 //! Status warnings about addresses that do not fit the members' machines.
 
-use lvsmesh_core::doctor::internal::UnmanagedServers;
+use lvsmesh_core::doctor::internal::{UnmanagedServers, lost_address_findings, missing_addresses};
+use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 
-use super::warnings::Warnings;
+use super::warnings::{Topic, Warnings};
 use crate::fleet::member_interfaces::{MemberInterfaces, Misplacement};
+use crate::raft::RaftStatus;
 
 /// Adds warnings about VIPs on the wrong interface, and real servers at a member's unregistered address.
 pub(super) fn add_document_warnings(
@@ -23,5 +25,34 @@ pub(super) fn add_document_warnings(
     for (name, finding) in members.unregistered_servers(&UnmanagedServers::new(state, document)) {
         warnings.set_context(Severity::Trouble, format!("lvsctl doctor {name}"));
         warnings.push(finding.what);
+    }
+}
+
+/// Adds a line for each member whose machine lacks a registered address. That is only a note while the member takes
+/// part, because the address may be translated.
+pub(super) fn add_lost_address_warnings(
+    warnings: &mut Warnings,
+    raft: &RaftStatus,
+    has_quorum: bool,
+    members: &MemberInterfaces<'_>,
+) {
+    for (Member { id, name, roles, addresses, grpc, .. }, interfaces) in members.iter() {
+        let missing = missing_addresses(addresses, interfaces);
+        let Some(address) = missing.first() else { continue };
+        let line =
+            format!("{name} is registered with address {address}, which its machine does not have");
+        if *id != raft.id || raft.leader.is_some() || !missing.contains(&grpc.ip()) {
+            warnings.set_context(Severity::Note, format!("lvsctl doctor {name}"));
+            warnings.push_about(Topic::Node(name.clone()), line);
+            continue;
+        }
+        let severity = if has_quorum { Severity::Trouble } else { Severity::Outage };
+        let findings = lost_address_findings(name, roles, addresses, interfaces);
+        let next_step = findings.into_iter().next().map(|it| it.remedy).unwrap_or_default();
+        warnings.set_context(severity, "lvsctl doctor --local");
+        warnings.push_about(
+            Topic::LostAddress { node: name.clone(), next_step },
+            line + ", so no other node reaches it",
+        );
     }
 }

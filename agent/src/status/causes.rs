@@ -120,7 +120,7 @@ impl Evidence<'_> {
     fn attribute(&self, warning: &Warning) -> Option<Attribution> {
         let whole_line = || Some(warning.line.clone());
         match &warning.topic {
-            Topic::Other => None,
+            Topic::Other | Topic::LostAddress { .. } => None,
             Topic::Unreachable(node) | Topic::SignOfLife(node) => {
                 Some((self.unreachable(node)?, None))
             }
@@ -506,6 +506,11 @@ impl Evidence<'_> {
 fn describe_warning(warning: &Warning) -> v1::Cause {
     v1::Cause {
         what: warning.line.clone(),
+        next_step: if let Topic::LostAddress { next_step, .. } = &warning.topic {
+            next_step.clone()
+        } else {
+            String::new()
+        },
         command: warning.command.clone(),
         nodes: warning.topic.node().map(str::to_owned).into_iter().collect(),
         ..v1::Cause::default()

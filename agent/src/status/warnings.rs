@@ -18,6 +18,11 @@ pub(super) enum Topic {
     SignOfLife(String),
     /// A problem of the node. If the node is unreachable, the problem follows from that.
     Node(String),
+    /// The responding node's machine lacks its registered address.
+    LostAddress {
+        node: String,
+        next_step: String,
+    },
     /// The node's own warning.
     Reported {
         node: String,
@@ -82,6 +87,7 @@ impl Topic {
             | Self::Node(node)
             | Self::Drained(node)
             | Self::DrainEffect { node, .. }
+            | Self::LostAddress { node, .. }
             | Self::Reported { node, .. }
             | Self::Fault { node, .. }
             | Self::NoLease { holder: node }

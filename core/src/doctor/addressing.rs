@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::finding::{Check, Finding};
 use crate::kernel_planner::Interfaces;
-use crate::model::{Document, Member, Vip};
+use crate::model::{Document, Member, Role, Vip};
 use crate::state::State;
 
 /// Maximum number of addresses that are considered for one interface.
@@ -70,6 +70,33 @@ pub fn missing_addresses(addresses: &[IpAddr], interfaces: &[OwnInterface]) -> V
         |address| interfaces.iter().flat_map(|it| &it.addresses).any(|it| it.addr() == address);
     let checked = addresses.iter().copied().filter(|it| is_global(*it) && !interfaces.is_empty());
     checked.filter(|it| !is_present(*it)).collect()
+}
+
+/// Returns a finding for each registered address that the machine of node `name` does not have.
+#[must_use]
+pub fn lost_address_findings(
+    name: &str,
+    roles: &BTreeSet<Role>,
+    addresses: &[IpAddr],
+    interfaces: &[OwnInterface],
+) -> Vec<Finding> {
+    let role_name = |role: &Role| match role {
+        Role::Director => "director",
+        Role::RealServer => "realserver",
+    };
+    let roles = roles.iter().map(role_name).collect::<Vec<_>>().join(",");
+    let remedy = format!(
+        "restore the address. Or run `systemctl stop lvs-agent` on {name}; `lvsctl node remove {name} --force --yes` \
+         and `lvsctl token create --roles {roles}` on another director; and the printed command on {name}, with \
+         `--replace --address NEW --start`. If all machines have moved, see docs/recovery.md"
+    );
+    let finding = |address| {
+        let problem = format!(
+            "this node is registered with address {address}, which this machine does not have"
+        );
+        Finding::warning(Check::Configuration, problem, remedy.as_str())
+    };
+    missing_addresses(addresses, interfaces).into_iter().map(finding).collect()
 }
 
 /// Returns the interface of a VIP group, if the machine has it.
@@ -203,7 +230,7 @@ impl<'a> UnmanagedServers<'a> {
     }
 }
 
-/// Finds misplaced VIPs and unregistered real servers on the machine of `member`.
+/// Finds lost addresses, misplaced VIPs and unregistered real servers on the machine of `member`.
 #[must_use]
 pub fn check_addressing(
     state: &State,
@@ -221,14 +248,20 @@ pub fn check_addressing(
     });
     let notes = groups().filter_map(|vip| off_subnet_note(vip, interfaces));
     let servers = UnmanagedServers::new(state, document).findings(member, interfaces);
-    misplaced.take(MAX_FINDINGS).chain(notes.take(MAX_FINDINGS)).chain(servers).collect()
+    let lost = lost_address_findings(&member.name, &member.roles, &member.addresses, interfaces);
+    misplaced
+        .take(MAX_FINDINGS)
+        .chain(notes.take(MAX_FINDINGS))
+        .chain(servers)
+        .chain(lost)
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::command::Candidate;
-    use crate::model::{Forwarding, NodeId, Pool, RealServer, Role, Service};
+    use crate::model::{Forwarding, NodeId, Pool, RealServer, Service};
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()

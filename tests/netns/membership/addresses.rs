@@ -92,3 +92,24 @@ fn both_nodes_name_the_closed_port_of_a_director_that_has_never_voted() {
     cluster.wait_for_output(A, "status", 3, "lvs-2 has no Raft vote until lvs-1 reaches it at TCP");
     cluster.wait_for_output(B, "status", 6, "lvs-2 has not received the fleet's state");
 }
+
+#[test]
+fn status_on_a_renumbered_node_names_its_lost_address_first() {
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
+    cluster.block_spare_paths();
+    cluster.stop(B);
+    cluster.lab.run_on(B, "ip address flush dev eth1; ip address add 10.0.0.112/24 dev eth1");
+    cluster.start(B);
+    cluster.wait_for_output(
+        B,
+        "status",
+        6,
+        "10.0.0.102, which its machine does not have, so no other",
+    );
+    let status = cluster.ctl(B).run(&["status"]).out;
+    let first_step = status.lines().find(|it| it.contains("next:")).expect("a next step");
+    assert!(
+        !status.starts_with("SERVING") && first_step.contains("--replace --address NEW"),
+        "{status}"
+    );
+}
