@@ -23,6 +23,7 @@ use raft::{GetEntriesContext, Storage as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use super::address_checks::warn_of_missing_addresses;
 use super::bootstrap::log_path;
 use crate::config::Config;
 use crate::node::identity::{Identity, IdentityError, random_key};
@@ -262,8 +263,8 @@ pub(super) fn inspect_with_authenticator(
     Ok((findings, Authenticator::offline(identity.id, identity.epoch, state)))
 }
 
-/// Makes this node the only member and voter of its fleet, in a new epoch. The whole log is compacted into one
-/// snapshot.
+/// Makes this node the only member and voter of its fleet, in a new epoch and with the addresses in `config`. The whole
+/// log is compacted into one snapshot.
 ///
 /// The fleet name and node name are required as confirmation, because this cannot be undone.
 ///
@@ -285,16 +286,21 @@ pub async fn force_new_fleet(
             return Err(RecoverError::Mistaken { option, given, actual });
         }
     }
-    if state.member(identity.id).is_none() {
-        return Err(RecoverError::Removed { id: identity.id });
-    }
+    let registered = state.member(identity.id).ok_or(RecoverError::Removed { id: identity.id })?;
+    let old_address = registered.grpc;
+    let survivor = Member {
+        addresses: config.addresses.clone(),
+        grpc: config.advertise.grpc,
+        lease: config.advertise.lease,
+        ..registered.clone()
+    };
     let reachable = reachable_voters(&findings).await;
     if !reachable.is_empty() {
         return Err(RecoverError::Alive(reachable));
     }
     let (_, last_index) = findings.last;
     let index = last_index + 1;
-    let new_state = single_node_state(state, identity.id, index)?;
+    let new_state = single_node_state(state, survivor, index)?;
     let left_behind =
         findings.members.iter().filter(|member| member.id != identity.id).map(|m| m.name.clone());
     let forced = Forced {
@@ -325,16 +331,27 @@ pub async fn force_new_fleet(
         hard_state: Some(HardState { term, vote: 0, commit: index }),
         ..Batch::default()
     })?;
+    if old_address != config.advertise.grpc {
+        tracing::warn!(
+            "this node's address is now {}, not {old_address}. This command cannot verify that agents at new addresses \
+             are stopped: stop all of them before you start this one, or two machines may hold the VIPs",
+            config.advertise.grpc
+        );
+    }
+    warn_of_missing_addresses(config);
     Ok(forced)
 }
 
-/// Returns the state at entry `index` with this node as the only member.
-fn single_node_state(mut state: State, own_id: NodeId, index: u64) -> Result<State, Inconsistent> {
+/// Returns the state at entry `index` with `survivor` as the only member.
+fn single_node_state(
+    mut state: State,
+    survivor: Member,
+    index: u64,
+) -> Result<State, Inconsistent> {
     state.skip(index);
-    let mut parts = state.parts();
-    let (kept, removed) = parts.members.into_iter().partition(|member| member.id == own_id);
-    parts.members = kept;
-    parts.departed.extend::<Vec<Member>>(removed);
+    let (mut parts, own_id) = (state.parts(), survivor.id);
+    let members = std::mem::replace(&mut parts.members, vec![survivor]);
+    parts.departed.extend(members.into_iter().filter(|member| member.id != own_id));
     let excess = parts.departed.len().saturating_sub(MAX_FORMER_MEMBERS);
     parts.departed.drain(..excess);
     parts.readiness.retain(|readiness| readiness.node == own_id);

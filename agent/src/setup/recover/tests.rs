@@ -200,3 +200,16 @@ async fn recovery_is_refused_on_an_empty_or_removed_node() {
     let error = force_new_fleet(&survivor.config, "web", "n2").await.unwrap_err();
     assert!(matches!(error, RecoverError::Empty), "{error}");
 }
+
+#[tokio::test]
+async fn recovery_adopts_the_addresses_in_the_configuration() {
+    let mut survivor = Survivor::new(1);
+    let (config, address) = (&mut survivor.config, Ipv4Addr::new(127, 0, 0, 32));
+    config.addresses = vec![address.into()];
+    (config.advertise.grpc, config.advertise.lease) =
+        ((address, 7400).into(), (address, 7401).into());
+    force_new_fleet(config, "web", "n2").await.unwrap();
+    let (id, state) = last_state(config).unwrap();
+    assert_eq!(super::super::bootstrap::differences(config, state.member(id).unwrap()), [""; 0]);
+    assert_eq!(state.revision(), 1);
+}
