@@ -6,6 +6,7 @@
 
 mod auto_join;
 mod error;
+mod first_start;
 mod optional_listener;
 mod preflight;
 mod reload;
@@ -14,6 +15,11 @@ mod tasks;
 mod unit_socket;
 mod web_ui;
 mod wiring;
+
+/// Items that the program `lvs-agent` needs. They may change in any release.
+pub mod internal {
+    pub use super::first_start::{StartError, start_agent};
+}
 
 use std::io;
 use std::path::Path;
@@ -346,6 +352,17 @@ impl Agent {
             async move {
                 match request {
                     UnitRequest::Reload => reloader.lock().await.reload().await?,
+                    UnitRequest::CheckCaughtUp => {
+                        let (state, raft) = (
+                            handover.fleet.applied_state(),
+                            handover.fleet.raft.status.borrow().clone(),
+                        );
+                        first_start::check_caught_up(
+                            &state,
+                            &raft,
+                            handover.readiness.borrow().links.as_ref(),
+                        )?;
+                    }
                     UnitRequest::HandOver => {
                         stopping.send_replace(true);
                         handover.fleet.raft.stop_campaigning();

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::config;
+use crate::setup::internal::SharedOptions;
 use crate::setup::machine_config::MachineOptions;
 
 /// The lvsmesh agent, which runs on every director and real server.
@@ -27,8 +28,14 @@ pub enum Command {
         /// The fleet's name: 1 to 63 characters of [a-z0-9-].
         #[arg(long, value_name = "NAME")]
         fleet: String,
+        /// The fleet is two directors. Sets `no_quorum: auto`, so that either serves alone; if the network between
+        /// them splits, both hold the VIPs.
+        #[arg(long)]
+        pair: bool,
         #[command(flatten)]
         machine: MachineOptions,
+        #[command(flatten)]
+        shared: SharedOptions,
         #[command(flatten)]
         common: Common,
     },
@@ -48,6 +55,8 @@ pub enum Command {
         replace: bool,
         #[command(flatten)]
         machine: MachineOptions,
+        #[command(flatten)]
+        shared: SharedOptions,
         #[command(flatten)]
         common: Common,
     },

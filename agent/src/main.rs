@@ -7,14 +7,15 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 use lvsmesh_agent::app::UnitRequest;
-use lvsmesh_agent::arguments::{Arguments, Command, Recover};
+use lvsmesh_agent::app::internal::{StartError, start_agent};
+use lvsmesh_agent::arguments::{Arguments, Command, Common, Recover};
 use lvsmesh_agent::config::{self, Config};
 use lvsmesh_agent::node::identity::{Identity, IdentityError};
 use lvsmesh_agent::node::sandbox_paths;
 use lvsmesh_agent::pki::join_token::JoinToken;
 use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
-use lvsmesh_agent::setup::internal::instructions_after_init;
+use lvsmesh_agent::setup::internal::{ConfigEdit, SharedOptions, instructions_after_init};
 use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions, lock};
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
@@ -178,6 +179,8 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
             block_on(app::join_if_configured(&common.config, insecure))
         })?;
     }
+    let edit =
+        write_options(&command, &common.config).map_err(map_error_with_hint(MachineError::hint))?;
     let _lock = matches!(command, Command::Init { .. } | Command::Join { .. })
         .then(|| lock(&common.config));
     let mut machine = load_machine(&command, &common.config)?;
@@ -208,7 +211,7 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
             None => Telemetry::start(&config.telemetry, &config.name),
         };
         let telemetry = telemetry.map_err(map_error_with_hint(|_| None))?;
-        let outcome = execute(command, &mut machine, insecure, &telemetry).await;
+        let outcome = execute(command, &mut machine, edit, insecure, &telemetry).await;
         telemetry.shut_down().await;
         outcome
     });
@@ -218,6 +221,34 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
             None => failure,
         }
     })
+}
+
+/// Writes the options of `init` and `join` to the configuration file.
+fn write_options(command: &Command, path: &Path) -> Result<ConfigEdit, MachineError> {
+    if let Command::Init { machine, shared, .. } = command {
+        ConfigEdit::apply(path, machine, shared, false)
+    } else if let Command::Join { machine, shared, replace, .. } = command {
+        ConfigEdit::apply(path, machine, shared, *replace)
+    } else {
+        Ok(ConfigEdit::default())
+    }
+}
+
+/// Starts the agent of a new member if `--start` was given, or says how to.
+async fn start_or_advise(
+    config: &Config,
+    shared: &SharedOptions,
+    common: &Common,
+) -> Result<(), Failure> {
+    if !shared.start {
+        tracing::info!("start the agent with `systemctl enable --now lvs-agent`");
+        return Ok(());
+    }
+    start_agent(config, &common.config, common.insecure)
+        .await
+        .map_err(map_error_with_hint(StartError::hint))?;
+    tracing::info!("the agent is running, and this node has caught up");
+    Ok(())
 }
 
 /// Loads the configuration. For `init` and `join`, also detects the machine's settings.
@@ -251,21 +282,26 @@ fn load_machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
 async fn execute(
     command: Command,
     machine: &mut Machine,
+    edit: ConfigEdit,
     insecure: bool,
     telemetry: &Telemetry,
 ) -> Result<(), Failure> {
     let config = machine.config.clone();
     let data_dir = config.data_dir.display().to_string();
     match command {
-        Command::Init { fleet, machine: options, .. } => {
+        Command::Init { fleet, pair, machine: options, shared, common } => {
+            machine.starts_pair = pair;
             let Started { identity, invitations } = bootstrap::init(machine, &fleet, insecure)
                 .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
-            tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created; start the agent with `systemctl enable --now lvs-agent`");
-            let instructions = instructions_after_init(machine, &options, &invitations);
-            // Ignore a closed pipe.
+            edit.keep();
+            tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created");
+            let started = start_or_advise(&config, &shared, &common).await;
+            // The tokens cannot be shown again, so print them even if the start has failed. Ignore a closed pipe.
+            let instructions = instructions_after_init(machine, &options, &shared, &invitations);
             drop(io::stdout().write_all(instructions.as_bytes()));
+            started?;
         }
-        Command::Join { address, token, token_file, replace, .. } => {
+        Command::Join { address, token, token_file, replace, shared, common, .. } => {
             machine.replaces = replace;
             let hint = bootstrap::BootstrapError::hint;
             let agent = bootstrap::resolve(&address).map_err(map_error_with_hint(hint))?;
@@ -276,7 +312,9 @@ async fn execute(
                 Some(Err(error)) => Err(error),
             };
             let identity = joined.map_err(map_error_with_hint(hint))?;
-            tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined; start the agent with `systemctl enable --now lvs-agent`");
+            edit.keep();
+            tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined");
+            start_or_advise(&config, &shared, &common).await?;
         }
         Command::Run { common } => {
             app::run(config, &common.config, insecure, telemetry)

@@ -2,6 +2,7 @@
 
 mod address_checks;
 pub mod bootstrap;
+mod config_edits;
 pub mod doctor;
 pub mod enrol;
 mod error;
@@ -14,6 +15,7 @@ pub(crate) mod rejoin;
 
 /// Items that the program `lvs-agent` needs. They may change in any release.
 pub mod internal {
+    pub use super::config_edits::{ConfigEdit, SharedOptions};
     pub use super::instructions::instructions_after_init;
 }
 

@@ -23,6 +23,8 @@ pub enum UnitRequest {
     Reload,
     /// Hand the VIPs over permanently, because the machine is shutting down.
     HandOver,
+    /// Succeed if this node takes part in the fleet. Sent by `--start`.
+    CheckCaughtUp,
 }
 
 impl UnitRequest {

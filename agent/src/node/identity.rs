@@ -91,7 +91,10 @@ impl IdentityError {
             Self::Absent { .. } => Some(
                 "`lvs-agent init --fleet NAME` creates a fleet; `lvs-agent join ADDRESS` joins an existing one".to_owned(),
             ),
-            Self::Present { .. } | Self::Damaged { .. } => Some(
+            Self::Present { .. } => Some(
+                "nothing was changed, and `lvsctl status` shows that fleet. Otherwise stop the agent, and run `lvs-agent join --replace` to join again, or `lvs-agent leave` to start over".to_owned(),
+            ),
+            Self::Damaged { .. } => Some(
                 "stop the agent; run `lvs-agent join --replace` to join again, or `lvs-agent leave` to start over".to_owned(),
             ),
             Self::Exposed { path, .. } => Some(format!("chmod 0600 {}", path.display())),

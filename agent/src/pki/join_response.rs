@@ -22,7 +22,8 @@ impl Pki {
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
         let strict_pair = applied.members().len() == 2
             && applied.members().all(Member::is_director)
-            && applied.document().fleet.no_quorum == NoQuorum::Strict;
+            && applied.document().fleet.no_quorum == NoQuorum::Strict
+            && applied.document().held().next().is_some();
         let address = applied.member(id).map(|member| member.grpc);
         let same_address =
             applied.members().filter(|other| other.id != id && Some(other.grpc) == address);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use lvsmesh_core::command::Candidate;
+use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::join_tokens::JoinTokens;
@@ -27,6 +27,17 @@ pub fn bootstrap(
     first: Candidate,
     join_tokens: JoinTokens,
 ) -> Result<(), StoreError> {
+    bootstrap_with_document(log, fleet, first, join_tokens, None)
+}
+
+/// Like [`bootstrap`], and makes `document` the first revision.
+pub(crate) fn bootstrap_with_document(
+    log: &Path,
+    fleet: &str,
+    first: Candidate,
+    join_tokens: JoinTokens,
+    document: Option<Apply>,
+) -> Result<(), StoreError> {
     let random = random_bits().map_err(|error| StoreError::Io {
         action: "generate the fleet ID for",
         path: log.to_owned(),
@@ -36,7 +47,7 @@ pub fn bootstrap(
         .with_join_tokens(join_tokens)
         .with_fleet_id(Some(FleetId::for_new_fleet(random)));
     super::clear_regressed(log);
-    bootstrap_with_state(&mut RedbStore::open(log)?, state)
+    bootstrap_with_state(&mut RedbStore::open(log)?, state, document)
 }
 
 /// Builds a joining node's initial state, which has only the members. The node needs their addresses to reply to the
@@ -80,11 +91,18 @@ pub fn bootstrap_store<S: LogStore>(
     fleet: &str,
     first: Candidate,
 ) -> Result<(), StoreError> {
-    bootstrap_with_state(store, State::init(fleet, first))
+    bootstrap_with_state(store, State::init(fleet, first), None)
 }
 
-fn bootstrap_with_state<S: LogStore>(store: &mut S, mut state: State) -> Result<(), StoreError> {
-    state.skip(FIRST_INDEX);
+fn bootstrap_with_state<S: LogStore>(
+    store: &mut S,
+    mut state: State,
+    document: Option<Apply>,
+) -> Result<(), StoreError> {
+    match document {
+        Some(apply) => drop(state.apply_at(FIRST_INDEX, apply.unix_ms, Command::Apply(apply))),
+        None => state.skip(FIRST_INDEX),
+    }
     let mut snapshot = Snapshot { data: convert::encode_snapshot(&state), ..Snapshot::default() };
     let meta = snapshot.mut_metadata();
     meta.index = FIRST_INDEX;

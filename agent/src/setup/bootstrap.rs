@@ -2,10 +2,10 @@
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::command::Candidate;
-use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::command::{Apply, Candidate};
+use lvsmesh_core::model::{Document, Fleet, Member, NoQuorum, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_kernel::chain;
@@ -117,11 +117,25 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         more_lease_keys: Vec::new(),
         epoch: 0,
     };
-    initial_log::bootstrap(&log, fleet, candidate(config), join_tokens)?;
+    let document = machine.starts_pair.then(|| pair_document(fleet, &config.name));
+    initial_log::bootstrap_with_document(&log, fleet, candidate(config), join_tokens, document)?;
     machine.save_derived_keys()?;
     identity.store(&config.data_dir)?;
     warn_of_missing_addresses(config);
     Ok(Started { identity, invitations })
+}
+
+/// Returns the first revision of a pair.
+fn pair_document(fleet: &str, node: &str) -> Apply {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let fleet = Fleet { name: fleet.to_owned(), no_quorum: NoQuorum::Auto, ..Fleet::default() };
+    Apply {
+        document: Document { fleet, ..Document::default() },
+        expected_revision: None,
+        author: format!("local/{node}"),
+        message: "lvs-agent init --pair".to_owned(),
+        unix_ms: u64::try_from(now.as_millis()).unwrap_or_default(),
+    }
 }
 
 /// Joins the fleet of the agent at `address`.
@@ -377,6 +391,16 @@ mod tests {
         assert_eq!(snapshot.get_metadata().get_conf_state().voters, [1]);
         assert_eq!(state.fleet(), "web");
         assert!(differences(&config, state.member(NodeId(1)).unwrap()).is_empty());
+    }
+
+    #[test]
+    fn pair_starts_with_the_policy_auto_as_its_first_revision() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = Machine::from(sample_config(dir.path()));
+        machine.starts_pair = true;
+        init(&machine, "web", true).unwrap();
+        let (_, state) = crate::setup::recover::last_state(&machine.config).unwrap();
+        assert_eq!((state.revision(), state.document().fleet.no_quorum), (1, NoQuorum::Auto));
     }
 
     #[test]

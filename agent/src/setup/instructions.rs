@@ -3,23 +3,30 @@
 use lvsmesh_core::model::Role;
 
 use super::address_checks::alternative_addresses;
+use super::config_edits::SharedOptions;
 use super::error::DEFAULT_GRPC_PORT;
 use super::initial_ca::Invitation;
 use super::machine_config::{Machine, MachineOptions};
+
+const PAIR_RISK: &str = "As a pair, either machine serves alone, so both hold the VIPs if the network between them splits.";
 
 /// Returns the text that follows a successful `init`.
 #[must_use]
 pub fn instructions_after_init(
     machine: &Machine,
     options: &MachineOptions,
+    shared: &SharedOptions,
     invitations: &[Invitation],
 ) -> String {
     let mut text = String::new();
     if options.address.is_none() && machine.lacked_address() {
         text += &address_note(machine);
     }
+    if machine.starts_pair {
+        text += &format!("{PAIR_RISK}\n\n");
+    }
     if !invitations.is_empty() {
-        text += &join_commands(machine, invitations);
+        text += &join_commands(machine, shared, invitations);
     }
     text
 }
@@ -37,20 +44,58 @@ fn address_note(machine: &Machine) -> String {
     )
 }
 
-fn join_commands(machine: &Machine, invitations: &[Invitation]) -> String {
+fn join_commands(machine: &Machine, shared: &SharedOptions, invitations: &[Invitation]) -> String {
     let address = machine.config.advertise.grpc;
     let address = if address.port() == DEFAULT_GRPC_PORT {
         address.ip().to_string()
     } else {
         address.to_string()
     };
-    let mut text = "Once the agent runs here, other machines join with:\n".to_owned();
+    let mut text = match shared.start {
+        true => "Other machines join with:\n".to_owned(),
+        false => "Once the agent runs here, other machines join with:\n".to_owned(),
+    };
     for Invitation { role, ticket } in invitations {
         let role_name = match role {
             Role::Director => "a director",
             Role::RealServer => "a real server",
         };
-        text += &format!("\n# {role_name}\nlvs-agent join {address} --token {ticket}\n");
+        let options = shared_arguments(shared, *role);
+        text += &format!("\n# {role_name}\nlvs-agent join {address} --token {ticket}{options}\n");
     }
     text + "\nEach token is valid for one day and ten machines; `lvsctl token create` creates more.\n"
+}
+
+/// Returns the options for a machine of `role` as shell words, each after a space.
+fn shared_arguments(shared: &SharedOptions, role: Role) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    let track = |name: &String| match name.chars().all(is_plain) && !name.starts_with('-') {
+        true => format!(" --track-process {name}"),
+        false => format!(" --track-process='{}'", name.replace('\'', r"'\''")),
+    };
+    let tracked = shared.track_process.iter().filter(|_| role == Role::Director).map(track);
+    let profile = shared.profile.iter().map(|name| format!(" --profile {name}"));
+    tracked.chain(profile).chain(shared.start.then(|| " --start".to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn join_command_carries_the_shared_options_as_shell_words() {
+        let names = ["haproxy", "it's; $HOME"];
+        let shared = SharedOptions {
+            track_process: names.map(str::to_owned).into(),
+            profile: Some("wan".into()),
+            start: true,
+        };
+        let script = format!("printf '%s|'{}", shared_arguments(&shared, Role::Director));
+        let words = std::process::Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
+        assert_eq!(
+            String::from_utf8_lossy(&words),
+            "--track-process|haproxy|--track-process=it's; $HOME|--profile|wan|--start|"
+        );
+        assert_eq!(shared_arguments(&shared, Role::RealServer), " --profile wan --start");
+    }
 }

@@ -20,14 +20,14 @@ use crate::node::private_file;
 /// Command-line options for a machine that has no `agent.toml` yet.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct MachineOptions {
-    /// This node's name, if agent.toml has none yet; the host name unless given.
+    /// This node's name, which is written to agent.toml. Default: the name there, or else the host name.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// What this machine does, if agent.toml does not say it yet: director, realserver, or both,
     /// separated by a comma.
     #[arg(long, value_name = "ROLES", value_delimiter = ',')]
     pub roles: Vec<String>,
-    /// Where other machines reach this one, if agent.toml does not say it yet.
+    /// Where other machines reach this one. Unless agent.toml lists it, it replaces the first address there.
     // The ID avoids a clash with the `address` argument of `join`.
     #[arg(id = "own_address", long = "address", value_name = "ADDRESS")]
     pub address: Option<IpAddr>,
@@ -49,6 +49,9 @@ pub enum MachineError {
         written: String,
         path: PathBuf,
     },
+    /// An option cannot be written to the file.
+    #[error("cannot add the options to {}: {reason}", path.display())]
+    Edit { path: PathBuf, reason: String },
     /// The given or derived values are not valid for a node.
     #[error("this machine does not meet the requirements of a node:{}", .0.iter().map(|fault| format!("\n  {}: {}", fault.key, fault.message)).collect::<String>())]
     Unfit(Vec<Fault>),
@@ -76,6 +79,9 @@ impl MachineError {
                 "omit the command-line option, or change {} to match it",
                 path.display()
             )),
+            Self::Edit { .. } => {
+                Some("omit --profile and --track-process, and add their keys by hand".to_owned())
+            }
             Self::Unfit(_) => Some(
                 "use --name, --roles and --address, or create /etc/lvsmesh/agent.toml".to_owned(),
             ),
@@ -91,7 +97,7 @@ impl MachineError {
     }
 }
 
-fn system_error(action: impl Into<String>) -> impl FnOnce(io::Error) -> MachineError {
+pub(super) fn system_error(action: impl Into<String>) -> impl FnOnce(io::Error) -> MachineError {
     let action = action.into();
     move |source| MachineError::System { doing: action, source }
 }
@@ -102,6 +108,8 @@ pub struct Machine {
     pub config: Config,
     /// Whether the machine is already a node and rejoins under a new ID.
     pub replaces: bool,
+    /// Whether the fleet that it creates is a pair, which starts with `no_quorum: auto`.
+    pub starts_pair: bool,
     /// Whether the machine joins because of `[join]`, without a command.
     pub(crate) joins_automatically: bool,
     /// Pending additions to `agent.toml`.
@@ -121,7 +129,13 @@ struct ConfigDraft {
 impl From<Config> for Machine {
     /// Wraps a complete configuration.
     fn from(config: Config) -> Self {
-        Self { config, replaces: false, joins_automatically: false, draft: None }
+        Self {
+            config,
+            replaces: false,
+            starts_pair: false,
+            joins_automatically: false,
+            draft: None,
+        }
     }
 }
 
@@ -183,18 +197,7 @@ impl Machine {
             [] => vec!["director".to_owned()],
             roles => roles.to_vec(),
         };
-        // Read a UTF-8 file verbatim, to preserve its line endings.
-        let read_decoded = || {
-            lvsmesh_common::text::file(path)
-                .map(|text| text.as_str().to_owned())
-                .map_err(io::Error::other)
-        };
-        let read_text = || {
-            fs::read_to_string(path)
-                .or_else(|_| read_decoded())
-                .map_err(system_error(format!("read {}", path.display())))
-        };
-        let existing_text = if file_exists { Some(read_text()?) } else { None };
+        let existing_text = if file_exists { Some(read_text(path)?) } else { None };
         let draft =
             ConfigDraft { path: path.to_owned(), existing_text, missing_keys, fleet_assigns_roles };
         let config = Config::read(&draft.render(&name, &roles, address)).map_err(|faults| {
@@ -205,7 +208,13 @@ impl Machine {
                 false => ConfigError::Faults { path: path.to_owned(), faults }.into(),
             }
         })?;
-        Ok(Self { config, replaces: false, joins_automatically: false, draft: Some(draft) })
+        Ok(Self {
+            config,
+            replaces: false,
+            starts_pair: false,
+            joins_automatically: false,
+            draft: Some(draft),
+        })
     }
 
     /// Returns the machine's roles, or `None` if the fleet is to assign them.
@@ -279,7 +288,7 @@ impl Machine {
         let [address, ..] = addresses[..] else { return Ok(()) };
         let text = draft.render(name, &roles, address);
         let write = if draft.existing_text.is_some() { replace_file } else { create_file };
-        write(path, &text).map_err(system_error(format!("write {}", path.display())))
+        write(path, text.as_bytes()).map_err(system_error(format!("write {}", path.display())))
     }
 }
 
@@ -320,20 +329,32 @@ fn insert_key(text: &str, key: &str, value: &str) -> String {
     format!("{key} = {value}\n{text}")
 }
 
-fn create_file(path: &Path, text: &str) -> io::Result<()> {
+/// Reads a UTF-8 file verbatim, to preserve its line endings, and decodes any other.
+pub(super) fn read_text(path: &Path) -> Result<String, MachineError> {
+    let read_decoded = || {
+        lvsmesh_common::text::file(path)
+            .map(|text| text.as_str().to_owned())
+            .map_err(io::Error::other)
+    };
+    fs::read_to_string(path)
+        .or_else(|_| read_decoded())
+        .map_err(system_error(format!("read {}", path.display())))
+}
+
+pub(super) fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
     let mut file = fs::File::create_new(path)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(bytes)?;
     file.sync_all()
 }
 
 /// Replaces the file atomically and preserves its permissions.
-fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
     let dir = path.parent().unwrap_or(Path::new("/"));
     let temp_path = path.with_extension("toml.new");
     fs::copy(&path, &temp_path)?;
-    let result = fs::write(&temp_path, text)
+    let result = fs::write(&temp_path, bytes)
         .and_then(|()| fs::File::open(&temp_path)?.sync_all())
         .and_then(|()| fs::rename(&temp_path, &path));
     if result.is_err() {

@@ -93,19 +93,16 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
 /// Warns about the risks of a policy that lets a node hold the VIPs without a quorum.
 fn no_quorum_warnings(document: &Document) -> Vec<String> {
     let policy = document.fleet.no_quorum;
-    if policy == NoQuorum::Strict || document.held().next().is_none() {
+    // `auto` is the advice for a pair. Whether it suits another fleet depends on the voters: see `advice_on_voters`.
+    if matches!(policy, NoQuorum::Strict | NoQuorum::Auto) || document.held().next().is_none() {
         return vec![];
     }
     let without_arbiters = document.held().filter(|vip| vip.arbiters.is_empty());
     let without_arbiters: Vec<_> = without_arbiters.map(|vip| vip.name.as_str()).collect();
-    let mut lines = Vec::new();
-    // `auto` is the advice for a pair. Whether it suits another fleet depends on the voters: see `advice_on_voters`.
-    if policy != NoQuorum::Auto {
-        lines.push(format!(
-            "fleet.no_quorum: `{}` allows a split brain if the client network is partitioned; `strict` prevents it",
-            policy.name()
-        ));
-    }
+    let mut lines = vec![format!(
+        "fleet.no_quorum: `{}` allows a split brain if the client network is partitioned; `strict` prevents it",
+        policy.name()
+    )];
     if !without_arbiters.is_empty() {
         lines.push(format!(
             "vips[].arbiters: {} has no arbiters, so a director without a quorum probes its default gateway, or relies on link state if it has no gateway",
@@ -407,6 +404,7 @@ mod tests {
         document.vips[0].arbiters = vec!["192.0.2.1".parse().unwrap()];
         assert_eq!(advice(&document).len(), 1);
         document.fleet.no_quorum = NoQuorum::Auto;
+        document.vips[0].arbiters.clear();
         assert_eq!(advice(&document), [""; 0], "a pair is advised to use it");
     }
 
@@ -574,8 +572,8 @@ mod tests {
         };
         let mut document =
             Document { vips: vec![group("web", 1), group("mail", 2)], ..Document::default() };
-        document.fleet.no_quorum = NoQuorum::Auto;
-        assert_eq!(advice_on_change(&Document::default(), &document).len(), 2);
+        document.fleet.no_quorum = NoQuorum::Sticky;
+        assert_eq!(advice_on_change(&Document::default(), &document).len(), 3);
         let again = advice_on_change(&document, &document);
         assert!(matches!(&again[..], [line] if line.contains("`mail` prefers lvs-2")), "{again:?}");
     }
