@@ -28,7 +28,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         ApplyResponse.confirms FailoverResponse.only_leadership PlannedNode.routed_connections_cut RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
         ListIpvsConnectionsResponse.other_sets ListIpvsResponse.groups ListIpvsResponse.other_sets \
         PlannedNode.held_connections_cut PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions \
-        ServiceStatus.vip",
+        ServiceStatus.vip StatusResponse.subnets",
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,

@@ -123,6 +123,7 @@ fn fleet_status_at(
         drains: state.drains().map(drain_status).collect(),
         revisions: Vec::new(),
         summary: None,
+        subnets: addressing::director_subnets(&MemberInterfaces::new(state, responses)),
     };
     if leader_with_quorum.is_none() {
         sole_voter::flag_node_with_restored_disk(&mut status.nodes, responses);

@@ -1,13 +1,32 @@
-//! Status warnings about addresses that do not fit the members' machines.
+//! The directors' subnets, and warnings about addresses that do not fit the members' machines.
+
+use std::collections::BTreeSet;
 
 use lvsmesh_core::doctor::internal::{UnmanagedServers, lost_address_findings, missing_addresses};
 use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
+use lvsmesh_proto::v1;
 
 use super::warnings::{Topic, Warnings};
 use crate::fleet::member_interfaces::{MemberInterfaces, Misplacement};
 use crate::raft::RaftStatus;
+
+pub(super) fn director_subnets(members: &MemberInterfaces<'_>) -> Vec<v1::DirectorSubnet> {
+    let mut found = BTreeSet::new();
+    for (member, interfaces) in members.iter().filter(|(it, _)| it.is_director()) {
+        for interface in interfaces {
+            let Some(name) = interface.names.first() else { continue };
+            found.extend(interface.subnets().map(|subnet| (&member.name, name, subnet)));
+        }
+    }
+    let subnets = found.into_iter().map(|(director, interface, subnet)| v1::DirectorSubnet {
+        director: director.clone(),
+        interface: interface.clone(),
+        subnet: subnet.to_string(),
+    });
+    subnets.collect()
+}
 
 /// Adds warnings about VIPs on the wrong interface, and real servers at a member's unregistered address.
 pub(super) fn add_document_warnings(

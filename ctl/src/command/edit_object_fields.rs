@@ -206,7 +206,7 @@ pub(super) async fn submit_edit(
     }
 }
 
-fn add_object(
+pub(super) fn add_object(
     document: &Document,
     kind: ObjectKind,
     name: &str,
@@ -360,6 +360,19 @@ fn find_object_index(objects: &[Value], kind: ObjectKind, name: &str) -> Result<
 }
 
 impl Setting {
+    /// Returns whether it sets the top-level `key`, or a key below that.
+    pub(super) fn is_for(&self, key: &str) -> bool {
+        self.key_path.first().is_some_and(|first| first == key)
+    }
+
+    pub(super) fn new(key: &str, value: Value) -> Self {
+        Self { argument: key.to_owned(), key_path: vec![key.to_owned()], value: Some(value) }
+    }
+
+    pub(super) const fn value(&self) -> Option<&Value> {
+        self.value.as_ref()
+    }
+
     fn apply_to(&self, object: &mut Value) -> Result<(), Failure> {
         let Some((last, parents)) = self.key_path.split_last() else { return Ok(()) };
         if parents.is_empty() && last == "name" {

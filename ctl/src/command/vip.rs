@@ -1,9 +1,11 @@
 //! `lvsctl vip`: shows the holders, edits VIP groups, and hands them to or from an external VRRP router.
 
+mod add;
+
 use lvsmesh_core::model::{Coexist, Document, NoQuorum};
 use lvsmesh_proto::v1;
 
-use super::edit_object_fields::{Add, Remove, Set, VIP};
+use super::edit_object_fields::{Remove, Set, VIP};
 use super::get::{DesiredState, fetch_latest_revision};
 use super::status::no_quorum_message;
 use super::submit_revision::{local_author, new_request_id};
@@ -27,8 +29,8 @@ pub(crate) enum Vip {
         #[command(flatten)]
         watch_option: WatchOption,
     },
-    /// Add a VIP group: `lvsctl vip add mail 'addresses=[192.0.2.5]' interface=eth0 vrrp.vrid=52`.
-    Add(Add),
+    /// Add a VIP group: `lvsctl vip add mail 192.0.2.5 vrrp.vrid=52`.
+    Add(add::Add),
     /// Change keys of a VIP group.
     Set(Set),
     /// Remove a VIP group that no service uses.
@@ -61,7 +63,7 @@ impl Vip {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
         match self {
-            Self::Add(add) => add.run(VIP, options).await,
+            Self::Add(add) => add.run(options).await,
             Self::Set(set) => set.run(VIP, options).await,
             Self::Remove(remove) => remove.run(VIP, options).await,
             Self::Status { group, watch_option: watch } => {

@@ -53,3 +53,15 @@ fn real_server_at_an_unregistered_address_of_a_member_is_reported() {
     cluster.wait_for_status(A, warning, |it| it.warnings.iter().any(|it| it.contains(warning)));
     cluster.wait_for_output(A, &format!("doctor {}", RS_1.0), 3, warning);
 }
+
+#[test]
+fn plain_address_selects_the_interface_of_its_subnet() {
+    let cluster = Cluster::start_fleet("auto", Topology::Pair);
+    let add = |address| cluster.ctl(A).run(&["vip", "add", "shop", address, "vrrp.vrid=53"]);
+    let mistyped = add("192.168.44.110");
+    assert!(mistyped.code == 1 && mistyped.err.contains("eth2 (192.168.4.0/24"), "{mistyped:?}");
+    let added = add("192.168.4.110");
+    assert_eq!(added.err, "using interface eth2 (192.168.4.0/24 on lvs-1, lvs-2)\n");
+    assert!(!added.expect_success().contains("warning"));
+    assert!(run(&cluster, "get vips shop").contains("interface: eth2"));
+}

@@ -87,6 +87,7 @@ fn healthy_status() -> StatusResponse {
         }],
         concerns: vec![],
         revisions: Vec::new(),
+        subnets: Vec::new(),
         overrides: vec![],
         trial: None,
         summary: None,
