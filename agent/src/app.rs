@@ -19,6 +19,7 @@ mod wiring;
 /// Items that the program `lvs-agent` needs. They may change in any release.
 pub mod internal {
     pub use super::first_start::{StartError, start_agent};
+    pub use super::reload::keys_needing_restart;
 }
 
 use std::io;

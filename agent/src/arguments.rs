@@ -76,6 +76,9 @@ pub enum Command {
         /// The configuration file.
         #[arg(long, value_name = "FILE", default_value = config::PATH)]
         config: PathBuf,
+        /// Also exit with 1 if a change from this older file needs a restart instead of a reload.
+        #[arg(long, value_name = "FILE")]
+        reload_from: Option<PathBuf>,
     },
     /// Make the running agent apply agent.toml, and exit with 1 if it cannot. Used by `systemctl reload`.
     Reload {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 use lvsmesh_agent::app::UnitRequest;
-use lvsmesh_agent::app::internal::{StartError, start_agent};
+use lvsmesh_agent::app::internal::{StartError, keys_needing_restart, start_agent};
 use lvsmesh_agent::arguments::{Arguments, Command, Common, Recover};
 use lvsmesh_agent::config::{self, Config};
 use lvsmesh_agent::node::identity::{Identity, IdentityError};
@@ -60,7 +60,9 @@ fn main() -> ExitCode {
         }
         Some(Command::Scripts { config }) => run_scripts(&config),
         Some(Command::CheckScripts { config }) => check_scripts(&config),
-        Some(Command::CheckConfig { config }) => check_config(&config),
+        Some(Command::CheckConfig { config, reload_from }) => {
+            check_config(&config, reload_from.as_deref())
+        }
         Some(Command::Reload { config }) => send_to_agent(&config, UnitRequest::Reload),
         Some(Command::HandOver { config }) => send_to_agent(&config, UnitRequest::HandOver),
         Some(Command::InFleet { common, or_joining }) => check_in_fleet(&common.config, or_joining),
@@ -103,13 +105,24 @@ fn send_to_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
     block_on(request.send(&config.run_dir))?.map_err(|error| Failure { error, hint: None })
 }
 
-fn check_config(path: &Path) -> Result<(), Failure> {
+fn check_config(path: &Path, reload_from: Option<&Path>) -> Result<(), Failure> {
     Config::load_with_placeholders(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
     // Until `init` or `join`, the file may lack the keys that they add.
     if !path.exists() || check_in_fleet(path, false).is_ok() {
         Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
     }
     check_scripts(path)?;
+    if let Some(old_path) = reload_from {
+        let load =
+            |path| Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint));
+        let keys = keys_needing_restart(&load(old_path)?, &load(path)?);
+        if !keys.is_empty() {
+            return Err(Failure {
+                error: format!("a change of {} needs a restart", keys.join(", ")),
+                hint: None,
+            });
+        }
+    }
     drop(writeln!(io::stdout(), "{} is valid", path.display()));
     Ok(())
 }

@@ -176,7 +176,8 @@ fn certificate_warning(
 }
 
 /// Returns the changed keys that take effect only after a restart.
-fn keys_needing_restart(running: &Config, fresh: &Config) -> Vec<&'static str> {
+#[must_use]
+pub fn keys_needing_restart(running: &Config, fresh: &Config) -> Vec<&'static str> {
     let (before, after) = (&running.telemetry, &fresh.telemetry);
     #[rustfmt::skip]
     let keys = [

@@ -231,11 +231,12 @@ fn role_restarts_a_tracked_primary_only_when_allow_primary_restart_is_set() {
     let site = Site::boot_nodes(&MACHINES[..2]);
     write_guide_files(&site, &package_path(), "");
     site.machine(A).run_ok("touch /etc/primary");
-    let run = |comment: &str, consent: bool| {
+    // The path is a setting that needs a restart.
+    let run = |secrets: &str, consent: bool| {
         let item =
             "[track.script.primary]\ncommand = ['test', '-e', '/etc/primary']\nmandatory = true";
         let variables = json!({
-            "lvsmesh_config": format!("{}{item}\n# {comment}", timing_config()),
+            "lvsmesh_config": format!("secrets = '/etc/{secrets}'\n{}{item}", timing_config()),
             "lvsmesh_allow_primary_restart": consent, "lvsmesh_can_stop_retries": 5,
         });
         run_playbook(&site, "", &["-e", &variables.to_string()])
@@ -249,14 +250,46 @@ fn role_restarts_a_tracked_primary_only_when_allow_primary_restart_is_set() {
     site.machine(B).run_ok("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
     assert!(!run("second", true).0);
     site.machine(B).run_ok("pkill -CONT --exact lvs-agent");
-    site.machine(A).run_ok("grep first /etc/lvsmesh/agent.toml");
+    site.machine(A).run_ok("grep /etc/first /etc/lvsmesh/agent.toml");
     site.machine(A).retry_until_ok("lvsctl status");
 
     assert!(run("second", true).0);
     for name in [A, B] {
-        site.machine(name).run_ok("grep second /etc/lvsmesh/agent.toml");
+        site.machine(name).run_ok("grep /etc/second /etc/lvsmesh/agent.toml");
     }
     Traffic::start(&site).wait_until_served_by(A);
+}
+
+#[test]
+fn existing_pair_shows_its_diff_is_only_reloaded_and_refuses_another_role() {
+    let site = Site::boot_nodes(&MACHINES[..2]);
+    write_guide_files(&site, &package_path(), "");
+    let play = |extra_config: &str, extra_addresses: &[&str], arguments: &[&str]| {
+        let variables = json!({ "lvsmesh_config": timing_config() + extra_config, "lvsmesh_extra_addresses": extra_addresses });
+        run_playbook(&site, "", &[&["-e", &variables.to_string()], arguments].concat())
+    };
+    let item = "[track.process.init]\nprocess = 'systemd'";
+    assert!(play(item, &["127.0.0.2"], &[]).0);
+    site.machine(A).retry_until_ok("lvsctl status -o json | grep 127.0.0.2");
+    let processes =
+        || [A, B].map(|it| site.machine(it).run_ok("systemctl show -p MainPID lvs-agent"));
+    let before = processes();
+
+    // A fleet that was installed by hand lacks this record.
+    site.run_commands("rm /var/cache/lvsmesh/installed # on lvs-1 and lvs-2");
+    let (succeeded, output) = play("", &["127.0.0.2"], &["--check", "--diff"]);
+    assert!(
+        succeeded && output.contains("\n-[track.process.init]") && output.contains("would reload")
+    );
+    site.machine(A).run_ok("lvsctl status | grep 'process init'");
+    assert!(play("", &["127.0.0.2"], &[]).0);
+    site.machine(A).run_ok("grep track.process.init /etc/lvsmesh/agent.toml.~2~");
+    site.machine(A).retry_until_ok("! lvsctl status | grep 'process init'");
+
+    let (succeeded, output) =
+        play("", &["127.0.0.2"], &["-e", r#"{"lvsmesh_realservers": ["lvs-2.example.org"]}"#]);
+    assert!(!succeeded && output.contains("lvs-2 has joined as director at"));
+    assert_eq!(processes(), before);
 }
 
 /// Runs one task on this machine, with the role's variables and these.

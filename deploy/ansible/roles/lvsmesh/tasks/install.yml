@@ -21,8 +21,11 @@
     cd /var/cache/lvsmesh
     lvs-agent check-config --config "$PWD/agent.toml" || [ $? = 2 ]
     if ! cmp -s agent.toml /etc/lvsmesh/agent.toml; then
-      install -m 644 agent.toml /etc/lvsmesh/agent.toml
+      install -m 644 --backup=numbered agent.toml /etc/lvsmesh/agent.toml
+      systemctl try-restart lvs-agent
+    elif [ -e reloading ]; then
       systemctl try-restart lvs-agent
     fi
+    rm -f reloading
     sha256sum {{ lvsmesh_file | quote }} >installed
   changed_when: true

@@ -15,15 +15,41 @@
     src: agent.toml.j2
     dest: /var/cache/lvsmesh/agent.toml
     mode: "0600"
-  register: lvsmesh_staged_config
+  diff: false
+
+# This writes nothing: the file is replaced later, one node at a time.
+- name: Show the changes to agent.toml  # noqa: risky-file-permissions
+  ansible.builtin.template:
+    src: agent.toml.j2
+    dest: /etc/lvsmesh/agent.toml
+  check_mode: true
 
 # Comparing files, unlike a handler, also resumes a run that was interrupted.
 - name: Compare them with what is installed
-  ansible.builtin.shell: |
-    cd /var/cache/lvsmesh
-    command -v lvs-agent && sha256sum --status -c installed && grep -qF {{ lvsmesh_file | quote }} installed &&
-      cmp -s agent.toml /etc/lvsmesh/agent.toml && echo current
-    systemctl is-active lvs-agent
+  ansible.builtin.shell:
+    cmd: |
+      cd /var/cache/lvsmesh
+      file={{ lvsmesh_file | quote }}
+      is_installed() {
+        if [ -e installed ]; then
+          sha256sum --status -c installed && grep -qF "$file" installed
+        elif [ "${file%.deb}" != "$file" ]; then
+          # The package was installed by hand.
+          version=$(dpkg-deb -f "$file" Version) && [ "$version" = "$(dpkg-query -W -f '${Version}' lvsmesh)" ]
+        else
+          version=$(rpm -qp "$file") && [ "$version" = "$(rpm -q lvsmesh)" ]
+        fi
+      }
+      command -v lvs-agent && [ ! -e reloading ] && is_installed && echo package
+      # Check mode has not staged the file.
+      new=$(mktemp)
+      cat >"$new"
+      cmp -s "$new" /etc/lvsmesh/agent.toml && echo config
+      lvs-agent check-config --config "$new" --reload-from /etc/lvsmesh/agent.toml && echo reloadable
+      rm "$new"
+      systemctl is-active lvs-agent
+    stdin: "{{ lookup('ansible.builtin.template', 'agent.toml.j2') }}"
+    stdin_add_newline: false
   register: lvsmesh_node
   changed_when: false
   failed_when: false
@@ -41,14 +67,22 @@
     lvsmesh_rollout: "{{ ansible_play_batch }}"
     lvsmesh_node_name: "{{ lvsmesh_name }}"
 
+- name: Reload where that is enough
+  ansible.builtin.include_tasks: reload.yml
+  when: not ansible_check_mode and lvsmesh_needs_only_reload
+
 - name: Upgrade running agents one at a time
   ansible.builtin.include_tasks: upgrade.yml
   loop: "{{ lvsmesh_rollout }}"
-  when: item == inventory_hostname and not ansible_check_mode and lvsmesh_outdated and lvsmesh_node.rc == 0
+  when:
+    - item == inventory_hostname and not ansible_check_mode
+    - lvsmesh_outdated and not lvsmesh_needs_only_reload and lvsmesh_node.rc == 0
 
 - name: Report what check mode has skipped
   ansible.builtin.debug:
-    msg: "would {{ 'upgrade or restart' if lvsmesh_in_fleet.rc == 0 else 'install and join' }}"
+    msg: >-
+      would {{ 'install and join' if lvsmesh_in_fleet.rc != 0
+               else 'reload' if lvsmesh_needs_only_reload else 'upgrade or restart' }}
   changed_when: true
   when:
     - ansible_check_mode

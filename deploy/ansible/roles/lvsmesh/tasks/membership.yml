@@ -87,3 +87,20 @@
       again: run `systemctl stop lvs-agent && lvs-agent leave` on it, and repeat the play
     quiet: true
   when: lvsmesh_fleet_status.nodes | length > 0
+
+# Roles and addresses are registered when a node joins, so a restart would not apply them.
+- name: Refuse changed roles or addresses
+  vars:
+    node: "{{ lvsmesh_fleet_status.nodes | selectattr('name', 'eq', lvsmesh_name) | first }}"
+  ansible.builtin.assert:
+    that:
+      - node.roles | sort == lvsmesh_roles | sort
+      - node.addresses | first == lvsmesh_canonical_addresses | first
+      - node.addresses | sort == lvsmesh_canonical_addresses | sort
+    fail_msg: >-
+      {{ lvsmesh_name }} has joined as {{ node.roles | join(',') }} at {{ node.addresses | join(', ') }}, but the
+      inventory has {{ lvsmesh_roles | join(',') }} at {{ lvsmesh_addresses | join(', ') }}. Correct the inventory, or
+      let it join again: run `lvsctl node remove {{ lvsmesh_name }}` on another director and
+      `systemctl stop lvs-agent && lvs-agent leave` on it, and repeat the play
+    quiet: true
+  when: lvsmesh_fleet_status.nodes | length > 0

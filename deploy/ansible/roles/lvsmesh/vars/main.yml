@@ -3,11 +3,22 @@ lvsmesh_roles: >-
   {{ ['director'] * (inventory_hostname in lvsmesh_directors)
      + ['realserver'] * (inventory_hostname in lvsmesh_realservers) }}
 lvsmesh_file: "{{ lvsmesh_package | basename }}"
-lvsmesh_outdated: >-
-  {{ 'current' not in lvsmesh_node.stdout_lines
-     or lvsmesh_staged_package is changed or lvsmesh_staged_config is changed }}
+# Check mode has not staged a new package.
+lvsmesh_package_is_current: >-
+  {{ 'package' in lvsmesh_node.stdout_lines and not (ansible_check_mode and lvsmesh_staged_package is changed) }}
+lvsmesh_outdated: "{{ not lvsmesh_package_is_current or 'config' not in lvsmesh_node.stdout_lines }}"
+lvsmesh_needs_only_reload: >-
+  {{ lvsmesh_outdated and lvsmesh_package_is_current and 'reloadable' in lvsmesh_node.stdout_lines
+     and lvsmesh_node.rc == 0 }}
 lvsmesh_address_is_name: "{{ lvsmesh_address is not search('^[0-9.]+$|:') }}"
 lvsmesh_ip: "{{ lvsmesh_resolved.stdout if lvsmesh_address_is_name else lvsmesh_address }}"
+lvsmesh_addresses: "{{ [lvsmesh_ip] + lvsmesh_extra_addresses }}"
+# The same as lvsctl prints them: an IPv6 address has several spellings.
+lvsmesh_canonicalizer: "import ipaddress, sys; print(*map(ipaddress.ip_address, sys.argv[1:]))"
+lvsmesh_canonical_addresses: >-
+  {{ lookup('ansible.builtin.pipe',
+            ([ansible_playbook_python, '-c', lvsmesh_canonicalizer] + lvsmesh_addresses) | map('quote') | join(' '))
+     .split() }}
 # One host applies the document and verifies the fleet, unless an upgrade has failed or check mode has found no fleet.
 lvsmesh_acts_for_fleet: >-
   {{ inventory_hostname == ansible_play_batch[0] and lvsmesh_rollout == ansible_play_batch
