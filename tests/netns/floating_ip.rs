@@ -5,6 +5,7 @@ mod guide;
 mod lost_half;
 mod on_call;
 mod provider;
+mod repairs;
 mod scripts;
 mod takeover;
 
@@ -14,8 +15,24 @@ use lvsmesh_tests::cluster::{Cluster, DIRECTORS};
 use lvsmesh_tests::document::{LVS_1, LVS_2};
 use lvsmesh_tests::process::{Process, binary_path};
 
+use crate::releases::readme::markdown::{fenced_blocks, section};
+
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
+
+/// Returns the code blocks of a section of the guide.
+fn guide_code_blocks(heading: &str, language: &str) -> Vec<String> {
+    let text = section(include_str!("../../docs/guides/floating-ip.md"), heading);
+    fenced_blocks(text.expect("the guide has the section"), Some(language))
+}
+
+/// Returns the guide's commands that install and create a pair, for machines without HAProxy.
+pub(crate) fn untracked_pair_commands() -> Vec<String> {
+    guide_code_blocks("## Set up", "sh")
+        .iter()
+        .map(|it| it.replace(" --track-process haproxy", ""))
+        .collect()
+}
 
 /// Appends `text` to both directors' `agent.toml` and reloads them. `DIR` in `text` is replaced by the director's
 /// directory. Returns the script runners.

@@ -6,13 +6,12 @@ use lvsmesh_tests::site::Site;
 use lvsmesh_tests::timing;
 
 use super::{A, MACHINES, guide_code_block};
+use crate::floating_ip::untracked_pair_commands;
 
 #[test]
 fn example_output_in_each_guide_matches_actual_command_output() {
     let site = Site::boot_nodes(&MACHINES[..2]);
-    site.run_commands(
-        &(guide_code_block("floating-ip", "sh", 0) + &guide_code_block("floating-ip", "sh", 1)),
-    );
+    site.run_commands(&untracked_pair_commands().concat());
     site.machine(A).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
     let letters = |text: &str| text.replace(|it: char| !it.is_alphabetic(), "");
     let mut mismatches = Vec::new();

@@ -9,18 +9,19 @@ use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::site::Site;
 
 use super::{A, B, Traffic, guide_code_block};
+use crate::floating_ip::untracked_pair_commands;
 
 #[test]
 fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() {
     let site = Site::boot_nodes(&[LVS_1, LVS_2, RS_1]);
-    site.run_commands(&guide_code_block("floating-ip", "sh", 0));
+    site.run_commands(&untracked_pair_commands()[0]);
     for name in [A, B] {
         site.machine(name).run_ok(&format!(
             "echo '{}' >>/etc/lvsmesh/agent.toml",
             guide_code_block("kubernetes", "toml", 0)
         ));
     }
-    site.run_commands(&guide_code_block("floating-ip", "sh", 1).replace("--wait ready", ""));
+    site.run_commands(&untracked_pair_commands()[1].replace("--wait ready", ""));
     let (lab, traffic) = (&site.lab, Traffic::start(&site));
     traffic.wait_until_served_by("lvs");
 

@@ -8,7 +8,7 @@ use lvsmesh_tests::pages::HttpClient;
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{eventually, timing};
 
-use super::{A, B};
+use super::{A, B, guide_code_blocks, untracked_pair_commands};
 use crate::releases::readme::markdown::fenced_blocks;
 
 fn guide_code_block(language: &str, index: usize) -> String {
@@ -39,7 +39,7 @@ fn a_haproxy_pair_fails_over_and_a_shutdown_refuses_no_connection() {
         let start = format!(
             "echo '{haproxy_config}' >/etc/haproxy/haproxy.cfg; systemctl enable --now haproxy; {slow_unit}"
         );
-        site.machine(name).run_ok(&(append_config_command(&guide_code_block("toml", 0)) + &start));
+        site.machine(name).run_ok(&start);
     }
     site.run_commands(&guide_code_block("sh", 1));
     let client = HttpClient::start(
@@ -70,7 +70,13 @@ fn a_haproxy_pair_fails_over_and_a_shutdown_refuses_no_connection() {
     site.machine(A).retry_until_ok("lvsctl failover --to lvs-1");
     wait_until_served_by(A);
 
+    // Each section of the guide can be appended to what `init` wrote. The test's own profile would be a second `[beat]`.
     let machine = site.machine(A);
+    let sections = [0, 1].map(|index| guide_code_block("toml", index)).concat();
+    machine.run_ok(&format!(
+        "{{ grep -v '^.beat.$\\|^profile' /etc/lvsmesh/agent.toml; echo '{sections}'; }} >more.toml
+         lvs-agent check-config --config more.toml"
+    ));
     machine.run_ok(&append_config_command("oops"));
     assert!(!machine.run("systemctl reload lvs-agent").status.success());
     machine.retry_until_ok("journalctl -u lvs-agent | grep 'is not valid TOML'");
@@ -89,9 +95,9 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
     let trust = "echo host all,replication all samenet trust >>data/pg_hba.conf";
     postgres(A, &format!("initdb -N; {trust}; {start}"));
     postgres(B, &format!("pg_basebackup -h {} -D data -R -c fast; {start}", LVS_1.1));
-    site.run_commands(&(guide_code_block("sh", 0) + &guide_code_block("sh", 1)));
+    site.run_commands(&untracked_pair_commands().concat());
     // The reload has to start the script runner. Each failed check logs whether the VIP is still there.
-    let item = guide_code_block("toml", 1).replace(
+    let item = guide_code_blocks("## A database primary", "toml")[0].replace(
         "-qx f",
         "-qx f && echo >>/tmp/passed || { ip -o -4 address show to VIP >>/tmp/held; exit 1; }",
     );

@@ -7,13 +7,7 @@ use lvsmesh_tests::pages::{HttpClient, WebServer};
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{eventually, timing};
 
-use super::{A, B};
-use crate::releases::readme::markdown::{fenced_blocks, section};
-
-fn guide_code_blocks(heading: &str, language: &str) -> Vec<String> {
-    let text = section(include_str!("../../../docs/guides/floating-ip.md"), heading);
-    fenced_blocks(text.expect("the guide has the section"), Some(language))
-}
+use super::{A, B, guide_code_blocks, untracked_pair_commands};
 
 /// Runs the commands of a transcript on the survivor, and returns the real transcript.
 fn replay(site: &Site, transcript: &str) -> String {
@@ -30,7 +24,7 @@ fn replay(site: &Site, transcript: &str) -> String {
 fn survivor_shows_the_failover_and_the_guides_steps_lose_no_request() {
     let mut site = Site::boot_nodes(&[LVS_1, LVS_2]);
     let _servers = [A, B].map(|name| WebServer::start(site.lab.node(name), 81));
-    site.run_commands(&guide_code_blocks("## Set up", "sh").concat());
+    site.run_commands(&untracked_pair_commands().concat());
     let [transcripts, steps] =
         ["text", "sh"].map(|language| guide_code_blocks("## When one machine is down", language));
     let (interval, timeout) = (Duration::from_millis(10), Duration::from_secs(3));
