@@ -49,11 +49,17 @@ impl<'a> MemberInterfaces<'a> {
             }
         }
         let describe = |(misplaced, names): (MisplacedVip<'_>, Vec<&str>)| {
+            let diagnosis = format!("lvsctl doctor {}", names[0]);
             if names.len() == directors.len() {
-                return Misplacement { line: misplaced.to_string(), command: misplaced.command() };
+                return Misplacement {
+                    line: misplaced.to_string(),
+                    command: misplaced.command().unwrap_or(diagnosis),
+                };
             }
-            let line = format!("on {}, {misplaced}", names.join(", "));
-            Misplacement { line, command: format!("lvsctl doctor {}", names[0]) }
+            Misplacement {
+                line: format!("on {}, {misplaced}", names.join(", ")),
+                command: diagnosis,
+            }
         };
         found.into_iter().map(describe).collect()
     }

@@ -113,6 +113,8 @@ pub struct MisplacedVip<'a> {
     configured: &'a str,
     matching: &'a str,
     subnet: IpNet,
+    /// Whether another address of the group is in a subnet of its interface.
+    is_group_mixed: bool,
 }
 
 impl<'a> MisplacedVip<'a> {
@@ -126,20 +128,47 @@ impl<'a> MisplacedVip<'a> {
                 .iter()
                 .filter_map(|it| Some((it.subnet_of(address)?, it.names.first()?)));
             let (subnet, matching) = matches.max_by_key(|(subnet, _)| subnet.prefix_len())?;
-            Some(Self { group: &vip.name, address, configured: &vip.interface, matching, subnet })
+            // With a longer prefix of its own, the VIP is in another network than that one.
+            if vip
+                .prefixes
+                .get(&address)
+                .is_some_and(|it| (subnet.prefix_len() + 1..subnet.max_prefix_len()).contains(it))
+            {
+                return None;
+            }
+            let is_group_mixed = vip.addresses.iter().any(|it| own.subnet_of(*it).is_some());
+            Some(Self {
+                group: &vip.name,
+                address,
+                configured: &vip.interface,
+                matching,
+                subnet,
+                is_group_mixed,
+            })
         })
     }
 
-    /// Returns the command that moves the group to the matching interface.
+    /// Returns the command that moves the group to the matching interface, unless that would misplace another VIP.
     #[must_use]
-    pub fn command(&self) -> String {
-        format!("lvsctl vip set {} interface={}", self.group, self.matching)
+    pub fn command(&self) -> Option<String> {
+        (!self.is_group_mixed)
+            .then(|| format!("lvsctl vip set {} interface={}", self.group, self.matching))
+    }
+
+    fn to_finding(&self) -> Finding {
+        let remedy = match self.command() {
+            Some(command) => format!(
+                "run `{command}`; if the directors' interfaces have different names, set `interfaces` in agent.toml instead"
+            ),
+            None => format!("move {} to a VIP group on {}", self.address, self.matching),
+        };
+        Finding::warning(Check::Interface, self.to_string(), remedy)
     }
 }
 
 impl fmt::Display for MisplacedVip<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { group, address, configured, matching, subnet } = self;
+        let Self { group, address, configured, matching, subnet, .. } = self;
         write!(
             f,
             "VIP group {group} uses {configured}, but the subnet of {address} ({subnet}) is on {matching}, so clients \
@@ -239,13 +268,8 @@ pub fn check_addressing(
 ) -> Vec<Finding> {
     let document = state.document();
     let groups = || document.held().filter(|vip| document.may_hold(&vip.failover_set, member));
-    let misplaced = groups().filter_map(|vip| MisplacedVip::find(vip, interfaces)).map(|it| {
-        let remedy = format!(
-            "run `{}`; if the directors' interfaces have different names, set `interfaces` in agent.toml instead",
-            it.command()
-        );
-        Finding::warning(Check::Interface, it.to_string(), remedy)
-    });
+    let misplaced =
+        groups().filter_map(|vip| Some(MisplacedVip::find(vip, interfaces)?.to_finding()));
     let notes = groups().filter_map(|vip| off_subnet_note(vip, interfaces));
     let servers = UnmanagedServers::new(state, document).findings(member, interfaces);
     let lost = lost_address_findings(&member.name, &member.roles, &member.addresses, interfaces);
@@ -306,6 +330,20 @@ mod tests {
             let result = (found, off_subnet_note(&vip, &machine).is_some());
             assert_eq!(result, (matching, is_noted), "{address} on {interface}");
         }
+    }
+
+    #[test]
+    fn group_is_not_moved_away_from_a_working_vip_or_from_its_own_network() {
+        let machine = machine();
+        let mut vip = Vip::new("www", "eth1", 51, vec![ip("192.0.2.100")]);
+        let command = |vip: &Vip| {
+            MisplacedVip::find(vip, &machine).map(|it| it.command().unwrap_or_default())
+        };
+        assert_eq!(command(&vip).unwrap(), "lvsctl vip set www interface=eth0");
+        vip.addresses.push(ip("198.51.100.100"));
+        assert_eq!(command(&vip).unwrap(), "");
+        vip.prefixes.insert(ip("192.0.2.100"), 28);
+        assert_eq!(command(&vip), None);
     }
 
     #[test]
