@@ -278,7 +278,13 @@ fn collect_warnings(
     status: &v1::StatusResponse,
 ) -> Warnings {
     let (mut warnings, interfaces) = (Warnings::default(), MemberInterfaces::new(state, responses));
-    addressing::add_lost_address_warnings(&mut warnings, raft, status.quorum, &interfaces);
+    addressing::add_lost_address_warnings(
+        &mut warnings,
+        raft,
+        responses,
+        status.quorum,
+        &interfaces,
+    );
     if let Some(own) = state.member(raft.id).filter(|_| !status.quorum && raft.voters.is_empty()) {
         warnings.set_context(Severity::Trouble, "lvsctl status  # on another node");
         warnings.push(format!(

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::doctor::internal::{UnmanagedServers, lost_address_findings, missing_addresses};
-use lvsmesh_core::model::Member;
+use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
+use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::warnings::{Topic, Warnings};
 use crate::fleet::member_interfaces::{MemberInterfaces, Misplacement};
+use crate::fleet::node_status::{NodeResponses, successful_responses};
 use crate::raft::RaftStatus;
 
 pub(super) fn director_subnets(members: &MemberInterfaces<'_>) -> Vec<v1::DirectorSubnet> {
@@ -47,20 +49,26 @@ pub(super) fn add_document_warnings(
     }
 }
 
-/// Adds a line for each member whose machine lacks a registered address. That is only a note while the member takes
-/// part, because the address may be translated.
+/// Adds a line for each member whose machine lacks a registered address. The address may be translated, so that is
+/// only a note unless other nodes confirm that they do not reach this one.
 pub(super) fn add_lost_address_warnings(
     warnings: &mut Warnings,
     raft: &RaftStatus,
+    responses: &NodeResponses,
     has_quorum: bool,
     members: &MemberInterfaces<'_>,
 ) {
+    let misses_this_node = |(id, other): (NodeId, &SelfResponse)| {
+        let is_uncalled = other.links.as_ref().is_some_and(|it| it.uncalled.contains(&raft.id.0));
+        is_uncalled || other.raft_leader == id.0
+    };
+    let is_cut_off = raft.leader.is_none() && successful_responses(responses).any(misses_this_node);
     for (Member { id, name, roles, addresses, grpc, .. }, interfaces) in members.iter() {
         let missing = missing_addresses(addresses, interfaces);
         let Some(address) = missing.first() else { continue };
         let line =
             format!("{name} is registered with address {address}, which its machine does not have");
-        if *id != raft.id || raft.leader.is_some() || !missing.contains(&grpc.ip()) {
+        if *id != raft.id || !is_cut_off || !missing.contains(&grpc.ip()) {
             warnings.set_context(Severity::Note, format!("lvsctl doctor {name}"));
             warnings.push_about(Topic::Node(name.clone()), line);
             continue;
