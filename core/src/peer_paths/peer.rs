@@ -10,9 +10,9 @@ use crate::time::Mono;
 
 /// How long the registered path must work before gRPC returns to it.
 pub(super) const RETURN_DELAY: Duration = Duration::from_secs(3);
-/// How long the spare must have worked before gRPC moves to it. That takes two probes, so that a peer that returns on
-/// both paths causes no move.
-const MIN_SPARE_UPTIME: Duration = Duration::from_millis(100);
+/// How many probes must confirm the spare after the last one on the registered path, before gRPC moves. The first is of
+/// the same round, and a stall or a returning peer can separate the two probes of one more round.
+const MIN_SPARE_LEAD: u8 = 3;
 /// Consecutive failed tests after which a spare is no longer used. One may be a busy machine.
 const MAX_FAILED_TESTS: u8 = 2;
 /// Consecutive failed calls, beside a working spare, after which the registered path is down although probes pass.
@@ -82,6 +82,8 @@ pub(super) struct Peer {
     /// Consecutive calls to the registered address that failed while both paths seemed to work. Probes show gaps, but
     /// neither a steady delay nor a filter for TCP.
     failed_learns: u8,
+    /// Probes that have confirmed the spare since one confirmed the registered path.
+    spare_lead: u8,
     /// Whether gRPC uses the spare.
     has_chosen_spare: bool,
 }
@@ -97,6 +99,7 @@ impl Peer {
             learnt_incarnation: None,
             disproved_incarnation: None,
             failed_learns: 0,
+            spare_lead: 0,
             has_chosen_spare: false,
         }
     }
@@ -140,6 +143,12 @@ impl Peer {
         // A clone's probes arrive too, and it hears nothing.
         if is_too_slow || (is_verified && !probe.hears_recipient) {
             link.record_denial();
+        }
+        if probe.hears_recipient && !is_too_slow {
+            self.spare_lead = match probe.path {
+                Path::Registered => 0,
+                Path::Spare => self.spare_lead.saturating_add(1),
+            };
         }
         if is_new_run || has_returned {
             self.registered_link.call.expedite();
@@ -220,7 +229,7 @@ impl Peer {
         self.has_chosen_spare = is_verified
             && match (self.has_chosen_spare, self.registered_link.works(now)) {
                 (false, true) => false,
-                (false, false) => self.spare_link.has_worked_for(now, MIN_SPARE_UPTIME),
+                (false, false) => spare_works && self.spare_lead >= MIN_SPARE_LEAD,
                 (true, true) => {
                     spare_works && !self.registered_link.has_worked_for(now, RETURN_DELAY)
                 }

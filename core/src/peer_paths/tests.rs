@@ -131,7 +131,8 @@ fn grpc_uses_the_spare_only_while_the_registered_path_is_down() {
         pair.registered = outage;
         pair.run(500);
         assert_eq!(pair.dials_spare(), [false; 2]);
-        pair.run(500);
+        // The node that still receives must first be told that it is not heard.
+        pair.run(if outage.udp[1] { 750 } else { 500 });
         assert_eq!(pair.dials_spare(), [true; 2]);
         pair.run(60_000);
         assert_eq!(pair.faults(), [Some(PathFault::RegisteredIsDown); 2]);
@@ -157,6 +158,16 @@ fn registered_path_is_down_while_only_its_probes_pass() {
     pair.registered = UP;
     pair.run(14_000);
     assert_eq!((pair.dials_spare(), pair.faults()), ([false; 2], [None; 2]));
+}
+
+#[test]
+fn stall_between_the_two_probes_of_a_round_does_not_move_grpc() {
+    let mut pair = Pair::settled();
+    let probe =
+        Probe { sender: IDS[1], incarnation: Some(201), path: Path::Spare, hears_recipient: true };
+    pair.nodes[0].receive_probe(pair.now.after(PROBE_INTERVAL), &probe);
+    pair.nodes[0].step(pair.now.after(PROBE_INTERVAL * 3));
+    assert_eq!(pair.dials_spare(), [false; 2]);
 }
 
 #[test]
