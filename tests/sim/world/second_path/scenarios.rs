@@ -257,11 +257,19 @@ impl Schedule {
     fn compare(&self, config: RunConfig) -> Result<Time, Violation> {
         let ((with, claims), (without, claims_without)) =
             (self.run(config, true)?, self.run(config, false)?);
-        compare_downtime(&with, &without)?;
+        let is_outage_on_slow_spare =
+            matches!((self.variant, self.spare_fault), (1 | 9, Some(Fault::Delay { .. })));
+        let comparison = compare_downtime(&with, &without);
         let [with, without] = [with, without].map(|it| it.iter().sum::<Time>());
-        // A listed trade: a spare that works only at times turns one long outage into several short ones.
+        // The three exceptions are listed trades. gRPC stays on a slow spare for 3 s after the repair.
+        if !is_outage_on_slow_spare || with > without + 3 * SECOND {
+            comparison?;
+        }
+        // A spare that works only at times turns one long outage into several short ones.
         let is_interrupted_outage = self.spare_fault.is_some() && with < without;
-        if claims > claims_without && !is_interrupted_outage {
+        // A holder with a blocked port hands over once.
+        let excused_claims = if matches!(self.variant, 7 | 8) { NETWORK_COUNT } else { 0 };
+        if claims > claims_without + excused_claims && !is_interrupted_outage {
             return Err(Violation(format!(
                 "{claims} groups are claimed instead of {claims_without}"
             )));
