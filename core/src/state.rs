@@ -43,11 +43,11 @@ pub use audit_log::{AuditLog, MAX_AUDIT_RECORDS};
 pub(crate) use document_diff::DocumentDiff;
 use drains_and_overrides::DrainsAndOverrides;
 use dynamic_weights::DynamicWeights;
+use event_log::AffectedPools;
 pub use event_log::{Events, MAX_EVENTS, NotificationProgress, ReportedState};
 pub use historical_state::HistoricalState;
 pub use history::{EarlierRevision, History, MAX_REVISIONS, Revision};
 pub use idempotency::{CachedOutcome, IdempotencyCache};
-use initial_health::{PreviousRealServers, new_servers_start_down};
 pub use journal_merge::{ChangeTarget, LastChange, RecentChanges};
 pub use local_journal::{Journal, Pending, is_drain_or_override};
 pub use pending_change::PendingChange;
@@ -323,13 +323,14 @@ impl State {
             changes: changes(self.document(), &document),
         };
         self.document_diff = DocumentDiff::between(self.document(), &document);
-        let previous_servers = self.capture_real_servers(&document.pools);
+        let unprobed =
+            self.find_unprobed(document.pools.iter().map(|it| (it, self.real_servers(it))));
         let before = Arc::clone(self.document());
         self.history.push(summary, document);
         self.prune_discovery_results(&before);
         self.seed_discovery_from_static_servers(&before);
         self.prune_health();
-        self.mark_new_servers_unprobed(previous_servers);
+        self.mark_unprobed(unprobed);
         self.prune_removed_addresses();
         let services = &self.history.document().services;
         let service_exists = |name: &str| services.iter().any(|service| service.name == name);
@@ -453,56 +454,35 @@ impl State {
         health.retain(|key, _| probed.contains(key));
         self.health_faults = health;
         self.prune_suspects();
-        self.prune_slow_starts();
-        self.record_dynamic_weights(Vec::new());
+        self.prune_slow_starts(&AffectedPools::All);
+        self.prune_dynamic_weights(self.dynamic_weights.pools());
     }
 
-    /// Stores new dynamic weights, and drops the weights of real servers that no longer have a `dynamic` check.
+    /// Stores new dynamic weights, except those of real servers that have no `dynamic` check.
     fn record_dynamic_weights(&mut self, updates: Vec<DynamicWeight>) {
+        let pools = updates.iter().map(|it| it.pool.clone()).collect();
+        self.dynamic_weights.update(updates);
+        self.prune_dynamic_weights(pools);
+    }
+
+    /// Drops the weights of the real servers in `pools` that no longer have a `dynamic` check.
+    fn prune_dynamic_weights(&mut self, pools: BTreeSet<String>) {
         let mut weights = std::mem::take(&mut self.dynamic_weights);
-        weights.update(updates, |name| {
-            let pool = self.document().pool(name);
+        for name in pools {
+            let pool = self.document().pool(&name);
             let pool = pool.filter(|pool| pool.checks.iter().any(|check| check.dynamic));
-            pool.map_or(&[][..], |pool| self.real_servers(pool))
-        });
+            weights.retain_servers(&name, pool.map_or(&[][..], |pool| self.real_servers(pool)));
+        }
         self.dynamic_weights = weights;
     }
 
     /// Ends the slow start of real servers that are removed or inactive, or whose pool no longer has a slow start.
-    fn prune_slow_starts(&mut self) {
+    fn prune_slow_starts(&mut self, affected: &AffectedPools) {
         let mut slow_starts = std::mem::take(&mut self.slow_starts);
-        slow_starts.0.retain(|key, _| self.is_inactive_in_slow_start_pool(key) == Some(false));
-        self.slow_starts = slow_starts;
-    }
-
-    /// Records the current real servers, to detect new ones after a change. Returns `None` unless one of `pools` has
-    /// `new_servers: down`.
-    fn capture_real_servers(&self, pools: &[Pool]) -> Option<PreviousRealServers> {
-        pools.iter().any(new_servers_start_down).then(|| {
-            let mut previous = PreviousRealServers::default();
-            for pool in &self.document().pools {
-                for address in self.real_servers(pool).iter().map(RealServer::socket_addr) {
-                    previous.insert(
-                        &pool.name,
-                        address,
-                        self.health_fault(&pool.name, address).is_none(),
-                    );
-                }
-            }
-            previous
-        })
-    }
-
-    /// Marks new real servers as unprobed, and thus down, in pools with `new_servers: down`.
-    fn mark_new_servers_unprobed(&mut self, previous: Option<PreviousRealServers>) {
-        let Some(previous) = previous else { return };
-        let pools = self.document().pools.iter().filter(|pool| new_servers_start_down(pool));
-        let all = pools.flat_map(|pool| {
-            let listed = self.real_servers(pool).iter().map(RealServer::socket_addr);
-            listed.map(|address| (pool.name.clone(), address))
+        slow_starts.0.retain(|key, _| {
+            !affected.contains(&key.0) || self.is_inactive_in_slow_start_pool(key) == Some(false)
         });
-        let new: Vec<_> = all.filter(|key| previous.is_new(key)).collect();
-        self.health_faults.extend(new.into_iter().map(|key| (key, Unhealthy::Unprobed)));
+        self.slow_starts = slow_starts;
     }
 
     /// Runs `update`, and begins the slow start of the real servers in `places` that it makes active again.
@@ -576,10 +556,12 @@ impl State {
         self.pools_below_quorum.required_weight(pool)
     }
 
-    /// Recomputes which pools are below their quorum. Ignores readiness reports, because those apply per service.
-    fn evaluate_pool_quorums(&self) -> PoolsBelowQuorum {
-        self.pools_below_quorum
-            .recompute(&self.document().pools, |pool| self.available_weight(pool))
+    /// Recomputes which of the `affected` pools are below their quorum. Ignores readiness reports, because those apply
+    /// per service.
+    fn update_pool_quorums(&mut self, affected: &AffectedPools) {
+        let mut below_quorum = std::mem::take(&mut self.pools_below_quorum);
+        below_quorum.update(self.document(), affected, |pool| self.available_weight(pool));
+        self.pools_below_quorum = below_quorum;
     }
 
     /// Returns a pool's total weight after health checks, drains, overrides and node removals.

@@ -40,7 +40,7 @@ impl State {
         if self.revision() != revision {
             self.routes.retain_routed_groups(self.history.document());
         }
-        self.pools_below_quorum = self.evaluate_pool_quorums();
+        self.update_pool_quorums(&affected_pools);
         self.commit_entry_events(
             if had_events { affected_pools } else { AffectedPools::All },
             unix_ms,
@@ -135,10 +135,8 @@ impl State {
                 Outcome::Noted
             }
             Command::Discovered(discovered) => {
-                let previous_servers = self.capture_real_servers(&self.document().pools);
-                let outcome = self.record_discovery_result(discovered);
-                self.mark_new_servers_unprobed(previous_servers);
-                outcome
+                self.record_discovery_result(discovered);
+                Outcome::Noted
             }
             Command::Drain { places, drain } => {
                 self.update_drains_and_overrides(&places, |drains_and_overrides, events| {

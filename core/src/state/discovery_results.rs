@@ -1,10 +1,12 @@
 //! Stores the results of discovery sources, and keeps them when a pool's source changes.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::event_log::AffectedPools;
 use super::{State, discovery_reported_health};
-use crate::command::{Discovered, Outcome, SourceStatus};
+use crate::command::{Discovered, SourceStatus};
 use crate::events::{Event, Kind};
 use crate::model::{Discovery, Document, Pool, PoolSource, RealServer};
 use crate::version::Feature;
@@ -37,17 +39,36 @@ impl State {
         }
     }
 
-    pub(super) fn record_discovery_result(&mut self, discovered: Discovered) -> Outcome {
-        if self
-            .document()
-            .pool(&discovered.pool)
-            .is_some_and(|pool| discovery_source(pool).is_some())
-        {
-            self.store_discovery_result(discovered);
-            self.prune_health();
+    /// Applies a discovery result, unless its pool no longer has a source. These are the most frequent log entries, so
+    /// only the records of that pool are updated.
+    pub(super) fn record_discovery_result(&mut self, discovered: Discovered) {
+        let document = Arc::clone(self.document());
+        let Some(pool) = discovered_pool(&document, &discovered.pool) else { return };
+        let unprobed = self.find_unprobed([(pool, discovered.real_servers.as_slice())]);
+        let listed: BTreeSet<SocketAddr> =
+            discovered.real_servers.iter().map(RealServer::socket_addr).collect();
+        let previous = self.real_servers(pool).iter().map(RealServer::socket_addr);
+        let removed: Vec<SocketAddr> = previous.filter(|it| !listed.contains(it)).collect();
+        self.store_discovery_result(discovered);
+
+        for address in &removed {
+            let key = (pool.name.clone(), *address);
+            self.health_faults.remove(&key);
+            self.suspects.remove(&key);
+        }
+        self.prune_slow_starts(&AffectedPools::Only(vec![pool.name.clone()]));
+        self.prune_dynamic_weights([pool.name.clone()].into());
+        if removed.iter().any(|address| self.has_left(address.ip())) {
             self.prune_removed_addresses();
         }
-        Outcome::Noted
+        self.mark_unprobed(unprobed);
+    }
+
+    /// Stores a result from a snapshot, whose real servers are not new.
+    pub(super) fn restore_discovery_result(&mut self, discovered: Discovered) {
+        if discovered_pool(self.document(), &discovered.pool).is_some() {
+            self.discovered.insert(discovered.pool.clone(), discovered);
+        }
     }
 
     /// Drops the discovery results of pools that no longer have a source. If a pool's query has changed, the old result
@@ -101,6 +122,10 @@ impl State {
             }
         }
     }
+}
+
+fn discovered_pool<'a>(document: &'a Document, name: &str) -> Option<&'a Pool> {
+    document.pool(name).filter(|pool| discovery_source(pool).is_some())
 }
 
 const fn discovery_source(pool: &Pool) -> Option<&Discovery> {

@@ -38,12 +38,12 @@ impl DynamicWeights {
         })
     }
 
-    /// Stores `updates`, then drops the weights of real servers that `dynamic_servers` does not return for their pool.
-    pub(super) fn update<'a>(
-        &mut self,
-        updates: Vec<DynamicWeight>,
-        dynamic_servers: impl Fn(&str) -> &'a [RealServer],
-    ) {
+    pub(super) fn pools(&self) -> BTreeSet<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    /// Stores `updates`. Call [`Self::retain_servers`] for their pools afterwards.
+    pub(super) fn update(&mut self, updates: Vec<DynamicWeight>) {
         for DynamicWeight { pool, real_server, weight } in updates {
             let weights = self.0.entry(pool).or_default();
             match weight {
@@ -51,11 +51,15 @@ impl DynamicWeights {
                 None => weights.remove(&real_server),
             };
         }
-        self.0.retain(|pool, weights| {
-            let dynamic_servers: BTreeSet<SocketAddr> =
-                dynamic_servers(pool).iter().map(RealServer::socket_addr).collect();
-            weights.retain(|address, _| dynamic_servers.contains(address));
-            !weights.is_empty()
-        });
+    }
+
+    /// Drops the weights in `pool` of all real servers but `servers`.
+    pub(super) fn retain_servers(&mut self, pool: &str, servers: &[RealServer]) {
+        let Some(weights) = self.0.get_mut(pool) else { return };
+        let servers: BTreeSet<SocketAddr> = servers.iter().map(RealServer::socket_addr).collect();
+        weights.retain(|address, _| servers.contains(address));
+        if weights.is_empty() {
+            self.0.remove(pool);
+        }
     }
 }

@@ -198,6 +198,14 @@ impl AffectedPools {
         Self::Only(pools)
     }
 
+    pub(super) fn contains(&self, pool: &String) -> bool {
+        match self {
+            Self::None => false,
+            Self::Only(pools) => pools.binary_search(pool).is_ok(),
+            Self::All => true,
+        }
+    }
+
     pub(super) fn for_command(command: &Command) -> Self {
         match command {
             Command::Health(changes) => Self::only(changes.iter().map(|change| &change.pool)),

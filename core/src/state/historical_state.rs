@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use super::event_log::AffectedPools;
 use super::override_map::PlaceMap;
 use super::{History, State};
 use crate::command::{Drain, Place};
@@ -102,7 +103,7 @@ impl State {
             }
         }
         state.history = History::from_revisions(vec![revision]).ok()?;
-        state.pools_below_quorum = state.evaluate_pool_quorums();
+        state.update_pool_quorums(&AffectedPools::All);
         let set_holders = state
             .document()
             .named_sets()

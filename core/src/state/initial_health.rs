@@ -1,36 +1,54 @@
 //! Detects new real servers. With `new_servers: down`, they are down until they pass the leader's health checks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use crate::model::{NewServers, Pool};
+use super::State;
+use crate::health::Unhealthy;
+use crate::model::{NewServers, Pool, RealServer};
 
-/// Pool name and real server address.
-type Key = (String, SocketAddr);
+/// For each new real server: the names of the pools in which it starts as down.
+pub(super) struct UnprobedServers(BTreeMap<SocketAddr, Vec<String>>);
 
-/// The real servers before a change.
-#[derive(Debug, Default)]
-pub(super) struct PreviousRealServers {
-    pool_members: BTreeSet<Key>,
-    up_in_any_pool: BTreeSet<SocketAddr>,
-}
+impl State {
+    /// Returns the real servers that start as down if each of these pools gets these servers. A server that is up in
+    /// another pool is not new, so that renaming or splitting a pool does not empty it.
+    pub(super) fn find_unprobed<'a>(
+        &self,
+        next: impl IntoIterator<Item = (&'a Pool, &'a [RealServer])>,
+    ) -> UnprobedServers {
+        let mut new = BTreeMap::<SocketAddr, Vec<String>>::new();
+        for (pool, servers) in next {
+            if pool.new_servers != NewServers::Down || pool.checks.is_empty() {
+                continue;
+            }
+            let current =
+                self.document().pool(&pool.name).map_or(&[][..], |it| self.real_servers(it));
+            let current: BTreeSet<SocketAddr> =
+                current.iter().map(RealServer::socket_addr).collect();
+            for address in servers.iter().map(RealServer::socket_addr) {
+                if !current.contains(&address) {
+                    new.entry(address).or_default().push(pool.name.clone());
+                }
+            }
+        }
+        for pool in &self.document().pools {
+            if new.is_empty() {
+                break;
+            }
+            for address in self.real_servers(pool).iter().map(RealServer::socket_addr) {
+                if new.contains_key(&address) && self.health_fault(&pool.name, address).is_none() {
+                    new.remove(&address);
+                }
+            }
+        }
+        UnprobedServers(new)
+    }
 
-impl PreviousRealServers {
-    pub(super) fn insert(&mut self, pool: &str, real_server: SocketAddr, is_up: bool) {
-        self.pool_members.insert((pool.to_owned(), real_server));
-        if is_up {
-            self.up_in_any_pool.insert(real_server);
+    pub(super) fn mark_unprobed(&mut self, servers: UnprobedServers) {
+        for (address, pools) in servers.0 {
+            self.health_faults
+                .extend(pools.into_iter().map(|pool| ((pool, address), Unhealthy::Unprobed)));
         }
     }
-
-    /// Whether a real server is new to its pool. A server that was up in another pool is not new, so that renaming or
-    /// splitting a pool does not empty it.
-    pub(super) fn is_new(&self, key: &Key) -> bool {
-        !self.pool_members.contains(key) && !self.up_in_any_pool.contains(&key.1)
-    }
-}
-
-/// Whether the pool treats new real servers as down until they pass their health checks.
-pub(super) fn new_servers_start_down(pool: &Pool) -> bool {
-    pool.new_servers == NewServers::Down && !pool.checks.is_empty()
 }

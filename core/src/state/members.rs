@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::event_log::AffectedPools;
 use super::{MAX_FORMER_MEMBERS, State};
 use crate::command::{Candidate, Enrol, Outcome, Place, Readiness, Rejection};
 use crate::events::{Event, Kind};
@@ -101,7 +102,7 @@ impl State {
     fn vacate_addresses(&mut self, member: &Member) {
         let places: Vec<_> = member.addresses.iter().copied().map(Place::all_ports).collect();
         self.drains_and_overrides.clear(&places);
-        self.prune_slow_starts();
+        self.prune_slow_starts(&AffectedPools::All);
         self.removed_addresses.insert(member);
         self.prune_removed_addresses();
     }

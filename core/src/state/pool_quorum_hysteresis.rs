@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::Pool;
+use super::event_log::AffectedPools;
+use crate::model::{Document, Pool};
 
 /// Names of the pools that are below their quorum. Only pools with hysteresis are tracked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,17 +18,22 @@ impl PoolsBelowQuorum {
         pool.sorry.as_ref().map_or(1, |sorry| sorry.required_weight(self.0.contains(&pool.name)))
     }
 
-    /// Returns the pools that are now below their quorum.
-    pub(super) fn recompute(
-        &self,
-        pools: &[Pool],
+    /// Recomputes the state of the `affected` pools.
+    pub(super) fn update(
+        &mut self,
+        document: &Document,
+        affected: &AffectedPools,
         available_weight: impl Fn(&Pool) -> u64,
-    ) -> Self {
-        let has_hysteresis = |pool: &&Pool| pool.sorry.as_ref().is_some_and(|it| it.hysteresis > 0);
-        let below_quorum = pools
+    ) {
+        let has_hysteresis = |pool: &Pool| pool.sorry.as_ref().is_some_and(|it| it.hysteresis > 0);
+        let below_quorum: Vec<String> = document
+            .pools
             .iter()
-            .filter(has_hysteresis)
-            .filter(|pool| available_weight(pool) < self.required_weight(pool));
-        Self(below_quorum.map(|pool| pool.name.clone()).collect())
+            .filter(|pool| has_hysteresis(pool) && affected.contains(&pool.name))
+            .filter(|pool| available_weight(pool) < self.required_weight(pool))
+            .map(|pool| pool.name.clone())
+            .collect();
+        self.0.retain(|name| !affected.contains(name));
+        self.0.extend(below_quorum);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::event_log::AffectedPools;
 use super::override_map::PlaceMap;
 use super::{Inconsistent, MAX_FORMER_MEMBERS, Parts, PoolsBelowQuorum, RemovedAddresses, State};
 use crate::command::{FULL_WEIGHT_TENTHS, HealthChange};
@@ -91,7 +92,7 @@ impl State {
         }
 
         for discovered in parts.discovered {
-            state.record_discovery_result(discovered);
+            state.restore_discovery_result(discovered);
         }
         state.drains_and_overrides.drains = PlaceMap(parts.drains.into_iter().collect());
         state.drains_and_overrides.overrides = PlaceMap(parts.overrides.into_iter().collect());
@@ -116,10 +117,10 @@ impl State {
             .filter(|share| (1..FULL_WEIGHT_TENTHS).contains(&share.tenths));
         state.slow_starts.0 =
             slow_starts.map(|it| ((it.pool, it.real_server), it.tenths)).collect();
-        state.prune_slow_starts();
+        state.prune_slow_starts(&AffectedPools::All);
         state.record_dynamic_weights(parts.ratings);
         state.pools_below_quorum = PoolsBelowQuorum(parts.short.into_iter().collect());
-        state.pools_below_quorum = state.evaluate_pool_quorums();
+        state.update_pool_quorums(&AffectedPools::All);
         // Restore the events last, to discard those that the calls above emitted.
         state.events = parts.events;
         Ok(state)

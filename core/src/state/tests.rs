@@ -1,4 +1,5 @@
 mod change_confirmation;
+mod entry_scope;
 mod events;
 mod replacement;
 mod sources;
