@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::Outcome;
 use lvsmesh_core::lease::{Input, RaftView};
@@ -51,18 +51,25 @@ pub trait Outbound: Send + 'static {
 /// Callback that forwards vote gate requests, terms and voters to the lease thread. Must not block the Raft thread.
 pub type NotifyLease = Box<dyn Fn(Input) + Send>;
 
-/// Thresholds for log compaction. Reaching either maximum triggers a snapshot.
+/// Thresholds for log compaction. Reaching any maximum triggers a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Compaction {
     max_entries: u64,
     max_bytes: u64,
+    /// Bounds the CPU time of a restart, whatever the entries are.
+    max_replay_time: Duration,
     /// Number of entries kept before the snapshot, for slightly lagging followers.
     trailing_entries: u64,
 }
 
 impl Default for Compaction {
     fn default() -> Self {
-        Self { max_entries: 10_000, max_bytes: 64 << 20, trailing_entries: 500 }
+        Self {
+            max_entries: 10_000,
+            max_bytes: 64 << 20,
+            max_replay_time: Duration::from_secs(1),
+            trailing_entries: 500,
+        }
     }
 }
 
@@ -482,7 +489,10 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
 
     fn compact_if_due(&mut self) -> Result<(), RaftError> {
         let (entries, bytes) = self.state_machine.log_size_since_snapshot(self.node.view().applied);
-        if entries >= self.compaction.max_entries || bytes >= self.compaction.max_bytes {
+        if entries >= self.compaction.max_entries
+            || bytes >= self.compaction.max_bytes
+            || self.state_machine.replay_time() >= self.compaction.max_replay_time
+        {
             self.compact()?;
         }
         Ok(())

@@ -1,10 +1,12 @@
 //! The replicated state machine, which applies committed entries to the [`State`] and returns their outcomes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use lvsmesh_core::command::Outcome;
+use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert;
+use nix::time::ClockId;
 use tracing::field::Empty;
 use tracing::info_span;
 
@@ -26,6 +28,8 @@ pub(super) struct StateMachine {
     checkpoints: Vec<Arc<State>>,
     /// Size of the entries applied since the last snapshot was taken or restored.
     bytes_since_snapshot: u64,
+    /// CPU time that those entries took, and that a restart would spend on them again.
+    replay_time: Duration,
     snapshot_index: u64,
 }
 
@@ -41,16 +45,15 @@ impl StateMachine {
     /// Applies an entry within the trace of the request that proposed it.
     pub(super) fn apply(&mut self, committed: &Committed) -> Result<Outcome, RaftError> {
         let (index, term) = (committed.index, committed.term);
+        let cpu_time_before = thread_cpu_time();
         let entry = convert::decode_entry(&committed.data)
             .map_err(|source| RaftError::Entry { index, source })?;
         let span = info_span!("raft.apply", raft.index = index, raft.term = term, revision = Empty);
         propagate::set_parent(&span, &entry.traceparent);
-        self.bytes_since_snapshot += committed.data.len() as u64;
-        self.checkpoint_if_due(index);
         Ok(span.in_scope(|| {
             self.traceparent = propagate::current_traceparent();
             let previous_revision = self.state.revision();
-            let outcome = self.state.apply_at(index, entry.unix_ms, entry.command);
+            let outcome = self.execute(committed, entry.unix_ms, entry.command, cpu_time_before);
             if self.state.revision() != previous_revision {
                 span.record("revision", self.state.revision());
                 self.revision_traceparent.clone_from(&self.traceparent);
@@ -62,12 +65,26 @@ impl StateMachine {
     /// Reapplies an entry that a previous run had applied, without a trace.
     pub(super) fn replay(&mut self, committed: &Committed) -> Result<(), RaftError> {
         let index = committed.index;
+        let cpu_time_before = thread_cpu_time();
         let entry = convert::decode_entry(&committed.data)
             .map_err(|source| RaftError::Entry { index, source })?;
-        self.bytes_since_snapshot += committed.data.len() as u64;
-        self.checkpoint_if_due(index);
-        self.state.apply_at(index, entry.unix_ms, entry.command);
+        self.execute(committed, entry.unix_ms, entry.command, cpu_time_before);
         Ok(())
+    }
+
+    /// Applies a decoded entry and counts its cost, which includes the decoding since `cpu_time_before`.
+    fn execute(
+        &mut self,
+        committed: &Committed,
+        unix_ms: u64,
+        command: Command,
+        cpu_time_before: Duration,
+    ) -> Outcome {
+        self.checkpoint_if_due(committed.index);
+        let outcome = self.state.apply_at(committed.index, unix_ms, command);
+        self.bytes_since_snapshot += committed.data.len() as u64;
+        self.replay_time += thread_cpu_time().saturating_sub(cpu_time_before);
+        outcome
     }
 
     fn checkpoint_if_due(&mut self, next_index: u64) {
@@ -96,17 +113,26 @@ impl StateMachine {
         (applied.saturating_sub(self.snapshot_index), self.bytes_since_snapshot)
     }
 
+    pub(super) const fn replay_time(&self) -> Duration {
+        self.replay_time
+    }
+
     /// Encodes the state as a snapshot at index `applied`, and resets the compaction counters.
     pub(super) fn take_snapshot(&mut self, applied: u64) -> Vec<u8> {
         self.snapshot_index = applied;
         self.bytes_since_snapshot = 0;
+        self.replay_time = Duration::ZERO;
         convert::encode_snapshot(&self.state)
     }
 }
 
+/// Unlike elapsed time, this does not count a stall of the machine.
+fn thread_cpu_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from)
+}
+
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::command::Command;
     use opentelemetry::trace::TracerProvider as _;
     use opentelemetry_sdk::trace::SdkTracerProvider;
     use tracing_subscriber::prelude::*;
@@ -192,6 +218,7 @@ mod tests {
         assert_eq!(entries, 6);
         assert!(bytes > 0);
         let data = machine.take_snapshot(6);
+        assert_eq!(machine.replay_time(), Duration::ZERO);
         assert_eq!(machine.log_size_since_snapshot(8), (2, 0));
         let mut other = StateMachine::default();
         other.restore(6, &data).unwrap();

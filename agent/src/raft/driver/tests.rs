@@ -251,9 +251,27 @@ async fn node_restarted_without_quorum_restores_its_applied_state() {
 }
 
 #[tokio::test]
+async fn short_log_is_compacted_if_it_is_slow_to_apply() {
+    for (max_replay_time, is_compacted) in [(Duration::MAX, false), (Duration::from_nanos(1), true)]
+    {
+        let mut fleet = Fleet::bootstrap();
+        fleet.compaction =
+            Compaction { max_replay_time, trailing_entries: 0, ..Compaction::default() };
+        let node = fleet.start_node(NodeId(1));
+        node.elect().await;
+        for round in 0..10 {
+            node.handle.propose(admit_command(&format!("m{round}"))).await.unwrap();
+        }
+        node.stop();
+        let store = RedbStore::open(&fleet.log_path(NodeId(1))).unwrap();
+        assert_eq!(raft::Storage::first_index(&store).unwrap() > 10, is_compacted);
+    }
+}
+
+#[tokio::test]
 async fn joining_node_gets_a_snapshot_when_long_log_was_compacted() {
     let mut fleet = Fleet::bootstrap();
-    fleet.compaction = Compaction { max_entries: 20, max_bytes: u64::MAX, trailing_entries: 3 };
+    fleet.compaction = Compaction { max_entries: 20, trailing_entries: 3, ..Compaction::default() };
     let node1 = fleet.start_node(NodeId(1));
     node1.elect().await;
     for round in 0..50 {
