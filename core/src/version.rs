@@ -92,6 +92,8 @@ pub enum Feature {
     SharedTokens,
     /// Voters reach each other through spare addresses too.
     SecondPath,
+    /// The event log also keeps older events that do not follow from health checks.
+    OlderEvents,
 }
 
 impl Feature {
@@ -155,7 +157,7 @@ impl Feature {
             | Self::LocalDiscovery
             | Self::ConflictEvents
             | Self::SharedTokens => 7,
-            Self::SecondPath => 8,
+            Self::SecondPath | Self::OlderEvents => 8,
         }
     }
 
@@ -199,6 +201,7 @@ impl Feature {
             Self::SecondPath => {
                 "voters also reach each other on the VIPs' networks, so the management network may fail"
             }
+            Self::OlderEvents => "health events no longer push failovers out of lvsctl events",
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

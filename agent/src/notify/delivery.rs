@@ -183,8 +183,8 @@ impl<P: Proposer> TargetSender<P> {
             return BatchAction::Wait;
         };
         // A batch whose events are no longer retained cannot be resent.
-        let oldest_retained = events.all().next().map_or(0, |first| first.number);
-        let begun = if progress.begun < oldest_retained { 0 } else { progress.begun };
+        let first_recent = events.first_recent().map_or(0, |first| first.number);
+        let begun = if progress.begun < first_recent { 0 } else { progress.begun };
         // Events about suspects start no batch, but are skipped before they leave the log and would count as lost.
         let is_backlog_large = events.after(progress.done).len() >= MAX_EVENTS / 2;
         let last = if is_backlog_large {

@@ -39,7 +39,7 @@ impl Message {
     ) -> Option<Self> {
         let mut events: Vec<&Event> =
             state.events().after(done).take_while(|event| event.number <= upto).collect();
-        let dropped_count = events.first()?.number.saturating_sub(done + 1);
+        let dropped_count = (events.last()?.number - done).saturating_sub(events.len() as u64);
         events.retain(|event| !skipped.contains(&event.number) && !event.kind.is_about_suspect());
         let last = events.last()?;
         let fleet = state.fleet().to_owned();
@@ -52,5 +52,42 @@ impl Message {
             last_event_at: UNIX_EPOCH + Duration::from_millis(last.unix_ms),
             events: events.into_iter().cloned().collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::command::{Command, HealthChange};
+    use lvsmesh_core::events::{Fact, Kind};
+    use lvsmesh_core::model::{Check, CheckKind, NodeId};
+
+    use super::*;
+    use crate::fixtures::{TestFleet, reference_document};
+
+    #[test]
+    fn message_counts_the_events_in_a_gap_as_missing() {
+        let mut document = reference_document();
+        document.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
+        let pool = document.pools[0].clone();
+        let mut fleet = TestFleet::with_document(document);
+        let real_server = fleet.state.real_servers(&pool)[0].socket_addr();
+        let done = fleet.state.events().reported_state().last;
+        fleet.apply_command(Command::Seen(vec![Fact::Silent(NodeId(2))]));
+        let flaps = (0..1200).map(|round| {
+            let fault = (round % 2 == 0).then(|| "refused".into());
+            HealthChange { pool: pool.name.clone(), real_server, fault }
+        });
+        fleet.apply_command(Command::Health(flaps.collect()));
+
+        let message = Message::from_event_range(
+            &fleet.state,
+            &Facts::default(),
+            done,
+            done + 1201,
+            &BTreeSet::new(),
+        )
+        .unwrap();
+        assert_eq!(message.events[0].kind, Kind::NodeLost);
+        assert!(message.mail_text.body.contains("200 earlier events are no longer kept"));
     }
 }

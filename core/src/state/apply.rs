@@ -58,7 +58,13 @@ impl State {
         if self.has_event_log() {
             let pool_weights =
                 |pool: &Pool| (self.available_weight(pool), self.required_weight(pool));
-            events.commit_entry_events(self.document(), &affected_pools, unix_ms, pool_weights);
+            events.commit_entry_events(
+                self.document(),
+                &affected_pools,
+                unix_ms,
+                self.allows(Feature::OlderEvents),
+                pool_weights,
+            );
         } else {
             events.discard_staged();
         }

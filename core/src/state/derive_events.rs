@@ -220,6 +220,7 @@ impl Events {
         document: &Document,
         affected_pools: &AffectedPools,
         unix_ms: u64,
+        keeps_older_events: bool,
         pool_weights: impl Fn(&Pool) -> (u64, u64),
     ) {
         match affected_pools {
@@ -239,7 +240,7 @@ impl Events {
                     .for_each(|pool| self.emit_pool_quorum_change(document, pool, &pool_weights));
             }
         }
-        self.commit_staged(unix_ms);
+        self.commit_staged(unix_ms, keeps_older_events);
         if *affected_pools == AffectedPools::All {
             // A new notification target receives only future events.
             let initial_progress = NotificationProgress { done: self.reported.last, begun: 0 };

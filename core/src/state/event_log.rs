@@ -9,8 +9,12 @@ use crate::model::NodeId;
 use crate::model::internal::SetName;
 use crate::version::Feature;
 
-/// Maximum number of events in the event log.
+/// Number of recent events that the event log keeps, of any kind.
 pub const MAX_EVENTS: usize = 1000;
+
+/// Number of older events that it keeps with [`Feature::OlderEvents`]. None of them follows from a health check, so a
+/// flapping real server cannot erase the record of failovers.
+const MAX_OLDER_EVENTS: usize = 1000;
 
 /// The log of recent events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,6 +102,10 @@ impl Events {
     /// Removes everything that a release at feature level `level` cannot read.
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
+        if level < Feature::OlderEvents.level() {
+            let log = Arc::make_mut(&mut self.log);
+            log.drain(..log.len().saturating_sub(MAX_EVENTS));
+        }
         if level < Feature::Suspects.level() {
             Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_7.contains(&event.kind));
         }
@@ -135,6 +143,12 @@ impl Events {
         self.log.iter().map(|event| &**event)
     }
 
+    /// Returns the oldest of the recent events. Events before it may have been evicted, but none after it.
+    #[must_use]
+    pub fn first_recent(&self) -> Option<&Event> {
+        self.log.get(self.log.len().saturating_sub(MAX_EVENTS)).map(|event| &**event)
+    }
+
     /// Returns the retained events after event `number`, oldest first.
     pub fn after(
         &self,
@@ -166,20 +180,41 @@ impl Events {
         self.staged.push(event);
     }
 
-    /// Numbers and timestamps the staged events and appends them to the log, evicting the oldest if it is full.
-    pub(super) fn commit_staged(&mut self, unix_ms: u64) {
+    /// Numbers and timestamps the staged events and appends them to the log, evicting old ones if it is full.
+    pub(super) fn commit_staged(&mut self, unix_ms: u64, keeps_older_events: bool) {
         if self.staged.is_empty() {
             return;
         }
         let log = Arc::make_mut(&mut self.log);
         for event in self.staged.drain(..) {
             self.reported.last += 1;
-            if log.len() == MAX_EVENTS {
-                log.pop_front();
+            if let Some(first_recent) = log.len().checked_sub(MAX_EVENTS) {
+                if !keeps_older_events || follows_from_health_check(log[first_recent].kind) {
+                    log.remove(first_recent);
+                } else if first_recent >= MAX_OLDER_EVENTS {
+                    log.pop_front();
+                }
             }
             log.push_back(Arc::new(Event { number: self.reported.last, unix_ms, ..event }));
         }
     }
+}
+
+/// Whether one flapping real server can cause any number of these events. The replicated state depends on this list.
+const fn follows_from_health_check(kind: Kind) -> bool {
+    matches!(
+        kind,
+        Kind::RealServerDown
+            | Kind::RealServerUp
+            | Kind::RealServerSuspect
+            | Kind::RealServerCleared
+            | Kind::PoolShort
+            | Kind::PoolBack
+            | Kind::DirectorsDisagree
+            | Kind::DirectorsAgree
+            | Kind::PathFailed
+            | Kind::PathRecovered
+    )
 }
 
 /// The pools whose available weight a command may change.

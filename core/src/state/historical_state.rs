@@ -52,7 +52,7 @@ impl State {
     #[must_use]
     pub fn history_start_ms(&self) -> Option<u64> {
         let first = self.history.summaries().next()?;
-        let event = self.events.all().next().filter(|event| event.number > 1);
+        let event = self.events.first_recent().filter(|event| event.number > 1);
         Some(event.map_or(first.unix_ms, |event| event.unix_ms.max(first.unix_ms)))
     }
 

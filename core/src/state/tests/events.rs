@@ -158,6 +158,44 @@ fn event_log_keeps_last_1000_events() {
 }
 
 #[test]
+fn flapping_real_server_evicts_no_other_event_from_cluster_version_8() {
+    for level in [7, 8] {
+        let mut fleet = Fixture::new();
+        fleet.apply_command(Command::Finalize { level });
+        fleet.apply_command(apply_document_command(document(&[3]), None));
+        let start_ms = fleet.state.history_start_ms().unwrap();
+        fleet.apply_and_collect_events(start_ms, Command::Seen(vec![Fact::Silent(A)]));
+        // Each round has an event for the server and one for its pool.
+        for round in 1..=1500 {
+            let fault = (round % 2 == 1).then(|| "refused".into());
+            let change =
+                HealthChange { pool: "web".into(), real_server: server(3).socket_addr(), fault };
+            fleet.apply_and_collect_events(start_ms + round, Command::Health(vec![change]));
+        }
+        let numbers = |events: &Events| events.all().map(|it| it.number).collect::<Vec<_>>();
+        let older = (level == 8).then_some(1);
+        assert_eq!(
+            numbers(fleet.state.events()),
+            Vec::from_iter(older.into_iter().chain(2002..=3001))
+        );
+        assert_eq!(
+            numbers(&fleet.state.events().clone().readable_at(7)),
+            Vec::from_iter(2002..=3001)
+        );
+        assert_eq!(
+            fleet.state.history_start_ms(),
+            Some(start_ms + 1001),
+            "health in the gap is unknown"
+        );
+
+        for _ in 0..1100 {
+            fleet.apply_command(Command::Seen(vec![Fact::Answers(A), Fact::Silent(A)]));
+        }
+        assert_eq!(fleet.state.events().all().len(), if level == 8 { 2000 } else { 1000 });
+    }
+}
+
+#[test]
 fn each_failover_set_has_its_own_holder_events_alert_and_history() {
     let db = || SetName::new("db");
     let holds = |node, why: &str| Fact::HoldsSet { set: db(), node, why: why.into() };
