@@ -34,6 +34,8 @@ pub(super) struct Consul {
     api: wire::Consul,
     /// `X-Consul-Index` of the last response, if any.
     last_consul_index: Option<u64>,
+    /// The last result of `snapshot`. A changed ACL policy changes Consul's answer, but not its index.
+    reported_targets: Targets,
     /// Result of a blocking query that `snapshot` has not returned yet.
     unreported_targets: Option<Targets>,
 }
@@ -105,7 +107,13 @@ impl Consul {
     pub(super) fn new(source: &ConsulSource, secrets: &Secrets) -> Self {
         let ConsulSource { url, token_file, verify, tls, .. } = source;
         let api = wire::Consul::new(url, token_file.as_deref(), (tls, *verify), secrets);
-        Self { source: source.clone(), api, last_consul_index: None, unreported_targets: None }
+        Self {
+            source: source.clone(),
+            api,
+            last_consul_index: None,
+            reported_targets: Targets::default(),
+            unreported_targets: None,
+        }
     }
 
     /// Fetches all instances and the response's index. With `after_index`, blocks until there is a newer result.
@@ -137,9 +145,6 @@ impl Consul {
         let body = response
             .into_success_body()
             .map_err(|error| with_url(ResponseError::Unsuccessful(error)))?;
-        if after_index.is_some() && index == after_index {
-            return Ok((index, Targets::default()));
-        }
         let instances: Vec<Instance> = serde_json::from_slice(&body)
             .map_err(|error| with_url(ResponseError::InvalidJson(error)))?;
         let found = instances_to_targets(&instances);
@@ -161,7 +166,11 @@ impl Source for Consul {
         while let Some(last_index) = self.last_consul_index {
             let retry_at = Instant::now() + RETRY_DELAY;
             match self.fetch_instances(Some(last_index)).await {
-                Ok((index, _)) if index == Some(last_index) => sleep(MIN_QUERY_INTERVAL).await,
+                Ok((index, found))
+                    if index == Some(last_index) && found == self.reported_targets =>
+                {
+                    sleep(MIN_QUERY_INTERVAL).await;
+                }
                 Ok((index, found)) => {
                     // An index that goes backwards indicates that Consul was reset (Consul documentation, "Blocking
                     // Queries").
@@ -179,18 +188,17 @@ impl Source for Consul {
     }
 
     async fn snapshot(&mut self) -> Result<Targets, ConsulError> {
-        if let Some(pending) = self.unreported_targets.take() {
-            return require_instances(pending);
-        }
-        let result = self.fetch_instances(None).await;
-        self.last_consul_index =
-            result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
-        require_instances(result?.1)
+        let found = if let Some(pending) = self.unreported_targets.take() {
+            pending
+        } else {
+            let result = self.fetch_instances(None).await;
+            self.last_consul_index =
+                result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
+            result?.1
+        };
+        self.reported_targets.clone_from(&found);
+        if found.real_servers.is_empty() { Err(ConsulError::Empty) } else { Ok(found) }
     }
-}
-
-fn require_instances(found: Targets) -> Result<Targets, ConsulError> {
-    if found.real_servers.is_empty() { Err(ConsulError::Empty) } else { Ok(found) }
 }
 
 /// Converts instances to real servers, weighted as in Consul DNS: an instance with a warning gets its warning weight,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::concurrency::Limit;
 use lvsmesh_tests::document::{CLIENT, Document};
-use lvsmesh_tests::peers::NameServer;
+use lvsmesh_tests::peers::{Consul, NameServer};
 use lvsmesh_tests::{Fleet, eventually, timing};
 
 use registries::{
@@ -122,6 +122,21 @@ fn assert_pool_follows<R: Registry>() {
 #[test]
 fn a_pool_follows_a_file() {
     assert_pool_follows::<File>();
+}
+
+#[test]
+fn a_new_permission_takes_effect_without_a_change_in_consul() {
+    let fleet = Fleet::start();
+    let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "consul");
+    let mut consul = Consul::start(&fleet.lab, fleet.client(), &certificate);
+    consul.set_instances(&[(RS_1, 3)]);
+    let source = format!("{{ consul: {{ service: web, url: 'http://{}:8500' }} }}", CLIENT.1);
+    fleet.apply(&document_with_discovery(&source));
+    fleet.wait_for_status("the hint", Duration::from_secs(20), |status| {
+        status.pools.iter().any(|pool| pool.reason.contains("node:read"))
+    });
+    consul.allow_anonymous_reads();
+    wait_for_real_servers(&fleet, "the instance is visible", &[(RS_1, 3)]);
 }
 
 #[test]
