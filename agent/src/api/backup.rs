@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::leader_forwarding::{CallContext, map_stream_status};
 
 /// Size of one streamed chunk, in bytes.
 const CHUNK_LEN: usize = 256 << 10;
@@ -39,7 +39,7 @@ pub(super) async fn stream_snapshot(
         async |channels, address| {
             let request = context.request(SaveSnapshotRequest { stale: false });
             let response = channels.control_client(address).save_snapshot(request).await?;
-            Ok(response.into_inner().boxed() as ChunkStream)
+            Ok(response.into_inner().map(|it| it.map_err(map_stream_status)).boxed() as ChunkStream)
         },
     );
     response.await.map_err(|error| {

@@ -19,7 +19,7 @@ use crate::discovery::push_queue::PushClient;
 use crate::discovery::push_queue::PushQueues;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::leader_forwarding::{CallContext, map_stream_status};
 use crate::raft::RaftStatus;
 
 pub(super) type ResponseStream =
@@ -58,8 +58,14 @@ pub(super) async fn sync_pool(
         let mut request = context.request(forwarded);
         // The context's deadline is meant for a unary call and must not end the stream.
         request.metadata_mut().remove("grpc-timeout");
-        let response = pools.fleet.channels.control_client(leader).sync_pool(request).await?;
-        return Ok(response.into_inner().boxed());
+        let response = pools
+            .fleet
+            .channels
+            .control_client(leader)
+            .sync_pool(request)
+            .await
+            .map_err(map_stream_status)?;
+        return Ok(response.into_inner().map(|it| it.map_err(map_stream_status)).boxed());
     }
     let Some(first) = messages.message().await? else {
         return Ok(futures_util::stream::empty().boxed());

@@ -364,7 +364,9 @@ pub(crate) fn map_remote_status(status: Status) -> CallError {
     if is_wrong_peer || is_connect_error(&status) {
         return CallError::NotLeader;
     }
-    if reason(&status) == Some(trailers::UNCONFIRMED_YET) {
+    // tonic reports a stream that the peer has reset as `INTERNAL`.
+    let was_reset = status.code() == Code::Internal && is_local_failure(&status);
+    if was_reset || reason(&status) == Some(trailers::UNCONFIRMED_YET) {
         return CallError::Unconfirmed { quorum: true };
     }
     // An agent's own error has a hint or a reason. A status without either comes from the transport, so the request may
@@ -395,6 +397,20 @@ pub(crate) fn map_remote_status(status: Status) -> CallError {
         | Code::DataLoss
         | Code::Unauthenticated => CallError::Remote(Box::new(status)),
     }
+}
+
+/// Converts the error of a forwarded stream. A lost connection becomes `UNAVAILABLE`, on which clients retry.
+pub(crate) fn map_stream_status(status: Status) -> Status {
+    if is_local_failure(&status) {
+        Status::unavailable(format!("lost the connection to the leader: {}", status.message()))
+    } else {
+        status
+    }
+}
+
+/// Whether this node's gRPC client created the status. One that a peer has sent has no source.
+fn is_local_failure(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
 }
 
 /// Whether the connection attempt failed, in which case the request was never sent.
@@ -501,6 +517,17 @@ mod tests {
                 metadata.insert("grpc-timeout", header.parse().unwrap());
             }
             assert_eq!(call_timeout(&metadata), Duration::from_millis(expected), "{header:?}");
+        }
+    }
+
+    #[test]
+    fn lost_leader_is_unavailable_in_calls_and_streams() {
+        for code in [Code::Unknown, Code::Internal, Code::Cancelled] {
+            let mut lost = Status::new(code, "h2 protocol error");
+            assert_eq!(map_stream_status(lost.clone()).code(), code, "the leader's own error");
+            lost.set_source(std::sync::Arc::new(std::io::Error::other("connection reset")));
+            assert_eq!(map_stream_status(lost.clone()).code(), Code::Unavailable);
+            assert_eq!(Status::from(map_remote_status(lost)).code(), Code::Unavailable);
         }
     }
 
