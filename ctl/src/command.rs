@@ -42,6 +42,7 @@ mod auth;
 mod ca;
 mod completion;
 mod confirm;
+mod conflict_backoff;
 mod context;
 mod debug;
 mod diff;

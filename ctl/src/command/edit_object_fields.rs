@@ -6,6 +6,7 @@ use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::{Document, tiers};
 
+use super::conflict_backoff::ConflictBackoff;
 use super::get::{DesiredState, fetch_latest_revision, object_name};
 use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::completion_argument_kinds::Names;
@@ -13,9 +14,6 @@ use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::Outcome;
-
-/// Maximum number of attempts. After a conflict with a concurrent change, the edit is retried on the new revision.
-const MAX_EDIT_ATTEMPTS: u32 = 5;
 
 /// A kind of object that can be edited individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,7 +177,7 @@ pub(super) async fn merge_file(
     .await
 }
 
-/// Applies `change` to the current document and submits the result. Retries after a revision conflict.
+/// Applies `change` to the current document and submits the result. Retries revision conflicts until `--timeout`.
 pub(super) async fn submit_edit(
     options: &Options,
     mut change_options: ChangeOptions,
@@ -191,15 +189,15 @@ pub(super) async fn submit_edit(
         change_options.message = description.chars().take(200).collect();
     }
     let client = options.client()?;
-    let mut attempt = 1;
+    let mut backoff = ConflictBackoff::new(options.connection.timeout);
     loop {
         let DesiredState { revision, document, .. } = fetch_latest_revision(&client).await?;
         let (document, expected_revision) = (change(&document)?, Some(revision));
         let change =
             ChangeRequest { document, expected_revision, change_options: change_options.clone() };
         match change.submit(&client, options.format()).await {
-            Err(failure) if failure.exit_code == Exit::Conflict && attempt < MAX_EDIT_ATTEMPTS => {
-                attempt += 1;
+            Err(failure) if failure.exit_code == Exit::Conflict => {
+                tokio::time::sleep(backoff.next_delay().ok_or(failure)?).await;
             }
             result => return result,
         }

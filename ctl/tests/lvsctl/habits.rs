@@ -292,3 +292,15 @@ async fn wait_ends_with_the_final_progress() {
     let progress = fleet.run(&format!("apply -f {path} --wait applied")).await.stderr;
     assert!(progress.ends_with("0 of 1 nodes\nrevision 4 applied on 1 of 1 nodes\n"), "{progress}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edit_retries_conflicts_until_the_timeout() {
+    for (conflicts, timeout, code) in [(6, "1m", 0), (1000, "3s", 5)] {
+        let fleet = Fleet::with_document(DOCUMENT).await;
+        for _ in 0..conflicts {
+            fleet.agent.script.fail::<v1::ApplyResponse>(Status::aborted("stale revision"));
+        }
+        let output = fleet.run(&format!("service set web scheduler=rr --timeout {timeout}")).await;
+        assert_eq!(output.code, code, "{}", output.stderr);
+    }
+}
