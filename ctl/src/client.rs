@@ -2,6 +2,7 @@
 
 mod feature_level;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lvsmesh_core::version::LEVEL;
@@ -23,6 +24,10 @@ pub(crate) use feature_level::RequiredLevel;
 
 /// Timeout for the connection handshakes, after which the next endpoint is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A watch detects a dead agent after this interval plus [`KEEPALIVE_TIMEOUT`].
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum response size in bytes. A table of 100,000 real servers with counters takes about 15 MiB.
 const MAX_RESPONSE_LEN: usize = 64 << 20;
@@ -46,6 +51,9 @@ pub(crate) struct Client {
     endpoints: Vec<String>,
     tls: Option<Certificates>,
     timeout: Duration,
+    is_watching: bool,
+    /// Index of the endpoint to try first. Only a watch changes it.
+    current_endpoint: AtomicUsize,
 }
 
 impl Client {
@@ -55,7 +63,20 @@ impl Client {
             Authentication::Insecure | Authentication::Local => None,
             Authentication::Tls { ca, cert, key } => Some(Certificates::read(&ca, &cert, &key)?),
         };
-        Ok(Self { endpoints: config.endpoints, tls, timeout })
+        Ok(Self {
+            endpoints: config.endpoints,
+            tls,
+            timeout,
+            is_watching: false,
+            current_endpoint: AtomicUsize::new(0),
+        })
+    }
+
+    /// Returns a client for a command that runs until it is interrupted. It pings the agent, because a dead machine
+    /// closes no connection, and stays with the endpoint that it reached last. Other commands give a busy agent the
+    /// whole `--timeout`.
+    pub(crate) fn watching(self) -> Self {
+        Self { is_watching: true, ..self }
     }
 
     /// Returns a client for the same endpoints with different certificates.
@@ -73,7 +94,7 @@ impl Client {
     ) -> Result<A, Failure> {
         let mut first_error: Option<Failure> = None;
         let mut unreachable: Vec<Failure> = Vec::new();
-        for endpoint in &self.endpoints {
+        for endpoint in self.endpoints_to_try() {
             let mut control = match self.connect(endpoint).await {
                 Ok(control) => control,
                 Err(failure) => {
@@ -140,7 +161,7 @@ impl Client {
         rpc: impl AsyncFnOnce(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
         let mut unreachable = Vec::new();
-        for endpoint in &self.endpoints {
+        for endpoint in self.endpoints_to_try() {
             match self.connect(endpoint).await {
                 Ok(mut control) => {
                     let mut request = Request::new(request);
@@ -164,10 +185,21 @@ impl Client {
         Err(self.all_unreachable_error(unreachable))
     }
 
-    /// Rotates the endpoint list, so that later calls try another agent first.
-    pub(crate) fn rotate_endpoints(&mut self) {
-        let next = usize::from(self.endpoints.len() > 1);
-        self.endpoints.rotate_left(next);
+    /// Yields each endpoint once, starting with the current one. In a watch, each becomes the current one in turn.
+    fn endpoints_to_try(&self) -> impl Iterator<Item = &str> {
+        let (first, count) = (self.current_endpoint.load(Ordering::Relaxed), self.endpoints.len());
+        (first..first + count).map(move |position| {
+            let index = position % count;
+            if self.is_watching {
+                self.current_endpoint.store(index, Ordering::Relaxed);
+            }
+            self.endpoints[index].as_str()
+        })
+    }
+
+    /// Makes later calls try another agent first.
+    pub(crate) fn rotate_endpoints(&self) {
+        self.current_endpoint.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Receives the next message of a stream within the call timeout. Returns `None` at the end of the stream.
@@ -232,6 +264,12 @@ impl Client {
         };
         let mut connection =
             Endpoint::from_shared(uri).map_err(transport_error)?.connect_timeout(CONNECT_TIMEOUT);
+        if self.is_watching {
+            connection = connection
+                .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+                .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+                .keep_alive_while_idle(true);
+        }
         if let Some(certificates) = tls {
             let tls = certificates.tonic_config(CONNECT_TIMEOUT);
             connection = connection.tls_config(tls).map_err(transport_error)?;

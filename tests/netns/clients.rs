@@ -4,3 +4,4 @@ mod commands;
 mod grpc;
 mod messages;
 mod shells;
+mod watches;

@@ -11,8 +11,9 @@ use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 
 use super::get::STALE_WARNING;
+use super::watch::{CONNECTION_LOST, StaleNotice, is_transient};
 use crate::client::{Client, RetryPolicy};
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
 use crate::render;
@@ -62,7 +63,7 @@ impl Events {
         if self.watch {
             let format = options.watch_format()?;
             if print_events(&events, format)? {
-                follow_events(client, cursor, include_uncommitted, format).await?;
+                follow_events(client.watching(), cursor, include_uncommitted, format).await?;
             }
             return Ok(Outcome::success(String::new()));
         }
@@ -80,27 +81,29 @@ impl Events {
 /// Prints each new event exactly once, until standard output is closed. If the stream breaks, resumes on the next
 /// agent.
 async fn follow_events(
-    mut client: Client,
+    client: Client,
     mut cursor: Cursor,
     include_uncommitted: bool,
     format: Format,
 ) -> Result<(), Failure> {
+    let mut notice = StaleNotice::default();
     loop {
         let request = v1::WatchEventsRequest { after: cursor.last_number(), include_uncommitted };
         let opened = client
             .open_stream(request, async |control, request| control.watch_events(request).await);
         match opened.await {
             Ok(mut stream) => {
+                notice.mark_current();
                 while let Some(Ok(v1::WatchEventsResponse { events })) = stream.next().await {
                     if !print_events(&cursor.advance(events), format)? {
                         return Ok(());
                     }
                 }
             }
-            Err(failure)
-                if matches!(failure.exit_code, Exit::Failed | Exit::NoQuorum | Exit::TimedOut) => {}
+            Err(failure) if is_transient(&failure) => {}
             Err(failure) => return Err(failure),
         }
+        notice.mark_stale(CONNECTION_LOST);
         client.rotate_endpoints();
         sleep(RECONNECT_DELAY).await;
     }

@@ -8,11 +8,10 @@ use lvsmesh_proto::v1;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
 
-use super::watch::{WatchOption, WatchPrinter};
+use super::watch::{CONNECTION_LOST, WatchOption, WatchPrinter};
 use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::print_stderr;
 use crate::output::{Format, Outcome, format_output};
 use crate::render;
 
@@ -29,7 +28,7 @@ impl Status {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let client = options.client()?;
         if self.watch_option.watch {
-            watch_status(&client, options.watch_format()?).await
+            watch_status(&client.watching(), options.watch_format()?).await
         } else {
             show_status(&client, options.format()).await
         }
@@ -119,7 +118,7 @@ pub(super) fn no_quorum_message(status: &v1::StatusResponse) -> String {
 }
 
 /// Prints each status that the agent streams, until standard output is closed. If the agent stops, reconnects to the
-/// first reachable one.
+/// next reachable one.
 async fn watch_status(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let open = async || {
         client
@@ -137,8 +136,9 @@ async fn watch_status(client: &Client, format: Format) -> Result<Outcome, Failur
                 return Err(Failure::from_status(&status));
             }
             Some(Err(_)) | None => {
-                print_stderr("the agent has stopped; waiting to reconnect");
+                screen.mark_stale(CONNECTION_LOST)?;
                 statuses = loop {
+                    client.rotate_endpoints();
                     match open().await {
                         Ok(statuses) => break statuses,
                         Err(failure) if failure.exit_code == Exit::Denied => return Err(failure),

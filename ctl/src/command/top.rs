@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 use tonic::Streaming;
 
+use super::watch::{CONNECTION_LOST, StaleNotice};
 use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -37,7 +38,7 @@ impl Top {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let format = options.format();
         let iterations = if self.once { Some(1) } else { self.iterations };
-        let client = options.client()?;
+        let client = options.client()?.watching();
         let terminal = match (iterations, format) {
             (None, Format::Table | Format::Wide) => Terminal::open(),
             _ => None,
@@ -70,10 +71,10 @@ fn traffic_updates(client: Client) -> impl Stream<Item = Result<TrafficUpdate, F
                 return Some((Ok(Some(Box::new(sample))), Some(source)));
             }
             source.stream = None;
-            source.client.rotate_endpoints();
             return Some((Ok(None), Some(source)));
         }
         if source.has_connected {
+            source.client.rotate_endpoints();
             sleep(RECONNECT_DELAY).await;
         }
         let call = async |control: &mut _, request| call_watch_traffic(control, request).await;
@@ -113,8 +114,13 @@ async fn print_samples(
 ) -> Result<Outcome, Failure> {
     let mut updates = pin!(traffic_updates(client));
     let mut printed = 0;
+    let mut notice = StaleNotice::default();
     while let Some(sample) = updates.next().await {
-        let Some(sample) = sample? else { continue };
+        let Some(sample) = sample? else {
+            notice.mark_stale(CONNECTION_LOST);
+            continue;
+        };
+        notice.mark_current();
         let json = top::json(&sample);
         let text = match format {
             // One object per line, so that the stream can be parsed line by line.

@@ -1,6 +1,7 @@
 //! `--watch`: prints a command's output again whenever it changes.
 
 use std::io::IsTerminal as _;
+use std::pin::pin;
 use std::time::Duration;
 
 use crate::client::Client;
@@ -9,6 +10,12 @@ use crate::options::Options;
 use crate::output::{Format, Outcome, print_stderr, write_stdout_with_prefix};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A poll that takes longer makes the output stale. It may try several endpoints before it fails.
+const SLOW_POLL: Duration = Duration::from_secs(7);
+
+/// Why the output is stale after a stream has ended.
+pub(super) const CONNECTION_LOST: &str = "lost the connection to the agent";
 
 /// Moves to the upper left corner and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -32,7 +39,7 @@ impl WatchOption {
         if !self.watch {
             return query(&client, options.format()).await;
         }
-        let format = options.watch_format()?;
+        let (client, format) = (client.watching(), options.watch_format()?);
         let mut screen = WatchPrinter::new(format);
         let mut last = query(&client, format).await?;
         loop {
@@ -40,18 +47,25 @@ impl WatchOption {
                 return Ok(Outcome::success(String::new()));
             }
             last.stderr.lines().for_each(print_stderr);
-            let mut is_retrying = false;
             last = loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                match query(&client, format).await {
-                    Ok(outcome) if outcome.stdout != last.stdout || is_retrying => break outcome,
+                let mut poll = pin!(query(&client, format));
+                let result = if let Ok(result) = tokio::time::timeout(SLOW_POLL, &mut poll).await {
+                    result
+                } else {
+                    screen.mark_stale("the agent does not respond")?;
+                    poll.await
+                };
+                match result {
+                    Ok(outcome) if outcome.stdout != last.stdout || screen.notice.is_stale => {
+                        break outcome;
+                    }
                     Ok(_) => {}
                     Err(failure) if !is_transient(&failure) => return Err(failure),
-                    Err(failure) if !is_retrying => {
-                        print_stderr(&format!("{}; waiting", failure.message));
-                        is_retrying = true;
+                    Err(failure) => {
+                        screen.mark_stale(&failure.message)?;
+                        client.rotate_endpoints();
                     }
-                    Err(_) => {}
                 }
             };
         }
@@ -63,30 +77,67 @@ pub(super) fn is_transient(failure: &Failure) -> bool {
     matches!(failure.exit_code, Exit::Failed | Exit::NoQuorum | Exit::TimedOut)
 }
 
+/// Reports on standard error when the output of a watch becomes stale, and when it is current again.
+#[derive(Debug, Default)]
+pub(super) struct StaleNotice {
+    is_stale: bool,
+}
+
+impl StaleNotice {
+    pub(super) fn mark_stale(&mut self, reason: &str) {
+        if !std::mem::replace(&mut self.is_stale, true) {
+            print_stderr(&format!("warning: the output is stale: {reason}; waiting to reconnect"));
+        }
+    }
+
+    pub(super) fn mark_current(&mut self) {
+        if std::mem::take(&mut self.is_stale) {
+            print_stderr("reconnected");
+        }
+    }
+}
+
 /// Prints the successive results of `--watch`. On a terminal, each table replaces the previous one. Otherwise a blank
 /// line separates the results.
 #[derive(Debug)]
 pub(super) struct WatchPrinter {
     should_clear_screen: bool,
-    is_first_result: bool,
+    last_text: Option<String>,
+    notice: StaleNotice,
 }
 
 impl WatchPrinter {
     pub(super) fn new(format: Format) -> Self {
         Self {
             should_clear_screen: format.is_table() && std::io::stdout().is_terminal(),
-            is_first_result: true,
+            last_text: None,
+            notice: StaleNotice::default(),
         }
     }
 
     /// Prints `text`. Returns `false` if standard output is closed.
     pub(super) fn print(&mut self, text: &str) -> Result<bool, Failure> {
-        let prefix = match (self.should_clear_screen, self.is_first_result) {
+        self.notice.mark_current();
+        let prefix = match (self.should_clear_screen, self.last_text.replace(text.to_owned())) {
             (true, _) => CLEAR_SCREEN,
-            (false, true) => "",
-            (false, false) => "\n",
+            (false, None) => "",
+            (false, Some(_)) => "\n",
         };
-        self.is_first_result = false;
         write_stdout_with_prefix(prefix, text)
+    }
+
+    /// Reports that the last result is no longer current. On a terminal, that becomes its headline.
+    pub(super) fn mark_stale(&mut self, reason: &str) -> Result<(), Failure> {
+        if self.should_clear_screen
+            && !self.notice.is_stale
+            && let Some(text) = &self.last_text
+        {
+            write_stdout_with_prefix(
+                CLEAR_SCREEN,
+                &format!("STALE: this is the last data received\n\n{text}"),
+            )?;
+        }
+        self.notice.mark_stale(reason);
+        Ok(())
     }
 }

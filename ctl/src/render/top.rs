@@ -88,7 +88,7 @@ impl View {
         if self.is_disconnected {
             lines.insert(
                 0,
-                StyledLine::error("no agent is reachable; showing the last data".to_owned()),
+                StyledLine::error("STALE: no agent is reachable; showing the last data".to_owned()),
             );
         }
         lines.extend(
