@@ -44,7 +44,7 @@ pub use crate::completion_shells::Shell;
 
 /// Unstable: the text output of commands, for tests that combine it with the agent's code.
 pub mod internal {
-    use lvsmesh_proto::v1::{NodeStatus, StatusResponse};
+    use lvsmesh_proto::v1::{NodeStatus, StatusResponse, WatchTrafficResponse};
 
     use crate::render;
 
@@ -52,6 +52,13 @@ pub mod internal {
     #[must_use]
     pub fn render_status(status: &StatusResponse, wide: bool) -> String {
         render::status::render_status(status, wide)
+    }
+
+    /// Returns the output of `lvsctl top --once` without traffic.
+    #[must_use]
+    pub fn render_top(status: &StatusResponse) -> String {
+        let sample = WatchTrafficResponse { status: Some(status.clone()), ..Default::default() };
+        render::top::render_plain_text(&sample)
     }
 
     /// Returns the output of `lvsctl explain` for the first VIP group, with a default document.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lvsmesh_agent::metrics::internal::{cause_samples, director_samples, state_samples};
 use lvsmesh_agent::ui::internal::fleet_json;
-use lvsmesh_ctl::internal::{explain_first_vip, render_status};
+use lvsmesh_ctl::internal::{explain_first_vip, render_status, render_top};
 use lvsmesh_tests::pair_status::{all_combinations, causes};
 
 #[test]
@@ -17,6 +17,8 @@ fn all_views_agree_in_every_combination_of_faults() {
             screen.starts_with(&state.to_uppercase()) && page["summary"]["state"] == *state,
             "{screen}"
         );
+        let top = render_top(&status).to_lowercase();
+        assert!(top.starts_with(&format!("{}: {state}, ", status.fleet)), "{screen}{top}");
 
         let (directors, explanation) = (director_samples(&status), explain_first_vip(&status));
         assert_eq!(directors.len(), 2, "{screen}");

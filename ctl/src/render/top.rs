@@ -142,11 +142,19 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
         status.concerns.iter().filter(|it| it.severity() == Some(severity)).count()
     };
     let (outages, troubles) = (count_concerns(Severity::Outage), count_concerns(Severity::Trouble));
-    let state = match outages {
-        0 if status.vips.is_empty() && status.services.is_empty() => "no services yet",
-        0 => "serving",
-        _ => "NOT ALL SERVICES ARE UP",
-    };
+    let (state, style): (String, fn(String) -> StyledLine) =
+        match status.summary.as_ref().map(|it| it.state.as_str()) {
+            Some("serving") => ("serving".into(), StyledLine::plain),
+            Some("empty") => ("no services yet".into(), StyledLine::plain),
+            Some(state @ "degraded") => (state.to_uppercase(), StyledLine::warning),
+            Some(state) => (state.to_uppercase(), StyledLine::error),
+            // An older agent sends no summary.
+            None if outages > 0 => ("NOT ALL SERVICES ARE UP".into(), StyledLine::error),
+            None if status.vips.is_empty() && status.services.is_empty() => {
+                ("no services yet".into(), StyledLine::plain)
+            }
+            None => ("serving".into(), StyledLine::plain),
+        };
     let warning_count = match outages + troubles {
         0 => "nothing to do".to_owned(),
         1 => "1 warning".to_owned(),
@@ -158,8 +166,7 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
         status.answered_by,
         time(sample.unix_ms)
     );
-    let mut lines =
-        vec![if outages == 0 { StyledLine::plain(summary) } else { StyledLine::error(summary) }];
+    let mut lines = vec![style(summary)];
     let problems = status.concerns.iter().filter(|it| it.severity() != Some(Severity::Note));
     for concern in problems.take(max_concerns) {
         let is_outage = concern.severity() == Some(Severity::Outage);
