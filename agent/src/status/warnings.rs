@@ -118,7 +118,7 @@ pub(super) struct Warnings {
     lines: Vec<String>,
     /// Lines already added about real servers, to avoid duplicates when several services share a pool.
     real_server_lines: BTreeSet<String>,
-    concerns: Vec<(Severity, v1::Concern)>,
+    concerns: Vec<Warning>,
     warnings: Vec<Warning>,
     current_severity: Severity,
     suggested_command: String,
@@ -192,17 +192,19 @@ impl Warnings {
     }
 
     fn add_concern(&mut self, severity: Severity, topic: Topic, message: String, command: String) {
-        let line = message.clone();
-        self.warnings.push(Warning { severity, line, command: command.clone(), topic });
-        // Skip duplicates, such as a node's own report of why it cannot hold the VIPs.
-        let detail = message.split_once(": ").map_or(message.as_str(), |(_, detail)| detail);
-        let is_duplicate =
-            |other: &v1::Concern| other.command == command && other.what.ends_with(detail);
-        if !self.concerns.iter().any(|(_, other)| is_duplicate(other)) {
-            let concern =
-                v1::Concern { weight: severity.name().to_owned(), what: message, command };
-            self.concerns.push((severity, concern));
+        // A node's own report adds nothing to a warning about that node that ends with it, such as why it cannot hold.
+        let includes_report = |other: &Warning| {
+            matches!(&topic, Topic::Reported { node, reason }
+                if other.topic.node() == Some(node) && other.line.ends_with(&format!(": {reason}")))
+        };
+        let is_duplicate = self.concerns.iter().any(|other| {
+            other.command == command && (other.line == message || includes_report(other))
+        });
+        let warning = Warning { severity, line: message, command, topic };
+        if !is_duplicate {
+            self.concerns.push(warning.clone());
         }
+        self.warnings.push(warning);
     }
 
     /// Returns the warnings in insertion order.
@@ -213,8 +215,14 @@ impl Warnings {
     /// Returns the lines in insertion order, and the concerns sorted by severity.
     pub(super) fn finish(mut self) -> (Vec<String>, Vec<v1::Concern>) {
         self.lines.dedup();
-        self.concerns.sort_by_key(|(severity, _)| *severity);
-        (self.lines, self.concerns.into_iter().map(|(_, concern)| concern).collect())
+        self.concerns.sort_by_key(|concern| concern.severity);
+        let concerns =
+            self.concerns.into_iter().map(|Warning { severity, line, command, .. }| v1::Concern {
+                weight: severity.name().to_owned(),
+                what: line,
+                command,
+            });
+        (self.lines, concerns.collect())
     }
 }
 
@@ -276,5 +284,32 @@ impl std::fmt::Display for RealServerProblem<'_> {
         let Self { view, effect, reason } = self;
         let node = view.node.as_ref().map(|node| format!(" ({node})")).unwrap_or_default();
         write!(f, "real server {}{node} {} {reason}", view.address, effect.singular_phrase())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concerns_are_merged_only_if_they_have_the_same_subject() {
+        let mut warnings = Warnings::default();
+        warnings.extend(["a", "b", "a"].map(|pool| format!("pool {pool}: timed out")));
+        let fault = Topic::fault("lvs-10", "no carrier", String::new());
+        warnings.push_about(fault, "lvs-10 cannot hold: no carrier".into());
+        for node in ["lvs-1", "lvs-10"] {
+            let topic = Topic::Reported { node: node.into(), reason: "no carrier".into() };
+            warnings.push_about(topic, format!("{node}: no carrier"));
+        }
+        let concerns: Vec<String> = warnings.finish().1.into_iter().map(|it| it.what).collect();
+        assert_eq!(
+            concerns,
+            [
+                "pool a: timed out",
+                "pool b: timed out",
+                "lvs-10 cannot hold: no carrier",
+                "lvs-1: no carrier"
+            ]
+        );
     }
 }

@@ -1,5 +1,7 @@
 //! Output of `lvsctl status`.
 
+mod warning_list;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::model::internal::SetName;
@@ -9,6 +11,7 @@ use lvsmesh_proto::v1::{
     StatusResponse, VipStatus,
 };
 
+use self::warning_list::warning_list;
 use super::Align::{Left, Right};
 use super::pools::pool_table;
 use super::service_health::ServiceHealth;
@@ -225,57 +228,6 @@ fn stall_notes(nodes: &[NodeStatus], wide: bool) -> String {
         (wide || stall.longest_ms > stall.tolerance_ms).then(|| node::stall_note(&it.name, stall))
     };
     nodes.iter().filter_map(note).collect()
-}
-
-fn warning_list(status: &StatusResponse, heading: &str) -> String {
-    // Drop a node's own warning if a fleet warning, such as "cannot hold VIPs", already includes it.
-    let is_duplicate = |line: &String| {
-        let Some((node, message)) = line.split_once(": ") else { return false };
-        let is_node = status.nodes.iter().any(|other| other.name == node);
-        let other =
-            |other: &&String| *other != line && other.contains(node) && other.contains(message);
-        is_node && status.warnings.iter().any(|is_reported| other(&is_reported))
-    };
-    let mut lines: Vec<String> =
-        status.warnings.iter().filter(|line| !is_duplicate(line)).cloned().collect();
-    // Do not repeat in other words what the agent's warnings already cover.
-    let is_reported = |subject: &str, message: &str| {
-        status.warnings.iter().any(|line| line.contains(subject) && line.contains(message))
-    };
-    for vip in status.vips.iter().filter(|vip| !vip.also_on.is_empty()) {
-        if !is_reported(&vip.name, "also on") {
-            lines.push(format!("vip {}: also on {}", vip.name, vip.also_on.join(", ")));
-        }
-    }
-    for node in &status.nodes {
-        let node_lines = node_warnings(node, |message| is_reported(&node.name, message));
-        lines.extend(node_lines.into_iter().map(|line| format!("{}: {line}", node.name)));
-    }
-    // The same warning may arrive from the node and from the leader.
-    let mut text = String::new();
-    for (index, line) in lines.iter().enumerate() {
-        if !lines[..index].contains(line) {
-            text += &format!("  {}\n", super::escape_to_one_line(line));
-        }
-    }
-    if text.is_empty() { text } else { format!("{heading}\n{text}") }
-}
-
-fn node_warnings(node: &NodeStatus, is_reported: impl Fn(&str) -> bool) -> Vec<String> {
-    let mut lines: Vec<String> =
-        node.warnings.iter().filter(|line| !is_reported(line)).cloned().collect();
-    let foreign: Vec<&str> =
-        node.foreign.iter().map(String::as_str).filter(|key| !is_reported(key)).collect();
-    if !foreign.is_empty() {
-        lines.push(format!("unmanaged IPVS services: {}", foreign.join(", ")));
-    }
-    match node.drift_repaired {
-        0 => {}
-        _ if is_reported(&node.last_drift) => {}
-        1 => lines.push(format!("drift repaired once, {}", node.last_drift)),
-        times => lines.push(format!("drift repaired {times} times, last: {}", node.last_drift)),
-    }
-    lines
 }
 
 /// Returns one line for each loss of capacity or redundancy, which monitoring may treat as an alarm.
