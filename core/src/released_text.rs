@@ -1,5 +1,8 @@
-//! The only code that interprets the product's own sentences. They are stored or come from other versions, so their
-//! wording is fixed. Everything else carries typed values.
+//! Parsers for the product's own sentences that decisions depend on. The sentences are stored or come from other
+//! versions, so their wording is fixed.
+//!
+//! Other code matches text too: `status` and the web UI to merge a node's warnings, `lvsctl` to word its errors, and
+//! the debug bundle to redact audit entries. Search for a sentence before rewording it.
 
 /// The parsers, which may change between releases.
 pub mod internal {
