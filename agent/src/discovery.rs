@@ -26,8 +26,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Discovered, SourceStatus};
+use lvsmesh_core::discovery::internal::last_reported_unhealthy;
 use lvsmesh_core::discovery::{Safeguards, Targets, filter_usable_real_servers, note_unhealthy};
-use lvsmesh_core::kernel_planner::internal::{discovery_pause, servers_awaiting_setup};
+use lvsmesh_core::kernel_planner::internal::{
+    discovery_pause, servers_awaiting_setup, servers_still_needed,
+};
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
@@ -42,6 +45,7 @@ use crate::discovery::push_queue::PushQueues;
 use crate::discovery::warnings::SourceWarnings;
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::passing_servers::PassingServers;
 use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 use consul::Consul;
@@ -71,6 +75,7 @@ struct SourceContext<U> {
     warnings: SourceWarnings,
     secrets: Secrets,
     push_queues: PushQueues,
+    passing: PassingServers,
     connection_tracker: U,
 }
 
@@ -82,8 +87,13 @@ pub async fn run(
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    let context =
-        SourceContext { warnings, secrets, push_queues, connection_tracker: fleet.clone() };
+    let context = SourceContext {
+        warnings,
+        secrets,
+        push_queues,
+        passing: fleet.serving.passing.clone(),
+        connection_tracker: fleet.clone(),
+    };
     let (fleet, context) = (&fleet, &context);
     let discover = |proposer: ServedState, state: watch::Receiver<Applied>| async move {
         local_results::take_over(fleet).await;
@@ -269,21 +279,38 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         } else {
             None
         };
-        let previous = self.state.borrow().state.discovered(&self.pool).cloned();
+        let state = self.state.borrow().state.clone();
+        let (pool, previous) = (&self.pool, state.discovered(&self.pool));
+        let unhealthy =
+            last_reported_unhealthy(result.as_deref().unwrap_or_default(), unhealthy, previous);
+        let still_needed = |listed: &[RealServer], retiring: &[RealServer]| {
+            let has_passed = |address| self.context.passing.contains(pool, address);
+            servers_still_needed(&state, pool, listed, retiring, &unhealthy, has_passed)
+        };
         let mut outcome =
-            self.safeguards.apply(&self.pool, result, previous.as_ref(), in_use.as_ref(), now);
-        let can_record_health = self.state.borrow().state.allows(Feature::UnhealthyInstances);
-        note_unhealthy(&mut outcome.discovered, unhealthy, previous.as_ref(), can_record_health);
-        if !self.state.borrow().state.allows(Feature::ConnectionExpiry) {
+            self.safeguards.evaluate(pool, result, previous, in_use.as_ref(), still_needed, now);
+        // A removed server is draining, not down.
+        let unhealthy = &unhealthy - &outcome.discovered.unlisted;
+        note_unhealthy(
+            &mut outcome.discovered,
+            &unhealthy,
+            None,
+            state.allows(Feature::UnhealthyInstances),
+        );
+        if !state.allows(Feature::ConnectionExpiry) {
             outcome.discovered.unlisted.clear();
         }
         let flapping = outcome.restless.iter().map(|address| {
             format!("{address} is flapping, and gets new connections once it is stable")
         });
         let again = withheld.as_ref().map(|_| now.after(MIN_PROPOSAL_INTERVAL)).or(outcome.again);
-        let warnings: Vec<_> =
-            withheld.into_iter().chain(warnings.to_vec()).chain(flapping).collect();
-        let has_changed = previous.as_ref() != Some(&outcome.discovered);
+        let warnings: Vec<_> = withheld
+            .into_iter()
+            .chain(self.safeguards.replacement_warning())
+            .chain(warnings.to_vec())
+            .chain(flapping)
+            .collect();
+        let has_changed = previous != Some(&outcome.discovered);
         if has_changed {
             self.propose(outcome.discovered).await?;
         }

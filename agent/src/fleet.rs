@@ -25,6 +25,7 @@ pub(crate) mod node_faults;
 mod node_request_dispatch;
 pub mod node_status;
 pub(crate) mod notify_results;
+pub(crate) mod passing_servers;
 pub mod peer_authentication;
 pub mod removal_detection;
 pub(crate) mod route_announcement_status;

@@ -69,7 +69,7 @@ pub async fn run(
             loop {
                 let scheduler = ProbeScheduler::with_max_in_flight(resources.max_in_flight());
                 let mut checks = Checks::new(resources.clone(), scheduler);
-                checks.progress = Progress::with_sender(progress.clone());
+                checks.progress = Progress::with_sender(progress.clone(), served_state.passing.clone());
                 checks.is_authoritative = true;
                 checks.sync_with_state(&served_state.state());
                 let now = checks.now();

@@ -4,6 +4,7 @@
 //! removes the pool from the document.
 
 mod file_sd;
+mod reported_health;
 mod safeguards;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
+
+/// Items that other lvsmesh crates need. They may change in any release.
+pub mod internal {
+    pub use super::reported_health::last_reported_unhealthy;
+}
 
 pub use file_sd::{Targets, targets};
 pub use safeguards::{SafeguardedResult, Safeguards};

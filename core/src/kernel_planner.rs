@@ -6,6 +6,7 @@
 
 mod connection_expiry;
 mod conntrack_rules;
+mod deployments;
 mod director_settings;
 mod directors_in_pools;
 mod document_index;

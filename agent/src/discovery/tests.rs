@@ -102,6 +102,7 @@ async fn run_discovery(
         warnings,
         secrets,
         push_queues: PushQueues::default(),
+        passing: PassingServers::default(),
         connection_tracker: NoConnections,
     };
     run_in_each_leader_term(log, state, raft_status, |proposer, state| {

@@ -18,6 +18,7 @@ use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::passing_servers::PassingServers;
 use super::set_authority::SetAuthority;
 use super::watch_channel::send_if_changed;
 use crate::lease::Tenure;
@@ -50,6 +51,7 @@ pub struct ServedState {
     pub(crate) has_served_alone: watch::Sender<bool>,
     /// Restarts the health checks and discovery. Has the real servers that get no retries.
     pub(crate) rechecks: watch::Sender<Servers>,
+    pub(crate) passing: PassingServers,
 }
 
 #[derive(Debug)]
@@ -84,6 +86,7 @@ impl ServedState {
             authority: watch::Sender::default(),
             has_served_alone: watch::Sender::default(),
             rechecks: watch::Sender::default(),
+            passing: PassingServers::default(),
         }
     }
 

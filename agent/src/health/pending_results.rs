@@ -7,6 +7,7 @@ use lvsmesh_core::health_probes::{ProbeScheduler, Query};
 use tokio::sync::watch;
 
 use crate::fleet::local_service_health::CheckProgress;
+use crate::fleet::passing_servers::PassingServers;
 
 /// Keeps a [`CheckProgress`] up to date, and clears it when this node stops checking.
 #[derive(Debug, Default)]
@@ -18,11 +19,21 @@ pub(super) struct Progress {
     /// Whether the published progress may be out of date.
     needs_publish: bool,
     sender: watch::Sender<CheckProgress>,
+    passing: PassingServers,
 }
 
 impl Progress {
-    pub(super) fn with_sender(sender: watch::Sender<CheckProgress>) -> Self {
-        Self { unrunnable_probes: BTreeMap::new(), revision: 0, needs_publish: true, sender }
+    pub(super) fn with_sender(
+        sender: watch::Sender<CheckProgress>,
+        passing: PassingServers,
+    ) -> Self {
+        Self {
+            unrunnable_probes: BTreeMap::new(),
+            revision: 0,
+            needs_publish: true,
+            sender,
+            passing,
+        }
     }
 
     /// Records that a probe ran (`None`), or the reason why it could not.
@@ -55,6 +66,7 @@ impl Progress {
         let unchecked = pools.into_iter().map(|(pool, (servers, first_reason))| {
             (pool.to_owned(), (servers.len(), first_reason.clone()))
         });
+        self.passing.set(scheduler.passing().cloned().collect());
         let undecided = scheduler.undecided();
         self.needs_publish = !undecided.is_empty();
         self.sender.send_replace(CheckProgress {
@@ -68,5 +80,6 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         self.sender.send_replace(CheckProgress::default());
+        self.passing.set(Vec::new());
     }
 }

@@ -546,6 +546,14 @@ impl ProbeScheduler {
         pools
     }
 
+    /// Returns the pool and address of each real server that has passed all of this node's checks, in ascending order.
+    pub fn passing(&self) -> impl Iterator<Item = &(Arc<str>, SocketAddr)> {
+        let passes = |server: &ProbedServer| {
+            server.checks.iter().all(|(_, check)| check.health() == Health::Up)
+        };
+        self.servers.iter().filter(move |(_, server)| passes(server)).map(|(key, _)| key)
+    }
+
     /// Returns the pools and real servers that use the result of `query`.
     pub fn servers_using_query(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
         self.servers_by_query

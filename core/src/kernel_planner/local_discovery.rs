@@ -11,7 +11,10 @@ use crate::model::{Discovery, Document, PoolSource, RealServer, Service};
 use crate::state::State;
 use crate::version::Feature;
 
-fn services_using<'a>(document: &'a Document, pool: &'a str) -> impl Iterator<Item = &'a Service> {
+pub(super) fn services_using<'a>(
+    document: &'a Document,
+    pool: &'a str,
+) -> impl Iterator<Item = &'a Service> {
     document.services.iter().filter(move |it| document.tiers(it).any(|tier| tier.name == pool))
 }
 

@@ -4,6 +4,7 @@
 mod checks;
 mod combined;
 mod connection_expiry;
+mod deployments;
 mod directors_in_pools;
 mod exclusion;
 mod failover_sets;

@@ -116,6 +116,17 @@ impl Safeguards {
     ) -> SafeguardedResult {
         self.apply(pool, result, last, in_use, now)
     }
+
+    pub fn apply(
+        &mut self,
+        pool: &str,
+        result: Result<Vec<RealServer>, String>,
+        last: Option<&Discovered>,
+        in_use: Option<&BTreeSet<SocketAddr>>,
+        now: Mono,
+    ) -> SafeguardedResult {
+        self.evaluate(pool, result, last, in_use, |_, _| BTreeSet::new(), now)
+    }
 }
 
 #[doc(hidden)]

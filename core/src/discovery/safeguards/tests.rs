@@ -13,6 +13,7 @@ struct TestPool {
     safeguards: Safeguards,
     last_discovered: Option<Discovered>,
     servers_in_use: BTreeSet<SocketAddr>,
+    can_listed_serve: bool,
 }
 
 impl TestPool {
@@ -21,6 +22,7 @@ impl TestPool {
             safeguards: Safeguards::new(guard),
             last_discovered: None,
             servers_in_use: BTreeSet::new(),
+            can_listed_serve: true,
         };
         pool.discover(0, first);
         pool
@@ -34,7 +36,14 @@ impl TestPool {
     ) -> (String, SafeguardedResult) {
         let now = Mono(0).after(Duration::from_secs(second));
         let (last, in_use) = (self.last_discovered.as_ref(), Some(&self.servers_in_use));
-        let outcome = self.safeguards.apply("web", result, last, in_use, now);
+        let still_needed = |_: &[RealServer], retiring: &[RealServer]| {
+            retiring
+                .iter()
+                .filter(|_| !self.can_listed_serve)
+                .map(RealServer::socket_addr)
+                .collect()
+        };
+        let outcome = self.safeguards.evaluate("web", result, last, in_use, still_needed, now);
         self.last_discovered = Some(outcome.discovered.clone());
         let weights = outcome.discovered.real_servers.iter().map(|server| {
             let address = server.address.to_string();
@@ -66,9 +75,9 @@ fn result_with_less_than_half_of_pool_applies_only_after_delay() {
         "more than half counts at once"
     );
     assert_eq!(pool.discover(33, &[1, 2, 3]), "1:1 2:1 3:1");
-    assert_eq!(pool.discover(40, &[9]), "1:1 2:1 3:1", "the time begins anew");
+    assert_eq!(pool.discover(40, &[9]), "1:1 2:1 3:1 9:1", "only removals wait, and anew");
     let (weights, outcome) = pool.apply_result(69, Ok(vec![real_server(9, 1)]));
-    assert_eq!((weights.as_str(), outcome.again), ("1:1 2:1 3:1", Some(Mono(70_000_000_000))));
+    assert_eq!((weights.as_str(), outcome.again), ("1:1 2:1 3:1 9:1", Some(Mono(70_000_000_000))));
     assert_eq!(pool.discover(70, &[9]), "1:0 2:0 3:0 9:1");
     assert_eq!(pool.last_discovered.unwrap().status, SourceStatus::Synced);
 
@@ -174,5 +183,45 @@ fn flapping_real_server_gets_weight_zero_until_stable() {
             "1:1 2:1",
             "half of a pool is never held"
         );
+    }
+}
+
+#[test]
+fn held_back_result_restores_a_draining_server_and_does_not_count_its_own_additions() {
+    let mut pool = TestPool::new(Guard::default(), &[1, 2, 3, 4, 5]);
+    assert_eq!(pool.discover(1, &[1, 2, 3, 4]), "1:1 2:1 3:1 4:1 5:0");
+    assert_eq!(pool.discover(2, &[5]), "1:1 2:1 3:1 4:1 5:1");
+    assert_eq!(pool.last_discovered.clone().unwrap().unlisted, BTreeSet::new());
+    assert_eq!(pool.discover(3, &[6, 7]), "1:1 2:1 3:1 4:1 5:1 6:1 7:1");
+    assert_eq!(pool.discover(4, &[6, 7, 8]), "1:0 2:0 3:0 4:0 5:0 6:1 7:1 8:1");
+}
+
+#[test]
+fn replaced_servers_keep_their_weights_until_the_new_ones_can_serve() {
+    let mut pool = TestPool::new(Guard::default(), &[1, 2]);
+    pool.can_listed_serve = false;
+    for second in [10, 11] {
+        let (weights, outcome) = pool.apply_result(second, Ok(vec![real_server(3, 1)]));
+        assert_eq!(
+            (weights.as_str(), outcome.discovered.status),
+            ("1:1 2:1 3:1", SourceStatus::Synced)
+        );
+        assert!(outcome.again.is_some() && outcome.discovered.unlisted.is_empty());
+    }
+    assert!(pool.safeguards.replacement_warning().unwrap().contains("192.0.2.1:80 and 1 more"));
+    pool.can_listed_serve = true;
+    assert_eq!(pool.discover(12, &[3]), "1:0 2:0 3:1");
+    assert_eq!(pool.safeguards.replacement_warning(), None);
+}
+
+#[test]
+fn wait_for_replacements_ends_after_two_minutes_even_if_the_source_fails() {
+    for later in [Ok(vec![real_server(1, 0), real_server(2, 1)]), Err("timed out".to_owned())] {
+        let mut pool = TestPool::new(Guard::default(), &[1]);
+        pool.can_listed_serve = false;
+        assert_eq!(pool.discover(10, &[2]), "1:1 2:1");
+        assert_eq!(pool.apply_result(129, later.clone()).0, "1:1 2:1");
+        assert_eq!(pool.apply_result(130, later.clone()).0, "1:0 2:1");
+        assert_eq!(pool.apply_result(131, later).0, "1:0 2:1");
     }
 }
