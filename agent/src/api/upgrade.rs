@@ -39,6 +39,8 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::LocalDiscovery,
         Feature::ConflictEvents,
         Feature::SharedTokens,
+        Feature::SecondPath,
+        Feature::OlderEvents,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {
