@@ -11,6 +11,12 @@ fn the_ansible_collection_has_the_version_of_the_programs() {
 }
 
 #[test]
+fn systemd_does_not_kill_a_slow_start() {
+    let unit = include_str!("../../deploy/systemd/lvs-agent.service");
+    assert!(unit.contains("\nTimeoutStartSec=infinity\n"), "{unit}");
+}
+
+#[test]
 fn release_script_rejects_a_tag_that_differs_from_the_crate_version() {
     for command in ["build v0.0.1", "publish v0.0.1 example.org/lvsmesh"] {
         let (code, output) = run_script(&[], &format!(r#""$0/deploy/release" {command}"#));
