@@ -1,5 +1,6 @@
 //! `labels` of a VIP group: the names under which the kernel lists its IPv4 addresses.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
@@ -48,6 +49,7 @@ pub(super) fn validate(group_path: &str, vip: &Vip, findings: &mut Findings) {
             .hint("only then are the addresses on the holder's interface")
             .depends_on([format!("{group_path}.attach")]);
     }
+    let mut seen = BTreeSet::new();
     for (index, (address, label)) in vip.labels.iter().enumerate() {
         let path = format!("{group_path}.labels[{index}].address");
         if address.is_ipv6() {
@@ -56,7 +58,7 @@ pub(super) fn validate(group_path: &str, vip: &Vip, findings: &mut Findings) {
             findings
                 .add(path, format!("{address} is not an address of this group"))
                 .depends_on(["addresses", "excluded"].map(|key| format!("{group_path}.{key}")));
-        } else if vip.labels[..index].iter().any(|(other, _)| other == address) {
+        } else if !seen.insert(address) {
             findings.add(path, format!("{address} is listed twice"));
         }
         let path = format!("{group_path}.labels[{index}].label");

@@ -70,8 +70,9 @@ fn validate_directors(document: &Document, findings: &mut Findings) {
     for (index, vip) in held_groups(document).filter(|(_, vip)| !vip.directors.is_empty()) {
         let path = format!("vips[{index}].directors");
         let item_paths = || (0..vip.directors.len()).map(|position| format!("{path}[{position}]"));
+        let directors: BTreeSet<&String> = vip.directors.iter().collect();
         for (position, name) in vip.preference.iter().enumerate() {
-            if !vip.directors.contains(name) {
+            if !directors.contains(name) {
                 findings
                     .add(
                         format!("vips[{index}].preference[{position}]"),
@@ -82,9 +83,9 @@ fn validate_directors(document: &Document, findings: &mut Findings) {
             }
         }
         let set = &vip.failover_set;
-        let common = allowed.entry(set).or_insert_with(|| vip.directors.iter().collect());
+        let common = allowed.entry(set).or_insert_with(|| directors.clone());
         let earlier: Vec<&str> = common.iter().map(|&name| name.as_str()).collect();
-        common.retain(|name| vip.directors.contains(name));
+        common.retain(|name| directors.contains(name));
         if common.is_empty() && !earlier.is_empty() {
             findings
                 .add(

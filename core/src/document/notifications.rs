@@ -1,5 +1,6 @@
 //! `fleet.notifications`: mail and webhook notifications of events.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -194,6 +195,7 @@ pub(super) fn validate(notifications: &Notifications, findings: &mut Findings) {
     }
     let hooks = &notifications.webhooks;
     findings.validate_count(&format!("{path}.webhooks"), "webhooks", hooks.len(), &WEBHOOK_COUNT);
+    let mut seen = BTreeSet::new();
     for (index, hook) in hooks.iter().enumerate() {
         let path = format!("{path}.webhooks[{index}]");
         let (key, noun) = match &hook.url {
@@ -222,7 +224,7 @@ pub(super) fn validate(notifications: &Notifications, findings: &mut Findings) {
             hook.verify,
             findings,
         );
-        if hooks[..index].iter().any(|other| other.url == hook.url) {
+        if !seen.insert((key, hook.url.as_str())) {
             findings.add(format!("{path}.{key}"), format!("the {noun} is listed twice"));
         }
     }
@@ -230,10 +232,11 @@ pub(super) fn validate(notifications: &Notifications, findings: &mut Findings) {
 
 fn validate_mail(path: &str, mail: &Mail, findings: &mut Findings) {
     findings.validate_count(&format!("{path}.to"), "recipients", mail.to.len(), &RECIPIENT_COUNT);
+    let mut seen = BTreeSet::new();
     for (index, to) in mail.to.iter().enumerate() {
         let path = format!("{path}.to[{index}]");
         validate_mail_address(&path, to, findings);
-        if mail.to[..index].contains(to) {
+        if !seen.insert(to) {
             findings.add(path, format!("{to} is listed twice"));
         }
     }

@@ -2,8 +2,6 @@
 
 mod health_check_list;
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -115,12 +113,7 @@ pub(super) fn write(pool: &Pool) -> Value {
 
 pub(super) fn validate(document: &Document, findings: &mut Findings) {
     validate_unique_names("pools", document.pools.iter().map(|pool| pool.name.as_str()), findings);
-    let mut vips: BTreeMap<IpAddr, &str> = BTreeMap::new();
-    for vip in &document.vips {
-        for address in &vip.addresses {
-            vips.entry(*address).or_insert(&vip.name);
-        }
-    }
+    let vips = super::vip::groups_by_address(&document.vips);
     for (index, pool) in document.pools.iter().enumerate() {
         let path = format!("pools[{index}]");
         match &pool.source {

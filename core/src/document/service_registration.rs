@@ -1,5 +1,6 @@
 //! `fleet.publish`: the registries in which the fleet publishes its services.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -137,6 +138,10 @@ pub(super) fn write(publication: &Publication) -> Value {
 pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let publications = &document.fleet.publish;
     findings.validate_count("fleet.publish", "registries", publications.len(), &REGISTRY_COUNT);
+    if publications.len() > *REGISTRY_COUNT.end() {
+        return;
+    }
+    let existing: BTreeSet<&String> = document.services.iter().map(|it| &it.name).collect();
     for (index, Publication { registry, services, ttl }) in publications.iter().enumerate() {
         let path = format!("fleet.publish[{index}]");
         validate_registry(&format!("{path}.{}", registry.name()), registry, findings);
@@ -144,11 +149,12 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
             findings.add(path.clone(), format!("{} is listed twice", registry.description()));
         }
         findings.validate_duration(&format!("{path}.ttl"), *ttl, &TTL);
+        let mut seen = BTreeSet::new();
         for (service_index, service) in services.iter().enumerate() {
             let path = format!("{path}.services[{service_index}]");
-            if services[..service_index].contains(service) {
+            if !seen.insert(service) {
                 findings.add(path, format!("{service} is listed twice"));
-            } else if !document.services.iter().any(|it| it.name == *service) {
+            } else if !existing.contains(service) {
                 let service_names = document.services.iter().map(|service| service.name.as_str());
                 findings.report_dangling_reference(
                     &path,
@@ -179,10 +185,11 @@ fn validate_registry(path: &str, registry: &Registry, findings: &mut Findings) {
                 agent.verify,
                 findings,
             );
+            let mut seen = BTreeSet::new();
             for (index, tag) in agent.tags.iter().enumerate() {
                 let path = format!("{path}.tags[{index}]");
                 validate_identifier(&path, tag, findings);
-                if agent.tags[..index].contains(tag) {
+                if !seen.insert(tag) {
                     findings.add(path, format!("{tag:?} is listed twice"));
                 }
             }

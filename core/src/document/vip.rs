@@ -208,6 +208,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let vips = &document.vips;
     validate_unique_names("vips", vips.iter().map(|vip| vip.name.as_str()), findings);
     let mut owners: BTreeMap<IpAddr, String> = BTreeMap::new();
+    let groups = groups_by_address(vips);
     // IPv4 and IPv6 have separate VRID spaces (RFC 9568 §1.4).
     let mut routers: BTreeMap<(&str, u8, bool), usize> = BTreeMap::new();
     for (index, vip) in vips.iter().enumerate() {
@@ -227,9 +228,9 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         validate_director_names(&format!("{path}.directors"), &vip.directors, findings);
         validate_garp(&format!("{path}.garp"), &vip.garp, findings);
         vrrp::validate(&format!("{path}.vrrp"), &vip.vrrp, findings);
-        vrrp::validate_unicast_peers(&path, vip, vips, findings);
-        vrrp::validate_sources(&path, vip, vips, findings);
-        validate_arbiters(&path, vip, vips, findings);
+        vrrp::validate_unicast_peers(&path, vip, &groups, findings);
+        vrrp::validate_sources(&path, vip, &groups, findings);
+        validate_arbiters(&path, vip, &groups, findings);
         address_labels::validate(&path, vip, findings);
         routes_and_rules::validate(&path, vip, findings);
         let policy = document.fleet.no_quorum;
@@ -271,6 +272,17 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
                 .depends_on([format!("vips[{first}].vrrp.vrid")]);
         }
     }
+}
+
+/// Returns the name of the first group that has each address.
+pub(super) fn groups_by_address(vips: &[Vip]) -> BTreeMap<IpAddr, &str> {
+    let mut groups = BTreeMap::new();
+    for vip in vips {
+        for address in &vip.addresses {
+            groups.entry(*address).or_insert(vip.name.as_str());
+        }
+    }
+    groups
 }
 
 fn validate_addresses(
@@ -370,7 +382,12 @@ fn validate_garp(path: &str, garp: &Garp, findings: &mut Findings) {
     findings.validate_duration(&format!("{path}.interval"), garp.interval, &GARP_INTERVAL);
 }
 
-fn validate_arbiters(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Findings) {
+fn validate_arbiters(
+    path: &str,
+    vip: &Vip,
+    groups: &BTreeMap<IpAddr, &str>,
+    findings: &mut Findings,
+) {
     let path = format!("{path}.arbiters");
     findings.validate_count(&path, "arbiters", vip.arbiters.len(), &ARBITERS);
     let mut seen = BTreeSet::new();
@@ -380,9 +397,9 @@ fn validate_arbiters(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Finding
         if !seen.insert(arbiter) {
             findings.add(path.clone(), format!("{arbiter} is listed twice"));
         }
-        if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&arbiter)) {
+        if let Some(group) = groups.get(&arbiter) {
             findings
-                .add(path, format!("{arbiter} is an address of VIP group `{}`", vip.name))
+                .add(path, format!("{arbiter} is an address of VIP group `{group}`"))
                 .hint("use a router or another host outside the fleet");
         }
     }

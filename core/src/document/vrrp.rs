@@ -1,6 +1,6 @@
 //! A VIP group's `vrrp` key: the settings of its VRRP adverts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -265,16 +265,26 @@ pub(super) fn validate_no_quorum_priority(document: &Document, findings: &mut Fi
 
 /// Validates `unicast_peers`. It lists only routers outside the fleet, because the document does not contain the
 /// membership.
-pub(super) fn validate_unicast_peers(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Findings) {
+pub(super) fn validate_unicast_peers(
+    path: &str,
+    vip: &Vip,
+    groups: &BTreeMap<IpAddr, &str>,
+    findings: &mut Findings,
+) {
     let (listed, key) = (vip.vrrp.peers.listed(), "unicast_peers");
     findings.validate_count(&format!("{path}.vrrp.{key}"), "peers", listed.len(), &UNICAST_PEERS);
-    validate_router_addresses(path, (key, listed), vip, vips, findings);
+    validate_router_addresses(path, (key, listed), vip, groups, findings);
 }
 
-pub(super) fn validate_sources(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Findings) {
+pub(super) fn validate_sources(
+    path: &str,
+    vip: &Vip,
+    groups: &BTreeMap<IpAddr, &str>,
+    findings: &mut Findings,
+) {
     let (listed, key) = (vip.vrrp.sources.as_slice(), "sources");
     findings.validate_count(&format!("{path}.vrrp.{key}"), "addresses", listed.len(), &SOURCES);
-    validate_router_addresses(path, (key, listed), vip, vips, findings);
+    validate_router_addresses(path, (key, listed), vip, groups, findings);
     for (index, &source) in listed.iter().enumerate() {
         if source.is_ipv4() && source.is_loopback() {
             findings.report_loopback(&format!("{path}.vrrp.{key}[{index}]"), source);
@@ -287,7 +297,7 @@ fn validate_router_addresses(
     path: &str,
     (key, listed): (&str, &[IpAddr]),
     vip: &Vip,
-    vips: &[Vip],
+    groups: &BTreeMap<IpAddr, &str>,
     findings: &mut Findings,
 ) {
     let (addresses_path, path) = (format!("{path}.addresses"), format!("{path}.vrrp.{key}"));
@@ -298,9 +308,9 @@ fn validate_router_addresses(
         if !seen.insert(router) {
             findings.add(path.clone(), format!("{router} is listed twice"));
         }
-        if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&router)) {
+        if let Some(group) = groups.get(&router) {
             findings
-                .add(path.clone(), format!("{router} is an address of VIP group `{}`", vip.name))
+                .add(path.clone(), format!("{router} is an address of VIP group `{group}`"))
                 .hint("use the router's own address");
         }
         let (advert_family, family) = match (vip.is_ipv6_only(), router.is_ipv6()) {

@@ -1,5 +1,7 @@
 //! Warnings about valid documents that may not behave as their authors expect.
 
+use std::collections::BTreeSet;
+
 use super::failover_sets;
 use super::service::loopback;
 use crate::model::{
@@ -137,9 +139,8 @@ fn addressless_group_warning(document: &Document) -> Option<String> {
 pub fn lint(document: &Document) -> Vec<String> {
     let responders =
         document.held().filter(|vip| vip.attach == Attach::Responder && !vip.vrrp.virtual_mac);
-    let unused = responders.filter(|vip| {
-        !vip.addresses.is_empty() && document.services.iter().all(|it| it.vip != vip.name)
-    });
+    let used: BTreeSet<&String> = document.services.iter().map(|it| &it.vip).collect();
+    let unused = responders.filter(|vip| !vip.addresses.is_empty() && !used.contains(&vip.name));
     let unused: Vec<&str> = unused.map(|vip| vip.name.as_str()).collect();
     let mut lines = advice(document);
     lines.extend((!unused.is_empty()).then(|| format!(
@@ -204,9 +205,9 @@ fn failback_warning(document: &Document) -> Option<String> {
 fn unknown_check_target_warnings(document: &Document) -> impl Iterator<Item = String> {
     document.pools.iter().enumerate().filter_map(|(index, pool)| {
         let PoolSource::Listed(listed) = &pool.source else { return None };
+        let listed: BTreeSet<_> = listed.iter().map(|it| it.socket_addr()).collect();
         let mut targets = pool.checks.iter().flat_map(|check| &check.only);
-        let unknown =
-            targets.find(|target| listed.iter().all(|it| it.socket_addr() != **target))?;
+        let unknown = targets.find(|target| !listed.contains(target))?;
         Some(format!(
             "pools[{index}].check: `only` names {unknown}, which is not a real server of the pool"
         ))

@@ -8,6 +8,7 @@ mod contexts;
 mod failover_sets;
 mod habits;
 mod import;
+mod long_lists;
 mod released;
 mod script;
 mod tls;

@@ -1,5 +1,6 @@
 //! `discovery.consul`: instances of a Consul service.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::common::{validate_http_endpoint, validate_identifier};
@@ -40,10 +41,11 @@ pub(super) fn validate(path: &str, consul: &ConsulSource, findings: &mut Finding
     if let Some(datacenter) = &consul.datacenter {
         validate_identifier(&format!("{path}.datacenter"), datacenter, findings);
     }
+    let mut seen = BTreeSet::new();
     for (index, tag) in consul.tags.iter().enumerate() {
         let path = format!("{path}.tags[{index}]");
         validate_identifier(&path, tag, findings);
-        if consul.tags[..index].contains(tag) {
+        if !seen.insert(tag) {
             findings.add(path, format!("{tag:?} is listed twice"));
         }
     }

@@ -1,5 +1,6 @@
 //! `discovery.dns`: real servers from DNS records.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -126,10 +127,11 @@ pub(super) fn validate(path: &str, dns: &DnsSource, findings: &mut Findings) {
             findings.validate_range(&weight_path, dns.weight.into(), &FOUND_WEIGHT);
         }
     }
+    let mut seen = BTreeSet::new();
     for (index, server) in dns.servers.iter().enumerate() {
         let path = format!("{path}.servers[{index}]");
         validate_dns_server(&path, *server, findings);
-        if dns.servers[..index].contains(server) {
+        if !seen.insert(server) {
             findings.add(path, format!("{server} is listed twice"));
         }
     }

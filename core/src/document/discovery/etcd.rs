@@ -1,5 +1,6 @@
 //! `discovery.etcd`: real servers from etcd keys.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
@@ -59,10 +60,11 @@ pub(in crate::document) fn validate(path: &str, etcd: &EtcdSource, findings: &mu
     validate_identifier(&format!("{path}.prefix"), &etcd.prefix, findings);
     let endpoints_path = format!("{path}.endpoints");
     findings.validate_count(&endpoints_path, "endpoints", etcd.endpoints.len(), &ENDPOINT_COUNT);
+    let mut seen = BTreeSet::new();
     for (index, url) in etcd.endpoints.iter().enumerate() {
         let path = format!("{endpoints_path}[{index}]");
         validate_url(&path, url, "password_file", findings);
-        if etcd.endpoints[..index].contains(url) {
+        if !seen.insert(url) {
             findings.add(path, format!("{url} is listed twice"));
         }
     }

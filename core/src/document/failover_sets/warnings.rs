@@ -1,9 +1,11 @@
 //! Warnings about preferences and services in a document's failover sets.
 
+use std::collections::BTreeSet;
+
 use super::held_groups;
 use crate::document::warnings::{summarize_names, truncate_warnings};
 use crate::model::internal::SetName;
-use crate::model::{Document, Failback, Forwarding, Listen, PoolSource, Service};
+use crate::model::{Document, Failback, Forwarding, Listen, PoolSource, Service, Vip};
 
 pub(in crate::document) fn warnings(document: &Document) -> Vec<String> {
     let sets = document.failover_sets();
@@ -39,8 +41,14 @@ fn conflicting_preference_warning(document: &Document, set: &SetName) -> Option<
 
 /// Warns about a preferred director that another group of the same set excludes.
 fn excluded_preference_warnings(document: &Document) -> impl Iterator<Item = String> {
-    held_groups(document).filter_map(|(index, vip)| {
-        let mut restricted = document.groups_in(&vip.failover_set).filter(|it| !it.directors.is_empty());
+    // The first group of each set for each distinct list of directors.
+    let mut lists = BTreeSet::new();
+    let restricting: Vec<&Vip> = document
+        .held()
+        .filter(|it| !it.directors.is_empty() && lists.insert((&it.failover_set, &it.directors)))
+        .collect();
+    held_groups(document).filter_map(move |(index, vip)| {
+        let mut restricted = restricting.iter().filter(|it| it.failover_set == vip.failover_set);
         restricted.find_map(|other| {
             let name = vip.preference.iter().find(|name| !other.directors.contains(name))?;
             Some(format!(

@@ -3,6 +3,7 @@
 //! Reading continues after a fault. An unparsable value is replaced by a placeholder, so that the rest is read and
 //! validated too. Placeholders never escape, because the document is then rejected.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -40,9 +41,10 @@ impl<'a, 'f> Map<'a, 'f> {
             return Self { path: at.path, entries: &[], is_map: false, object, faults };
         };
         let map = Self { path: at.path, entries, is_map: true, object, faults };
-        for (index, (key, _)) in entries.iter().enumerate() {
+        let mut seen = BTreeSet::new();
+        for (key, _) in entries {
             let path = map.key_path(key);
-            if entries[..index].iter().any(|(other, _)| other == key) {
+            if !seen.insert(key) {
                 map.faults.add(&path, "duplicate key");
             } else if object.planned.contains(&key.as_str()) {
                 map.faults.hint(&path, format!("`{key}` is not supported yet"), "remove it");

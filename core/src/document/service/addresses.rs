@@ -1,6 +1,6 @@
 //! A service's `addresses` key, and detection of services that listen for the same packets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::document::grammar::{Difference, Findings, format_list, nearest};
@@ -28,9 +28,10 @@ pub(super) fn validate(
             .add(vip_path.clone(), format!("VIP group `{}` has no address to listen on", vip.name))
             .depends_on([format!("vips[{index}].addresses")]);
     }
+    let mut seen = BTreeSet::new();
     for (position, address) in service.addresses.iter().enumerate() {
         let path = format!("{path}.addresses[{position}]");
-        if service.addresses[..position].contains(address) {
+        if !seen.insert(address) {
             findings.add(path, format!("{address} is listed twice"));
         } else if !vip.addresses.contains(address) {
             let message = format!("{address} is not an address of VIP group `{}`", vip.name);
