@@ -1,5 +1,6 @@
 //! Differential tests: run a configuration under keepalived, import it into the packaged lvsmesh, and replay the same
-//! events. The observed state must match after each event.
+//! events. The observed state must match after each event. In the other direction, the fleet's export runs under
+//! keepalived, and must have the same holders.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -48,6 +49,14 @@ pub struct Scenario {
     pub events: &'static [(Event, &'static str, usize)],
     /// A behaviour difference that the import report must list. If set, the IPVS tables are not compared.
     pub expected_difference: Option<&'static str>,
+}
+
+/// A note that an export must have, and the edit that it asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Correction {
+    pub note: &'static str,
+    /// May use the placeholders of [`Scenario::config`].
+    pub sed_script: &'static str,
 }
 
 /// A fault or action in a scenario.
@@ -123,6 +132,32 @@ impl Testbed {
         self.start_lvsmesh(scenario);
         self.replay_events(scenario, "lvs-agent", Some(&expected));
         self.run_on_all("systemctl stop lvs-agent lvs-scripts; lvs-agent withdraw; rm -r /var/lib/lvsmesh/* /run/lvsmesh/*");
+    }
+
+    /// Imports the scenario, and replaces the fleet with keepalived and the fleet's exports. Panics unless the events
+    /// lead to the holders that [`Self::compare_with_keepalived`] requires of the fleet.
+    pub fn replay_export(&self, scenario: &Scenario, corrections: &[Correction]) {
+        const FILE: &str = "/etc/keepalived/keepalived.conf";
+        self.run_on_all("install -m 666 /dev/null /run/calls");
+        self.start_lvsmesh(scenario);
+        self.wait_until_held_by(LVS_1.0);
+        for (name, machine) in &self.machines {
+            let notes = machine.run_ok(&format!(
+                "lvsctl export keepalived --node {name} --agent-config /etc/lvsmesh/agent.toml 2>&1 >{FILE}"
+            ));
+            for Correction { note, sed_script } in corrections {
+                assert!(notes.contains(note), "{notes}");
+                let script =
+                    self.keepalived_config(&Scenario { config: sed_script, ..*scenario }, name);
+                machine.run_ok(&format!("sed -i '{script}' {FILE}"));
+            }
+        }
+        self.run_on_all("systemctl stop lvs-agent lvs-scripts; lvs-agent withdraw");
+        for machine in self.machines.values() {
+            machine.run_ok("systemctl start keepalived");
+            self.wait_until_held_by(LVS_1.0);
+        }
+        self.replay_events(scenario, "keepalived", None);
     }
 
     fn run_on_all(&self, script: &str) {

@@ -1,8 +1,10 @@
 //! `lvsctl export`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use ipnet::Ipv4Net;
 use lvsmesh_core::model::{Document, Peers};
 use lvsmesh_proto::v1;
 
@@ -51,13 +53,14 @@ impl Export {
         }
         let client = options.client()?;
         let DesiredState { document, stale_warning, .. } = fetch_latest_revision(&client).await?;
-        if document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast) {
+        if document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast || vip.unnumbered) {
             let request = v1::StatusRequest::default();
             let status = client
                 .call(RetryPolicy::Idempotent, request, async |control, request| {
                     control.status(request).await
                 })
                 .await?;
+            known.numbered_interfaces = numbered_interfaces(&status);
             let directors = status.nodes.into_iter().filter(v1::NodeStatus::is_director);
             known.directors = directors
                 .map(|node| (node.name, node.addresses.iter().flat_map(|it| it.parse()).collect()))
@@ -79,6 +82,24 @@ pub(crate) struct ExportSource {
     /// Export this document instead of the fleet's; `-` reads standard input.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+}
+
+/// Returns the interfaces on which every reporting director has an IPv4 address. Those on the members' network come
+/// first, because others, such as a container bridge, may not connect the directors.
+fn numbered_interfaces(status: &v1::StatusResponse) -> Vec<String> {
+    let addresses = status.nodes.iter().flat_map(|node| &node.addresses);
+    let members: Vec<Ipv4Addr> = addresses.flat_map(|it| it.parse()).collect();
+    let mut by_director: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    let mut with_members = BTreeSet::new();
+    for v1::DirectorSubnet { director, interface, subnet } in &status.subnets {
+        let Ok(subnet) = subnet.parse::<Ipv4Net>() else { continue };
+        by_director.entry(director).or_default().insert(interface.clone());
+        with_members.extend(members.iter().any(|it| subnet.contains(it)).then_some(interface));
+    }
+    let common = by_director.into_values().reduce(|common, own| &common & &own);
+    let mut interfaces = Vec::from_iter(common.unwrap_or_default());
+    interfaces.sort_by_key(|it| !with_members.contains(it));
+    interfaces
 }
 
 fn render_export(
@@ -114,4 +135,30 @@ fn check_preferred_director(document: &Document, node: &str) -> Result<(), Failu
         format!("`{node}` is not a preferred director of any VIP group"),
     )
     .with_hint(format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn common_ipv4_interfaces_start_with_the_members_network() {
+        let mut status = v1::StatusResponse::default();
+        status
+            .nodes
+            .push(v1::NodeStatus { addresses: vec!["192.0.2.1".into()], ..Default::default() });
+        for (directors, interface, subnet) in [
+            ("ab", "docker0", "172.17.0.0/16"),
+            ("ab", "eth0", "192.0.2.0/24"),
+            ("ab", "eth1", "fd00::/64"),
+            ("a", "eth2", "10.0.0.0/24"),
+        ] {
+            status.subnets.extend(directors.chars().map(|director| v1::DirectorSubnet {
+                director: director.into(),
+                interface: interface.into(),
+                subnet: subnet.into(),
+            }));
+        }
+        assert_eq!(numbered_interfaces(&status), ["eth0", "docker0"]);
+    }
 }

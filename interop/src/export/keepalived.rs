@@ -2,19 +2,19 @@
 
 mod check;
 mod failover_sets;
+mod preemption;
 mod scripts;
+mod unnumbered;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::model::{
-    Auth, Check, Checksum, Document, Encapsulation, Failback, Forwarding, Garp, Listen, Mail,
-    MailTls, NewServers, OnFailure, Peers, Pool, PoolSource, Protocol, RealServer, SchedulerFlag,
-    Service, TunnelChecksum, Vip, VipRoute, VrrpVersion,
+    Auth, Check, Checksum, Document, Encapsulation, Forwarding, Garp, Listen, Mail, MailTls,
+    NewServers, OnFailure, Peers, Pool, PoolSource, Protocol, RealServer, SchedulerFlag, Service,
+    TunnelChecksum, Vip, VipRoute, VrrpVersion,
 };
-
-use lvsmesh_core::kernel_planner::Interfaces;
 
 use super::Exported;
 use super::firewall_notes::{notrack_note, source_nat_note};
@@ -29,6 +29,9 @@ pub struct ExportContext {
     pub directors: BTreeMap<String, Vec<IpAddr>>,
     /// The director's `agent.toml`, which has its scripts and tracking.
     pub agent: AgentFile,
+    /// The interfaces on which every director has an IPv4 address, as the document names them. The first is the best
+    /// for adverts. Empty without a running fleet.
+    pub numbered_interfaces: Vec<String>,
 }
 
 /// Exports the keepalived.conf of director `node`, by default the most preferred director.
@@ -47,19 +50,20 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     out.source_candidates.clone_from(&context.agent.checks.source_addresses);
     out.source_candidates
         .extend(node.and_then(|name| context.directors.get(name)).into_iter().flatten());
-    out.write_global_defs(document, node);
+    // This copy has one VIP group for each `vrrp_instance`.
+    let instances = Document { vips: out.plan_instances(document, context), ..document.clone() };
+    out.write_global_defs(&instances, node);
     out.write_track_definitions(document);
     for vip in document.routed() {
         out.add_note(format!("VIP group {}: keepalived has no routed VIPs; its virtual servers are exported, but you must add and announce its addresses, and set the IPVS sysctls", vip.name));
     }
-    let local_vips = Interfaces(context.agent.interfaces.clone()).vips(&document.vips);
     let own_addresses = node.and_then(|node| context.directors.get(node));
     let own_addresses = own_addresses.map(Vec::as_slice).unwrap_or_default();
     // The default set comes first, which is how an import recognizes it.
     for set in document.failover_sets() {
-        let vips = local_vips.iter().filter(|vip| !vip.is_routed() && vip.failover_set == *set);
+        let vips = instances.groups_in(set);
         if !may_hold(document, set, node) {
-            for vip in vips {
+            for vip in document.groups_in(set) {
                 out.add_note(format!(
                     "VIP group {}: omitted with its services, because `directors` excludes this director",
                     vip.name
@@ -67,7 +71,8 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
             }
             continue;
         }
-        out.write_sync_group(document, set);
+        out.write_sync_group(&instances, set);
+        out.add_fault_notes(document, set);
         for mut vip in vips.cloned() {
             if let Peers::Unicast(entries) = &mut vip.vrrp.peers {
                 entries.retain(|peer| !own_addresses.contains(peer));
@@ -120,9 +125,6 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     }
     if let Some(note) = notrack_note(document) {
         out.add_note(note);
-    }
-    for vip in document.vips.iter().filter(|vip| vip.unnumbered) {
-        out.add_note(format!("VIP group {}: keepalived needs an address on {}; add one, or list the VIPs in another vrrp_instance with `dev`", vip.name, vip.interface));
     }
     for vip in document.vips.iter().filter(|vip| !vip.arbiters.is_empty()) {
         out.add_note(format!("VIP group {}: keepalived has no arbiters", vip.name));
@@ -276,15 +278,7 @@ impl Writer {
         }
         self.write_block(format_args!("vrrp_instance {name}"), |out| {
             out.write_line("state BACKUP");
-            match document.fleet.failback {
-                Failback::Never => out.write_line("nopreempt"),
-                Failback::Delayed(delay) => {
-                    // `preempt_delay`: 0 to 1000 (keepalived.conf(5)).
-                    let seconds = delay.as_secs().clamp(1, 1000);
-                    out.write_line(format_args!("preempt_delay {seconds}"));
-                }
-                Failback::Immediate => {}
-            }
+            out.write_preemption(document, &vip.failover_set);
             out.write_line(format_args!("interface {}", vip.interface));
             out.write_line(format_args!("virtual_router_id {}", vrrp.vrid));
             out.write_line(format_args!("priority {priority}"));
@@ -344,8 +338,11 @@ impl Writer {
                             ));
                         }
                         let label = label.map(|label| format!(" label {label}"));
+                        let device =
+                            out.address_devices.get(&address).map(|name| format!(" dev {name}"));
                         out.write_line(format_args!(
-                            "{address}/{prefix}{}",
+                            "{address}/{prefix}{}{}",
+                            device.unwrap_or_default(),
                             label.unwrap_or_default()
                         ));
                     }

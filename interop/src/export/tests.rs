@@ -337,3 +337,69 @@ fn setting_unsupported_by_keepalived_is_reported_in_a_note() {
         table.values().flat_map(|service| service.destinations.keys().copied()).collect();
     assert_eq!(destinations, [SocketAddr::from(([10, 0, 0, 1], 80))]);
 }
+
+fn export_groups(vips: &[Vip], agent: &str, numbered: &[&str]) -> Exported {
+    let document = Document { vips: vips.to_vec(), ..Document::default() };
+    let context = keepalived::ExportContext {
+        agent: toml::from_str(agent).unwrap(),
+        numbered_interfaces: numbered.iter().map(ToString::to_string).collect(),
+        ..Default::default()
+    };
+    keepalived::export(&document, None, &context)
+}
+
+fn weighted_script(weight: i32) -> String {
+    format!("track.script.app = {{ command = ['true'], weight = {weight} }}")
+}
+
+#[test]
+fn weights_are_exported_with_preemption() {
+    assert!(export_groups(&[sample_vip_group()], "", &[]).text.contains("nopreempt"));
+    let unranked = Vip { preference: Vec::new(), ..sample_vip_group() };
+    for (vip, fails_back) in [(sample_vip_group(), true), (unranked, false)] {
+        let text = export_groups(&[vip], &weighted_script(-2), &[]).text;
+        assert!(!text.contains("nopreempt"), "{text}");
+        assert_eq!(text.contains("will fail back"), fails_back, "{text}");
+    }
+}
+
+#[test]
+fn priorities_leave_room_for_the_weights() {
+    for (priority, weight, expected) in
+        [(100, 20, 100), (254, 20, 234), (1, -20, 23), (100, -254, 254)]
+    {
+        let mut vip = sample_vip_group();
+        vip.vrrp.priority = priority;
+        let text = export_groups(&[vip], &weighted_script(weight), &[]).text;
+        assert!(text.contains(&format!(" priority {expected}\n")), "{text}");
+    }
+}
+
+#[test]
+fn unnumbered_group_is_advertised_on_a_numbered_link() {
+    let bare = [Vip {
+        name: "bare".into(),
+        interface: "eth2".into(),
+        unnumbered: true,
+        addresses: vec!["203.0.113.1".parse().unwrap()],
+        ..sample_vip_group()
+    }];
+    let outline = |exported: Exported| {
+        let is_shown = |line: &&str| {
+            ["interface", "virtual_router_id", "203."].iter().any(|it| line.starts_with(it))
+        };
+        exported.text.lines().map(str::trim).filter(is_shown).collect::<Vec<_>>().join(", ")
+    };
+    let moved = "interface eth0, virtual_router_id 51, 203.0.113.1/32 dev eth2";
+    let tracked = "track.interface.link = { interface = 'eth0', mandatory = true }";
+    assert_eq!(outline(export_groups(&bare, tracked, &[])), moved);
+    assert_eq!(outline(export_groups(&bare, "", &["eth0"])), moved);
+    assert_eq!(outline(export_groups(&bare, "interfaces.lan = 'eth0'", &["lan"])), moved);
+    let mut both = [bare[0].clone(), sample_vip_group()];
+    assert_eq!(outline(export_groups(&both, "", &[])), moved);
+
+    both[1].failover_set = lvsmesh_core::model::internal::SetName::new("db");
+    assert!(outline(export_groups(&both, "", &[])).contains(&moved.replace("51", "52")));
+    assert!(outline(export_groups(&bare, "", &["eth0", "eth2"])).starts_with("interface eth2"));
+    assert!(export_groups(&bare, "", &[]).text.contains("unless eth2 has an address"));
+}

@@ -1,6 +1,7 @@
 //! Setups without IPVS behave the same under lvsmesh and keepalived. Setups with IPVS are in
 //! `lab/ipvs_differential.rs`.
 
+mod exports;
 mod sources_and_labels;
 mod tracking;
 

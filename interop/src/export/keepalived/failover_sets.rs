@@ -18,7 +18,7 @@ pub(super) fn may_hold(document: &Document, set: &SetName, node: Option<&str>) -
 }
 
 /// Returns the preferred directors of `set`, best first. The first group that names a director decides its rank.
-fn preference<'a>(document: &'a Document, set: &'a SetName) -> Vec<&'a str> {
+pub(super) fn preference<'a>(document: &'a Document, set: &'a SetName) -> Vec<&'a str> {
     let mut seen = BTreeSet::new();
     let names = document.groups_in(set).flat_map(|vip| &vip.preference).map(String::as_str);
     names.filter(|name| seen.insert(*name)).collect()
@@ -53,7 +53,32 @@ impl Writer {
             );
         }
         let rank = order.iter().position(|name| Some(*name) == node).unwrap_or(order.len());
-        vip.vrrp.priority.saturating_sub(u8::try_from(rank).unwrap_or(u8::MAX)).max(1)
+        let highest = self.highest_priority(document, vip);
+        highest.saturating_sub(u8::try_from(rank).unwrap_or(u8::MAX)).max(1)
+    }
+
+    /// Notes the faults with which keepalived gives up `set` although no other director can take it.
+    pub(super) fn add_fault_notes(&mut self, document: &Document, set: &SetName) {
+        let track = &self.agent_file.track;
+        let is_optional = |entry: &Entry| {
+            is_tracked_by(entry, document, set)
+                && entry.weight.is_none()
+                && entry.mandatory != Some(true)
+        };
+        if !track.commands.is_empty() || track.entries().any(is_optional) {
+            self.add_note(
+                "tracking: keepalived treats every item without a weight as mandatory, so nobody serves if one fails \
+                 everywhere"
+                    .to_owned(),
+            );
+        }
+        let links: BTreeSet<&String> = document.groups_in(set).map(|vip| &vip.interface).collect();
+        if links.len() > 1 {
+            self.add_note(format!(
+                "failover set {set}: keepalived releases all its VIPs when one of its links is down, even without a \
+                 backup; add dont_track_primary to an instance on a direct cable"
+            ));
+        }
     }
 
     /// Writes a `vrrp_sync_group` if `set` has several groups. keepalived rejects a sync group with one instance.
@@ -65,9 +90,7 @@ impl Writer {
         if instances.len() < 2 {
             return;
         }
-        let track = &self.agent_file.track;
-        let has_weights =
-            track.entries().any(|it| it.weight.is_some() && is_tracked_by(it, document, set));
+        let has_weights = !self.tracking_weights(document, set).is_empty();
         self.write_block(format_args!("vrrp_sync_group {set}"), |out| {
             out.write_block("group", |out| instances.iter().for_each(|name| out.write_line(name)));
             if has_weights {

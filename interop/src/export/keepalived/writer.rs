@@ -1,5 +1,6 @@
 //! Writes indented lines and blocks in keepalived.conf syntax.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
@@ -16,6 +17,8 @@ pub(super) struct Writer {
     pub(super) source_candidates: Vec<IpAddr>,
     /// Paths that file checks read. Their `track_file` blocks are numbered in this order.
     pub(super) file_check_paths: Vec<String>,
+    /// The interface of each VIP whose instance advertises on another one.
+    pub(super) address_devices: BTreeMap<IpAddr, String>,
 }
 
 impl Writer {

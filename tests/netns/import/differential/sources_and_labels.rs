@@ -36,7 +36,7 @@ const HEARS_A: &str =
     "adverts-from 192.168.3.202 fd00:9::c0a8:365; ! lvsctl status | grep -E 'external|sources'";
 const HEARS_B: &str = "adverts-from 192.168.3.201 fd00:9::c0a8:366";
 
-const SOURCES_AND_LABELS: Scenario = Scenario {
+pub(super) const SOURCES_AND_LABELS: Scenario = Scenario {
     config: r"
 vrrp_instance VI_1 {
     interface eth0
@@ -79,8 +79,7 @@ vrrp_instance VI_6 {
     expected_difference: None,
 };
 
-#[test]
-fn advert_sources_and_address_labels_behave_like_keepalived() {
+pub(super) fn boot_with_source_addresses() -> Testbed {
     let bench = Testbed::boot(2);
     for (name, priority) in [A, B].into_iter().zip(SOURCES_AND_LABELS.priorities) {
         let own = bench.lab.node(name).address;
@@ -96,5 +95,10 @@ fn advert_sources_and_address_labels_behave_like_keepalived() {
         );
         bench.machines[name].run_ok(INSTALL_ADVERT_RECORDER);
     }
-    bench.compare_with_keepalived(&SOURCES_AND_LABELS);
+    bench
+}
+
+#[test]
+fn advert_sources_and_address_labels_behave_like_keepalived() {
+    boot_with_source_addresses().compare_with_keepalived(&SOURCES_AND_LABELS);
 }

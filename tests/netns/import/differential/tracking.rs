@@ -3,7 +3,7 @@
 use super::*;
 
 /// `eth1` stands for a direct cable, which loses its carrier when the other director is switched off.
-const DIRECT_CABLE: Scenario = Scenario {
+pub(super) const DIRECT_CABLE: Scenario = Scenario {
     config: "
 vrrp_sync_group BOTH {
     group {
@@ -38,7 +38,7 @@ vrrp_instance CABLE {
     ..HAPROXY
 };
 
-const ADVERTS_ON_ANOTHER_LINK: Scenario = Scenario {
+pub(super) const ADVERTS_ON_ANOTHER_LINK: Scenario = Scenario {
     config: "
 vrrp_instance VI_1 {
     interface eth1

@@ -82,6 +82,7 @@ fn export_writes_the_directors_own_source_and_label() {
     let context = ExportContext {
         directors: [("b".to_owned(), vec![ip(12)])].into(),
         agent: agents[1].1.clone(),
+        ..ExportContext::default()
     };
     let text = export(&document, Some("b"), &context).text;
     assert!(
