@@ -17,6 +17,7 @@ pub(crate) mod routed_vips;
 mod services;
 mod sole_voter;
 mod summary;
+mod takeover;
 pub(crate) mod traffic;
 mod vip_groups;
 mod warnings;

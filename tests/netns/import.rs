@@ -5,3 +5,4 @@ mod differential;
 mod imported;
 mod interchange;
 mod migration;
+mod refused_takeover;

@@ -106,6 +106,8 @@ pub struct LeaseStatus {
     pub(crate) senders: BTreeSet<SenderId>,
     /// Describes, for each claimed group, another host that uses one of its addresses.
     pub(crate) address_conflicts: BTreeMap<String, String>,
+    /// By VIP group name: why its foreign master cannot accept this node's adverts.
+    pub(crate) advert_rejections: BTreeMap<String, String>,
 }
 
 impl LeaseStatus {

@@ -217,6 +217,7 @@ impl LocalStatus for LocalNode {
                 .into_iter()
                 .map(|it| (it.vip, it.priority.into()))
                 .collect(),
+            advert_rejections: lease_status.advert_rejections.into_iter().collect(),
             local_conflicts: lease_status.local_conflicts.into_iter().collect(),
             vrrp_daemon: readiness.vrrp_daemon,
             notify_failure: notify.current_or_recent_failure(),

@@ -13,6 +13,7 @@ use lvsmesh_proto::v1;
 
 use super::routed_vips;
 use super::summary::join_names;
+use super::takeover::takeover_obstacle;
 use super::warnings::{Topic, Warnings};
 use crate::fleet::held_sets::sets_without_voter;
 use crate::fleet::node_status::{NodeResponses, successful_responses};
@@ -52,6 +53,7 @@ fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1:
         failover_set: set.as_str().to_owned(),
         also_on: also_on.collect(),
         external_priority: external_priority.unwrap_or(0),
+        takeover_obstacle: takeover_obstacle(state, vip, responses),
         ..v1::VipStatus::default()
     };
     let Some((id, response)) = holder else {

@@ -1,8 +1,9 @@
 //! `lvsctl vip`: shows the holders, edits VIP groups, and hands them to or from an external VRRP router.
 
 mod add;
+mod take;
 
-use lvsmesh_core::model::{Coexist, Document, NoQuorum};
+use lvsmesh_core::model::{self, Coexist, Document, NoQuorum};
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Remove, Set, VIP};
@@ -36,7 +37,8 @@ pub(crate) enum Vip {
     /// Remove a VIP group that no service uses.
     Remove(Remove),
     /// Take a VIP group over from an external VRRP master: advertise a higher priority, and claim the VIPs when it steps down. Sets `vrrp.coexist: contest`
-    /// and `vrrp.priority` in the document.
+    /// and `vrrp.priority` in the document, and waits for the claim. If the takeover is impossible, it fails with the
+    /// cause and leaves both keys as they were.
     Take {
         /// The VIP group's name.
         #[arg(add = Names::Vips)]
@@ -71,48 +73,23 @@ impl Vip {
                     async |client: &_, format| show_status(client, format, group.as_deref()).await;
                 watch.run_or_watch(options, status).await
             }
-            Self::Take { group, priority } => {
-                check_can_preempt(&client, &group, priority).await?;
-                submit_coexistence(&client, format, &group, Coexist::Contest, Some(priority)).await
-            }
+            Self::Take { group, priority } => take::run(&client, format, &group, priority).await,
             Self::Yield { group, priority } => {
-                submit_coexistence(&client, format, &group, Coexist::Yield, priority).await
+                let desired = fetch_latest_revision(&client).await?;
+                let priority = priority.unwrap_or_else(|| min_priority(&desired.document));
+                let (settings, message) =
+                    ((Coexist::Yield, priority), format!("lvsctl vip yield {group}"));
+                let response =
+                    submit_coexistence(&client, &desired, &group, settings, message).await?;
+                format_result(
+                    format,
+                    &response,
+                    find_vrrp_group(&desired.document, &group)?,
+                    settings,
+                )
             }
         }
     }
-}
-
-/// Fails if the group's external master has a higher priority.
-async fn check_can_preempt(client: &Client, group: &str, priority: u8) -> Result<(), Failure> {
-    let request = v1::StatusRequest::default();
-    let status = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await?;
-    status
-        .vips
-        .iter()
-        .filter(|vip| vip.name == group)
-        .try_for_each(|vip| check_priority(vip, priority))
-}
-
-fn check_priority(vip: &v1::VipStatus, priority: u8) -> Result<(), Failure> {
-    let (external_priority, priority) = (vip.external_priority, u32::from(priority));
-    // A named set advertises at most `priority - 1`, which must exceed the master's.
-    let is_named = !vip.failover_set.is_empty();
-    let highest_preemptible = if is_named { priority.saturating_sub(2) } else { priority };
-    if external_priority <= highest_preemptible {
-        return Ok(());
-    }
-    let mut message = format!(
-        "priority {priority} cannot preempt the external VRRP master, which has {external_priority}"
-    );
-    if is_named {
-        message += "; a named failover set advertises less than its `vrrp.priority`";
-    }
-    Err(Failure::new(Exit::Failed, message)
-        .with_hint("lower its priority, or stop it: the fleet then takes over"))
 }
 
 /// Whether an external VRRP master serves a group of a named set. Unlike the default set, that then has no holder.
@@ -123,35 +100,44 @@ pub(super) fn is_left_to_external_master(vip: &v1::VipStatus) -> bool {
 /// Submits a revision that sets the group's `vrrp.coexist` and `vrrp.priority`.
 async fn submit_coexistence(
     client: &Client,
-    format: Format,
+    desired: &DesiredState,
     group: &str,
-    coexist: Coexist,
-    priority: Option<u8>,
-) -> Result<Outcome, Failure> {
-    let DesiredState { revision, mut document, .. } = fetch_latest_revision(client).await?;
-    let priority = priority.unwrap_or_else(|| min_priority(&document));
+    (coexist, priority): (Coexist, u8),
+    message: String,
+) -> Result<v1::ApplyResponse, Failure> {
+    let mut document = desired.document.clone();
     set_coexistence(&mut document, group, coexist, priority)?;
-    let subcommand = match coexist {
-        Coexist::Contest => "take",
-        Coexist::Yield => "yield",
-    };
     let id = new_request_id();
     let request = v1::ApplyRequest {
         document: Some(v1::Document::from(&document)),
         // Do not overwrite a concurrent change.
-        expected_revision: Some(revision),
-        message: format!("lvsctl vip {subcommand} {group}"),
+        expected_revision: Some(desired.revision),
+        message,
         unverified_author: local_author(),
         dry_run: false,
         request_id: id.clone(),
     };
-    let response = client
-        .call_mutating(&id, request, async |control, request| control.apply(request).await)
-        .await?;
-    let is_named = document.held().any(|vip| vip.name == group && !vip.failover_set.is_default());
-    let adverts = describe_adverts(group, priority, is_named);
-    format_output(format, &response, || render_result(&response, &adverts, coexist))
+    client.call_mutating(&id, request, async |control, request| control.apply(request).await).await
+}
+
+fn format_result(
+    format: Format,
+    response: &v1::ApplyResponse,
+    vip: &model::Vip,
+    (coexist, priority): (Coexist, u8),
+) -> Result<Outcome, Failure> {
+    let adverts = describe_adverts(&vip.name, priority, !vip.failover_set.is_default());
+    format_output(format, response, || render_result(response, &adverts, coexist))
         .map(Outcome::success)
+}
+
+async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
+    let request = v1::StatusRequest::default();
+    client
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
+        .await
 }
 
 async fn show_status(
@@ -160,12 +146,7 @@ async fn show_status(
     group: Option<&str>,
 ) -> Result<Outcome, Failure> {
     let DesiredState { document, .. } = fetch_latest_revision(client).await?;
-    let request = v1::StatusRequest::default();
-    let status = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await?;
+    let status = fetch_status(client).await?;
     if let Some(group) = group {
         check_group_exists(&document, group)?;
     }
@@ -201,17 +182,21 @@ fn min_priority(document: &Document) -> u8 {
     if document.fleet.no_quorum == NoQuorum::Strict { 1 } else { 2 }
 }
 
+fn find_vrrp_group<'a>(document: &'a Document, group: &str) -> Result<&'a model::Vip, Failure> {
+    check_group_exists(document, group)?;
+    document.held().find(|vip| vip.name == group).ok_or_else(|| {
+        Failure::usage(format!("VIP group {group} is routed and does not use VRRP"))
+            .with_hint("`lvsctl drain --director` moves traffic off a director")
+    })
+}
+
 fn set_coexistence(
     document: &mut Document,
     group: &str,
     coexist: Coexist,
     priority: u8,
 ) -> Result<(), Failure> {
-    check_group_exists(document, group)?;
-    if document.routed().any(|vip| vip.name == group) {
-        return Err(Failure::usage(format!("VIP group {group} is routed and does not use VRRP"))
-            .with_hint("`lvsctl drain --director` moves traffic off a director"));
-    }
+    find_vrrp_group(document, group)?;
     for vip in document.vips.iter_mut().filter(|vip| vip.name == group) {
         vip.vrrp.coexist = coexist;
         vip.vrrp.priority = priority;
@@ -241,10 +226,7 @@ fn render_result(response: &v1::ApplyResponse, adverts: &str, coexist: Coexist) 
         text += &format!("  {change}\n");
     }
     text += &match coexist {
-        Coexist::Contest => format!(
-            "{adverts}, and takes over the VIPs when the other VRRP router steps down; \
-             `lvsctl status` warns if that router remains master\n"
-        ),
+        Coexist::Contest => format!("{adverts}, and has the VIPs\n"),
         Coexist::Yield => {
             format!("{adverts}, and yields when another VRRP router is master\n")
         }
@@ -312,7 +294,7 @@ mod tests {
         let text = render_result(&response, &describe_adverts("web", 254, false), Coexist::Contest);
         assert!(
             text.starts_with(
-                "revision 7\n  vips/web: vrrp.coexist yield -> contest\nthe holder advertises `web` with priority 254, and takes "
+                "revision 7\n  vips/web: vrrp.coexist yield -> contest\nthe holder advertises `web` with priority 254, and has "
             ),
             "{text}"
         );
@@ -324,17 +306,5 @@ mod tests {
             ),
             "{text}"
         );
-    }
-
-    #[test]
-    fn named_set_contests_with_a_lower_priority() {
-        let can_take = |set: &str, external_priority| {
-            let vip =
-                v1::VipStatus { failover_set: set.into(), external_priority, ..Default::default() };
-            check_priority(&vip, 200).is_ok()
-        };
-        assert_eq!([can_take("", 200), can_take("", 201)], [true, false]);
-        assert_eq!([can_take("db", 198), can_take("db", 199)], [true, false]);
-        assert!(describe_adverts("db", 200, true).ends_with("priority 199 or less"));
     }
 }

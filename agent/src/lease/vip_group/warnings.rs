@@ -144,6 +144,8 @@ impl VipGroup {
             status.rival = status.rival.max(group.rival(now));
             status.hears_member |= group.hears_member(now);
         }
+        let rejection = group.advert_rejection(now);
+        status.advert_rejections.extend(rejection.map(|it| (self.vip.name.clone(), it.to_owned())));
         status.neighbours.extend(group.unrelated_router(now).map(|router| Foreign {
             vip: self.vip.name.clone(),
             source: router.source,

@@ -180,3 +180,28 @@ fn director_need_not_reach_the_pools_of_a_set_that_it_may_not_hold() {
         );
     }
 }
+
+#[test]
+fn takeover_obstacle_is_the_gravest_one_of_that_group() {
+    let (fleet, mut responses) = fleet_with(|_| {});
+    let mut obstacle_after = |id: NodeId, change: fn(&mut SelfResponse)| {
+        edit_response(&mut responses, id, change);
+        let mut status = build_status(&fleet, &responses);
+        assert_eq!(status.vips[0].takeover_obstacle, None);
+        status.vips.remove(1).takeover_obstacle.unwrap_or_default()
+    };
+    let exclude: fn(&mut SelfResponse) =
+        |it| it.sets.get_mut("db").unwrap().ineligible_reason = "no primary".into();
+    assert_eq!(obstacle_after(LVS_2, |it| set_db(it, false)).kind, "");
+    assert_eq!(obstacle_after(LVS_1, exclude).kind, "", "one director is enough");
+    assert_eq!(obstacle_after(LVS_1, |it| it.local_conflicts.push("db".into())).kind, "no-adverts");
+    let heard = obstacle_after(LVS_2, |it| it.external_priorities.extend([("db".into(), 150)]));
+    assert_eq!(heard.kind, "");
+    let rejected =
+        obstacle_after(LVS_2, |it| it.advert_rejections.extend([("db".into(), "password".into())]));
+    assert_eq!(rejected.kind, "adverts-rejected");
+    assert_eq!(
+        obstacle_after(LVS_2, exclude).message,
+        "no director can hold it: lvs-1 (no primary), lvs-2 (no primary)"
+    );
+}

@@ -85,7 +85,14 @@ impl Group {
                 self.coexist.require_probes();
                 self.pass_advert_to_fallback((advert.priority, source), Sender::Member, context);
             }
-            Ok(received) => self.receive_foreign_advert(source, &received, context),
+            Ok(received) => {
+                self.receive_foreign_advert(source, &received, context);
+                if self.foreign_master(now).is_some_and(|master| master.source == source) {
+                    self.routers.rejection = self
+                        .fatal_difference(&received.advert, packet.destination)
+                        .map(|it| format!("the VRRP master {source} cannot accept the fleet's adverts: it uses {it}"));
+                }
+            }
             Err(error) => {
                 context.report(Event::InvalidAdvert {
                     source,
@@ -117,6 +124,22 @@ impl Group {
         self.strangers.record_foreign_master(context.now);
         self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
         self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
+    }
+
+    /// Returns a setting of the advert's sender with which no keepalived accepts this group's adverts. Addresses,
+    /// checksum variants and HMACs do not count, because some versions and options tolerate those differences.
+    fn fatal_difference(&self, advert: &Advert, destination: IpAddr) -> Option<String> {
+        let mismatch = Advert::from_vip(&self.vip).mismatch(advert);
+        let mismatch = mismatch.filter(|(kind, _)| *kind != Mismatch::Addresses);
+        let transport = match &self.vip.vrrp.peers {
+            Peers::Multicast if !destination.is_multicast() => Some("unicast instead of multicast"),
+            // A listed peer may be a router that accepts both.
+            Peers::Unicast(listed) if destination.is_multicast() && listed.is_empty() => {
+                Some("multicast instead of unicast")
+            }
+            Peers::Multicast | Peers::Unicast(_) => None,
+        };
+        mismatch.map(|(_, description)| description).or_else(|| transport.map(str::to_owned))
     }
 
     /// Returns why the sender would drop this node's adverts, although their contents match.

@@ -30,6 +30,8 @@ pub(super) struct Routers {
     pub(super) unreported_sources: BTreeMap<IpAddr, Mono>,
     pub(super) unrelated: Option<UnrelatedRouter>,
     pub(super) other_masters: OtherMasters,
+    /// Why the foreign master cannot accept this group's adverts, according to its last advert.
+    pub(super) rejection: Option<String>,
 }
 
 /// A router with the group's VRID but none of its addresses.
@@ -63,6 +65,7 @@ impl Routers {
             unreported_sources: BTreeMap::new(),
             unrelated: None,
             other_masters: OtherMasters::default(),
+            rejection: None,
         }
     }
 }
@@ -98,6 +101,12 @@ impl Group {
     #[must_use]
     pub fn foreign_master(&self, now: Mono) -> Option<Foreign> {
         self.coexist.foreign(now).filter(|master| !master.member)
+    }
+
+    /// Returns why the active foreign master cannot accept this group's adverts, if its own adverts prove that.
+    #[must_use]
+    pub fn advert_rejection(&self, now: Mono) -> Option<&str> {
+        self.foreign_master(now).and(self.routers.rejection.as_deref())
     }
 
     /// Compares this node with another member that advertises below the group's configured priority, if there is one.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::failover::internal::SenderId;
+use crate::model::Auth;
 
 fn unrelated_advert() -> Advert {
     Advert { addresses: vec![ip(200)], ..advert(100) }
@@ -136,4 +137,22 @@ fn agent_that_no_director_reports_becomes_a_foreign_master() {
             director.run(1000);
         }
     }
+}
+
+#[test]
+fn rejection_needs_a_fatal_difference_and_ends_with_it() {
+    let mut director = Director::standby(Policy::Strict, web());
+    let with_password = Advert { auth: Some(Auth::Pass("1111".into())), ..advert(100) };
+    let with_more_addresses = Advert { addresses: vec![VIP, ip(200)], ..advert(100) };
+    for (advert, is_rejected) in [
+        (with_password.clone(), true),
+        (advert(100), false),
+        (with_more_addresses, false),
+        (with_password, true),
+    ] {
+        director.receive_advert(FOREIGN_ADDRESS, advert);
+        assert_eq!(director.group().advert_rejection(director.now).is_some(), is_rejected);
+    }
+    director.run(4000);
+    assert_eq!(director.group().advert_rejection(director.now), None);
 }

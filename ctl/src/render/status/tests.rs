@@ -41,6 +41,7 @@ fn healthy_status() -> StatusResponse {
         revision: 7,
         vips: vec![VipStatus {
             external_priority: 0,
+            takeover_obstacle: None,
             failover_set: String::new(),
             unclaimed_reason: String::new(),
             name: "web".into(),

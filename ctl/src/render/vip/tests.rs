@@ -20,6 +20,7 @@ fn document_with_attach(attach: &str) -> Document {
 fn status_with_holder(holder: &str) -> StatusResponse {
     let vip = VipStatus {
         external_priority: 0,
+        takeover_obstacle: None,
         failover_set: String::new(),
         unclaimed_reason: String::new(),
         name: "web".into(),

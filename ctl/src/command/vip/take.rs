@@ -1,0 +1,188 @@
+//! `lvsctl vip take`: refuses a takeover that cannot work, tries any other, and undoes one that fails.
+
+use std::time::Duration;
+
+use lvsmesh_core::model::{Coexist, Vip};
+use lvsmesh_proto::internal::status::TrackResult;
+use lvsmesh_proto::v1;
+use tokio::time::{Instant, sleep};
+
+use super::{fetch_status, find_vrrp_group, format_result, submit_coexistence};
+use crate::client::Client;
+use crate::command::get::fetch_latest_revision;
+use crate::error::{Exit, Failure};
+use crate::output::{Format, Outcome};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Advert intervals within which a master is detected, or a stopped one expires.
+const MASTER_DOWN_INTERVALS: u32 = 4;
+/// Further time for which an obstacle must last, because the directors' reports lag.
+const OBSTACLE_MARGIN: Duration = Duration::from_secs(2);
+/// Further time for the claim. It covers an election, and the 10 s after which a failed contest is repeated.
+const CLAIM_MARGIN: Duration = Duration::from_secs(16);
+/// Maximum wait for a director that has yet to apply the document, or to run a mandatory item.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) async fn run(
+    client: &Client,
+    format: Format,
+    group: &str,
+    priority: u8,
+) -> Result<Outcome, Failure> {
+    let document = fetch_latest_revision(client).await?.document;
+    check_can_take(client, find_vrrp_group(&document, group)?, priority).await?;
+
+    // The check may have taken seconds.
+    let desired = fetch_latest_revision(client).await?;
+    let vip = find_vrrp_group(&desired.document, group)?;
+    let (settings, message) = ((Coexist::Contest, priority), format!("lvsctl vip take {group}"));
+    let response = submit_coexistence(client, &desired, group, settings, message).await?;
+    let still_contesting = |failure: Failure| {
+        failure.with_hint(format!(
+            "revision {} is in force, but the fleet may not have the VIPs; check `lvsctl vip status` before you stop \
+             keepalived",
+            response.revision
+        ))
+    };
+    let (status, vip_status) = poll_status(client, vip, CLAIM_MARGIN, |_, it| is_claimed(it))
+        .await
+        .map_err(still_contesting)?;
+    if is_claimed(&vip_status) {
+        return format_result(format, &response, vip, settings);
+    }
+    restore_settings(client, vip, settings).await.map_err(still_contesting)?;
+    Err(unclaimed_failure(&status, &vip_status))
+}
+
+/// Fails if an obstacle lasts, or if the external master has a higher priority.
+async fn check_can_take(client: &Client, vip: &Vip, priority: u8) -> Result<(), Failure> {
+    let is_decided = |status: &v1::StatusResponse, vip: &v1::VipStatus| {
+        let has_master = is_claimed(vip) || vip.external_priority > 0;
+        !status.quorum || (has_master && vip.takeover_obstacle.is_none())
+    };
+    let (status, vip) = poll_status(client, vip, OBSTACLE_MARGIN, is_decided).await?;
+    // Without a quorum, the change fails with its own exit code.
+    let Some(obstacle) = vip.takeover_obstacle.as_ref().filter(|_| status.quorum) else {
+        return check_priority(&vip, priority);
+    };
+    let message =
+        format!("cannot take VIP group {}: {}; nothing was changed", vip.name, obstacle.message);
+    Err(Failure { hint: obstacle.fix.clone(), ..Failure::new(Exit::Failed, message) })
+}
+
+fn check_priority(vip: &v1::VipStatus, priority: u8) -> Result<(), Failure> {
+    let (external_priority, priority) = (vip.external_priority, u32::from(priority));
+    // A named set advertises at most `priority - 1`, which must exceed the master's.
+    let is_named = !vip.failover_set.is_empty();
+    let highest_preemptible = if is_named { priority.saturating_sub(2) } else { priority };
+    if external_priority <= highest_preemptible {
+        return Ok(());
+    }
+    let mut message = format!(
+        "priority {priority} cannot preempt the external VRRP master, which has {external_priority}"
+    );
+    if is_named {
+        message += "; a named failover set advertises less than its `vrrp.priority`";
+    }
+    Err(Failure::new(Exit::Failed, message)
+        .with_hint("lower its priority, or stop it: the fleet then takes over"))
+}
+
+/// Polls until `is_done`, or for the master-down interval plus `margin` after the directors have started. Returns the
+/// last status of the fleet and of the group.
+async fn poll_status(
+    client: &Client,
+    vip: &Vip,
+    margin: Duration,
+    is_done: impl Fn(&v1::StatusResponse, &v1::VipStatus) -> bool,
+) -> Result<(v1::StatusResponse, v1::VipStatus), Failure> {
+    let timeout = vip.vrrp.advert_interval * MASTER_DOWN_INTERVALS + margin;
+    let started_at = Instant::now();
+    let mut deadline = started_at + timeout;
+    loop {
+        let requested_at = Instant::now();
+        let status = fetch_status(client).await?;
+        let group = status.vips.iter().find(|it| it.name == vip.name).cloned();
+        let group =
+            group.unwrap_or_else(|| v1::VipStatus { name: vip.name.clone(), ..Default::default() });
+        if has_starting_director(&status) && started_at.elapsed() < STARTUP_TIMEOUT {
+            deadline = Instant::now() + timeout;
+        }
+        if is_done(&status, &group) || requested_at >= deadline {
+            return Ok((status, group));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn has_starting_director(status: &v1::StatusResponse) -> bool {
+    let is_awaited =
+        |item: &v1::TrackedItem| item.mandatory && item.result == TrackResult::Pending.name();
+    let mut directors = status.nodes.iter().filter(|node| node.reachable && node.is_director());
+    directors.any(|node| node.revision < status.revision || node.tracked.iter().any(is_awaited))
+}
+
+fn is_claimed(vip: &v1::VipStatus) -> bool {
+    !vip.holder.is_empty() && !vip.silent
+}
+
+/// Returns to the settings of `before`, unless somebody else has replaced the `submitted` ones.
+async fn restore_settings(
+    client: &Client,
+    before: &Vip,
+    submitted: (Coexist, u8),
+) -> Result<(), Failure> {
+    let settings = |vip: &Vip| (vip.vrrp.coexist, vip.vrrp.priority);
+    let (desired, group) = (fetch_latest_revision(client).await?, &before.name);
+    if desired.document.vip(group).map(settings) == Some(submitted) {
+        let message = format!("undo lvsctl vip take {group}");
+        submit_coexistence(client, &desired, group, settings(before), message).await?;
+    }
+    Ok(())
+}
+
+fn unclaimed_failure(status: &v1::StatusResponse, vip: &v1::VipStatus) -> Failure {
+    let cause = match &vip.takeover_obstacle {
+        Some(obstacle) => &obstacle.message,
+        None if vip.external_priority > 0 => "the external VRRP master did not step down",
+        None => "no director has claimed it",
+    };
+    let subject = format!("vips/{}:", vip.name);
+    let details = status.nodes.iter().flat_map(|node| {
+        let warnings = node.warnings.iter().filter(|line| line.contains(&subject));
+        warnings.map(|line| format!("{}: {line}", node.name))
+    });
+    let message = format!("cannot take VIP group {}: {cause}; the change was undone", vip.name);
+    Failure { details: details.collect(), ..Failure::new(Exit::Failed, message) }
+        .with_hint("leave keepalived running, and check its log and `lvsctl status`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::describe_adverts;
+    use super::*;
+
+    #[test]
+    fn only_a_mandatory_item_without_a_result_is_awaited() {
+        let is_awaited = |mandatory, result: &str| {
+            let item = v1::TrackedItem { mandatory, result: result.into(), ..Default::default() };
+            let (roles, tracked) = (vec!["director".into()], vec![item]);
+            let node = v1::NodeStatus { roles, tracked, reachable: true, ..Default::default() };
+            has_starting_director(&v1::StatusResponse { nodes: vec![node], ..Default::default() })
+        };
+        assert!(is_awaited(true, "pending"));
+        assert!(!is_awaited(true, "failing") && !is_awaited(false, "pending"));
+    }
+
+    #[test]
+    fn named_set_contests_with_a_lower_priority() {
+        let can_take = |set: &str, external_priority| {
+            let vip =
+                v1::VipStatus { failover_set: set.into(), external_priority, ..Default::default() };
+            check_priority(&vip, 200).is_ok()
+        };
+        assert_eq!([can_take("", 200), can_take("", 201)], [true, false]);
+        assert_eq!([can_take("db", 198), can_take("db", 199)], [true, false]);
+        assert!(describe_adverts("db", 200, true).ends_with("priority 199 or less"));
+    }
+}
