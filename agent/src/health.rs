@@ -9,6 +9,7 @@ mod command;
 mod connect;
 mod hinted_probes;
 pub(crate) mod hints;
+pub(crate) mod on_demand;
 mod pending_results;
 mod probe;
 pub mod probe_server;
@@ -102,6 +103,8 @@ async fn run_checks<P: Proposer>(
     let mut probes = InFlight::new(max_in_flight);
     let mut hinted = HintedProbes::new(&checks);
     let mut proposals = JoinSet::new();
+    let (mut requests, mut requested_probes) =
+        (checks.resources.on_demand.open_queue(), JoinSet::new());
     let (mut flush_at, mut publish_at) = (Instant::now(), Instant::now());
     state.mark_changed();
     loop {
@@ -133,6 +136,11 @@ async fn run_checks<P: Proposer>(
                 proposals.spawn(propose_results(proposer.clone(), weights, changes, suspects));
             }
             event = hinted.next_event(checks.suspects_due_at()) => hinted.handle(event, &mut checks),
+            Some(_replied) = requested_probes.join_next() => {}
+            Some(request) = requests.recv(), if requested_probes.len() < on_demand::MAX_REQUESTS => {
+                let state = state.borrow().state.clone();
+                requested_probes.spawn(request.prepare(&checks, &state));
+            }
             () = sleep_until(publish_at), if checks.progress.is_stale() => {
                 checks.progress.publish(&checks.scheduler);
                 publish_at = Instant::now() + PROGRESS_INTERVAL;

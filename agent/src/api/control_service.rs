@@ -232,7 +232,8 @@ impl Control for ControlService {
         &self,
         request: Request<v1::DrainRequest>,
     ) -> Result<Response<v1::DrainResponse>, Status> {
-        Ok(Response::new(drain::drain_real_servers(&self.handles.fleet, request).await?))
+        let Handles { fleet, on_demand_checks, .. } = &self.handles;
+        Ok(Response::new(drain::drain_real_servers(fleet, on_demand_checks, request).await?))
     }
 
     async fn drain_director(

@@ -1,11 +1,14 @@
 //! `lvsctl drain` and `undrain`. A drained real server gets no new connections, regardless of its weight.
 
+mod undrain_outlook;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::command::{Command, Drain, Place};
 use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_planner;
+use lvsmesh_core::kernel_planner::internal::UndrainOutlook;
 use lvsmesh_core::model::RealServer;
 use lvsmesh_core::model::{Connections, Member, Scheduler};
 use lvsmesh_core::state::State;
@@ -20,9 +23,11 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
+use crate::health::on_demand::OnDemandChecks;
 
 pub(super) async fn drain_real_servers(
     fleet: &FleetHandle,
+    checks: &OnDemandChecks,
     request: Request<v1::DrainRequest>,
 ) -> Result<v1::DrainResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
@@ -32,7 +37,7 @@ pub(super) async fn drain_real_servers(
     fleet
         .call_leader_or_holder(
             &context,
-            || execute_drain(fleet, &message, &context),
+            || execute_drain(fleet, checks, &message, &context),
             async |channels, address| {
                 channels
                     .control_client(address)
@@ -46,6 +51,7 @@ pub(super) async fn drain_real_servers(
 
 async fn execute_drain(
     fleet: &FleetHandle,
+    checks: &OnDemandChecks,
     request: &v1::DrainRequest,
     context: &CallContext,
 ) -> Result<v1::DrainResponse, CallError> {
@@ -55,7 +61,7 @@ async fn execute_drain(
     let for_reboot = request.for_reboot;
     let selected = select_real_servers(&state, &places, request)?;
     let mut response = v1::DrainResponse {
-        warnings: Vec::new(),
+        checked: request.undo && request.if_healthy,
         changed: Some(begins_or_ends_drain(&state, &places, &selected, request)),
         director: named_director(&state, &request.what, &places),
         real_servers: selected.iter().map(ToString::to_string).collect(),
@@ -63,6 +69,7 @@ async fn execute_drain(
             .iter()
             .map(Into::into)
             .collect(),
+        ..v1::DrainResponse::default()
     };
     let nothing_drained = request.undo && !state.allows(Feature::Drains);
     if nothing_drained || for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
@@ -98,10 +105,27 @@ async fn execute_drain(
         for_reboot,
     });
     let command = match request.undo && for_reboot {
-        true => Command::Rebooted { places },
-        false => Command::Drain { places, drain },
+        true => Command::Rebooted { places: places.clone() },
+        false => Command::Drain { places: places.clone(), drain },
     };
-    if !request.undo {
+    if request.undo {
+        let mut undrained = State::clone(&state);
+        undrained.apply_locally(0, command.clone());
+        let mut outlook = UndrainOutlook::new(&undrained, &places);
+        if request.if_healthy {
+            undrain_outlook::recheck(&mut outlook, checks, context.deadline).await;
+            response.warnings.extend(undrain_outlook::unchecked_warnings(&outlook));
+        }
+        response.faults = undrain_outlook::to_proto(outlook.faults);
+        response.idle = undrain_outlook::to_proto(outlook.idle);
+        if request.if_healthy && !response.faults.is_empty() {
+            return Ok(v1::DrainResponse {
+                changed: Some(false),
+                real_servers: Vec::new(),
+                ..response
+            });
+        }
+    } else {
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
     }
     response.warnings.extend(

@@ -13,6 +13,7 @@ use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::voter_shutdown_notices::Resignations;
 use crate::health::AllowedPrograms;
 use crate::health::hints::Hints;
+use crate::health::on_demand::OnDemandChecks;
 use crate::pki::handle::Pki;
 use crate::reconcile::NodeReport;
 use crate::status::diagnostics::Diagnostics;
@@ -43,5 +44,6 @@ pub struct Handles {
     pub(crate) voter_shutdown_notices: Resignations,
     pub(crate) allowed_programs: Arc<AllowedPrograms>,
     pub(crate) hints: Hints,
+    pub(crate) on_demand_checks: OnDemandChecks,
     pub(crate) shutdown: CancellationToken,
 }

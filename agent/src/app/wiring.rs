@@ -30,6 +30,7 @@ use crate::fleet::local_service_health::ObserverSenders;
 use crate::fleet::removal_detection::{self, MembershipCheck};
 use crate::fleet::status_reports;
 use crate::health::hints::{self, Hints};
+use crate::health::on_demand::OnDemandChecks;
 use crate::health::{self, slow_start};
 use crate::metrics::endpoint::{Endpoint, EndpointError};
 use crate::metrics::{self, Sources, Traffic};
@@ -156,6 +157,7 @@ impl<'a> Wiring<'a> {
             joins: local_node.joins.clone(),
             voter_shutdown_notices: watch::Sender::default(),
             hints: Hints::default(),
+            on_demand_checks: OnDemandChecks::default(),
             allowed_programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             fleet,
             kernel_reader,
@@ -340,6 +342,7 @@ impl<'a> Wiring<'a> {
             programs: Arc::clone(&self.handles.allowed_programs),
             channels: self.handles.fleet.channels.clone(),
             hints: self.handles.hints.clone(),
+            on_demand: self.handles.on_demand_checks.clone(),
         };
         let standby = health::standby_probing::run(
             served_state.clone(),

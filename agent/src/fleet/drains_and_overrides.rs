@@ -29,9 +29,18 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// A response to a drain or an override.
 pub(crate) trait HasWarnings {
     fn warnings_mut(&mut self) -> &mut Vec<String>;
+
+    /// Whether this response takes precedence over those of other holders.
+    fn has_faults(&self) -> bool {
+        false
+    }
 }
 
 impl HasWarnings for v1::DrainResponse {
+    fn has_faults(&self) -> bool {
+        !self.faults.is_empty()
+    }
+
     fn warnings_mut(&mut self) -> &mut Vec<String> {
         &mut self.warnings
     }
@@ -216,12 +225,14 @@ fn combine_results<T: HasWarnings>(
     results: Vec<(String, Result<T, CallError>)>,
     unreached_sets: &[String],
 ) -> Option<Result<T, CallError>> {
-    let (mut first_response, mut first_error, mut warnings) = (None, None, Vec::new());
+    let (mut chosen, mut first_error, mut warnings) = (None, None, Vec::new());
     for (holder, result) in results {
         match result {
             Ok(mut response) => {
                 warnings.append(response.warnings_mut());
-                first_response = first_response.or(Some(response));
+                if chosen.is_none() || response.has_faults() {
+                    chosen = Some(response);
+                }
             }
             Err(CallError::NotLeader) => warnings
                 .push(format!("the holder {holder} applies this change only once it is committed")),
@@ -231,7 +242,7 @@ fn combine_results<T: HasWarnings>(
             }
         }
     }
-    let Some(mut response) = first_response else { return first_error.map(Err) };
+    let Some(mut response) = chosen else { return first_error.map(Err) };
     warnings.extend(unreached_sets.iter().map(|set| {
         format!(
             "no reachable director holds the failover set {set}, so this change may not apply to it"

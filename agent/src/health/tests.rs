@@ -87,6 +87,7 @@ pub(super) fn check_resources(own: NodeId) -> CheckResources {
         programs: Arc::default(),
         channels,
         hints: hints::Hints::default(),
+        on_demand: on_demand::OnDemandChecks::default(),
     }
 }
 

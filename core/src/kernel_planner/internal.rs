@@ -1,7 +1,7 @@
 //! Items that other lvsmesh crates need. They may change in any release.
 
 pub use super::connection_expiry::{EXPIRE_NODEST_CONN, connection_expiry_warnings};
-pub use super::deployments::servers_still_needed;
+pub use super::deployments::{UndrainOutlook, servers_still_needed};
 pub use super::directors_in_pools::{
     is_forwarded_to, missing_role_warnings, paused_sync_warning, undeclared_address_faults,
 };

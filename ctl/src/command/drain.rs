@@ -1,9 +1,10 @@
 //! `lvsctl drain` and `undrain`.
 
 mod director;
+mod undrain;
 pub(super) mod wait;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
@@ -15,6 +16,7 @@ use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
+pub(crate) use undrain::Undrain;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -24,10 +26,7 @@ Examples:
   lvsctl drain rs-1 --service web               for one service only
   lvsctl drain lvs-2 --wait                     a director that is in no pool
   lvsctl drain --director lvs-2 --wait          a director, even if it is a real server too
-  lvsctl undrain rs-1";
-
-/// Interval between readiness polls of a rebooted node.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+  lvsctl undrain rs-1 --wait                    once it passes its health checks";
 
 /// Default message of a `--for-reboot` drain.
 const REBOOT_MESSAGE: &str = "the machine is shutting down";
@@ -90,20 +89,6 @@ pub(crate) struct Drain {
     deadline: Duration,
 }
 
-/// Return drained real servers, or a director, to service.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Undrain {
-    #[command(flatten)]
-    target: DrainTarget,
-
-    #[command(flatten)]
-    service_filter: ServiceFilter,
-
-    /// Undo only a drain made with --for-reboot, once the machine's agent is ready.
-    #[arg(long)]
-    for_reboot: bool,
-}
-
 fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
     text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
 }
@@ -162,6 +147,7 @@ impl Drain {
             unverified_author: local_author(),
             for_reboot,
             service: filter.service.clone(),
+            if_healthy: false,
         };
         let may_mean_director = filter.service.is_empty() && !for_reboot;
         let response = match call_drain(&client, request).await {
@@ -176,8 +162,14 @@ impl Drain {
                 return Err(failure);
             }
         };
-        let v1::DrainResponse { real_servers: drained, services, mut warnings, changed, director } =
-            response;
+        let v1::DrainResponse {
+            real_servers: drained,
+            services,
+            mut warnings,
+            changed,
+            director,
+            ..
+        } = response;
         if may_mean_director && director.is_some_and(|director| !director.drained) {
             warnings.push(format!(
                 "{target} is drained only as a real server; to move VIPs off it, run `lvsctl drain --director {target}`"
@@ -214,94 +206,6 @@ impl Drain {
         };
         let text = format_output(format, &Json { real_servers: &drained, changed }, table)?;
         Ok(Outcome::success(text).with_warnings(&warnings))
-    }
-}
-
-impl Undrain {
-    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let format = options.format();
-        if let Some(name) = self.target.director {
-            return director::undrain(&options.client()?, format, &name).await;
-        }
-        let (client, target) = self.target.resolve(options).await?;
-        let (filter, for_reboot) = (self.service_filter, self.for_reboot);
-        if for_reboot {
-            wait_until_converged(&client, &target, options.connection.timeout).await?;
-        }
-        let request = v1::DrainRequest {
-            what: target.clone(),
-            undo: true,
-            message: String::new(),
-            unverified_author: local_author(),
-            for_reboot,
-            service: filter.service.clone(),
-        };
-        let v1::DrainResponse { real_servers: undrained, mut warnings, changed, director, .. } =
-            call_drain(&client, request).await?;
-        // An agent before 0.4.0 does not say whether the name is a director's.
-        if changed.is_none()
-            && undrained.is_empty()
-            && filter.service.is_empty()
-            && !for_reboot
-            && director::exists(&client, &target).await
-            && let Ok(outcome) = director::undrain(&client, format, &target).await
-        {
-            return Ok(outcome);
-        }
-        if let Some(named) = director.filter(|director| director.drained) {
-            if !named.in_pool && filter.service.is_empty() && !for_reboot {
-                return director::undrain(&client, format, &target).await;
-            }
-            warnings.push(format!(
-                "{target} is still drained as a director; to end that, run `lvsctl undrain --director {target}`"
-            ));
-        }
-        let service = filter.message_suffix();
-        let table = || match undrained.as_slice() {
-            [] if changed == Some(true) => {
-                format!("ended a drain of {target}, but no real server returns to service\n")
-            }
-            [] if for_reboot => format!("nothing changed: {target} is not drained for a reboot\n"),
-            [] if director.is_some_and(|director| !director.in_pool && !director.drained) => {
-                director::not_drained_message(&target)
-            }
-            [] => format!("nothing changed: {target} is not drained as a real server{service}\n"),
-            undrained => format!("{} gets new connections{service} again\n", undrained.join(", ")),
-        };
-        let text = format_output(format, &Json { real_servers: &undrained, changed }, table)?;
-        Ok(Outcome::success(text).with_warnings(&warnings))
-    }
-}
-
-/// Waits until the node's agent is reachable and has converged, because the fleet's view of the node may predate the
-/// reboot.
-async fn wait_until_converged(
-    client: &Client,
-    node: &str,
-    timeout: Duration,
-) -> Result<(), Failure> {
-    let started_at = Instant::now();
-    loop {
-        let request = v1::StatusRequest::default();
-        let status = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.status(request).await
-            })
-            .await?;
-        let node_status = status.nodes.iter().find(|status| status.name == node);
-        match node_status {
-            None => {
-                return Err(Failure::new(Exit::NotFound, format!("node `{node}` not found"))
-                    .with_hint("--for-reboot requires a node with an agent"));
-            }
-            Some(status) if status.reachable && status.converged => return Ok(()),
-            Some(_) if started_at.elapsed() >= timeout => {
-                let message = format!("{node} is not ready yet, and stays drained");
-                return Err(Failure::new(Exit::TimedOut, message)
-                    .with_hint(format!("diagnose it with `lvsctl doctor {node}`")));
-            }
-            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
-        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::discovery::merge_discovery_result;
-use crate::kernel_planner::internal::servers_still_needed;
+use crate::kernel_planner::internal::{UndrainOutlook, servers_still_needed};
 
 fn servers(last_octets: &[u8]) -> Vec<RealServer> {
     last_octets.iter().map(|it| real_server_at(*it, 1)).collect()
@@ -68,4 +68,28 @@ fn old_servers_are_needed_until_the_new_ones_have_the_pools_quorum() {
     assert_eq!(needed(&fleet, &[21, 22, 23], &[21]), addresses(&[11, 12]));
     assert_eq!(needed(&fleet, &[21, 22, 23], &[21, 22]), addresses(&[]));
     assert_eq!(needed(&fleet, &[21], &[21]), addresses(&[]), "no more are to come");
+}
+
+#[test]
+fn undrained_server_has_a_fault_only_if_it_should_serve_and_cannot() {
+    // The numbers of faults, idle, checked and unchecked servers.
+    let cases: [(FleetAction, [usize; 4]); 6] = [
+        (|_| {}, [0, 0, 1, 0]),
+        (|fleet| fleet.report_health(102, Some("refused")), [0, 0, 1, 0]),
+        (|fleet| fleet.report_health(3, Some("refused")), [1, 0, 0, 0]),
+        (|fleet| fleet.report_readiness(WEB_1, Some("no sysctl")), [1, 0, 0, 0]),
+        (|fleet| fleet.set_override(3, Some(Verdict::Down)), [0, 1, 0, 0]),
+        (|fleet| fleet.set_override(3, Some(Verdict::Up)), [0, 0, 0, 1]),
+    ];
+    for (action, expected) in cases {
+        let mut fleet = TestFleet::with_ready_nodes(reference_document());
+        action(&mut fleet);
+        let outlook = UndrainOutlook::new(&fleet.state, &[Place::all_ports(ip(3))]);
+        let UndrainOutlook { faults, idle, checked, unchecked } = &outlook;
+        assert_eq!(
+            [faults.len(), idle.len(), checked.len(), unchecked.len()],
+            expected,
+            "{outlook:?}"
+        );
+    }
 }
