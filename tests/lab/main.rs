@@ -9,6 +9,7 @@ mod ipvs_connection_survival;
 mod ipvs_conntrack;
 mod ipvs_defaults;
 mod ipvs_degraded;
+mod ipvs_deployments;
 mod ipvs_differential;
 mod ipvs_discovery;
 mod ipvs_doctor;
