@@ -88,6 +88,6 @@ mod tests {
         )
         .unwrap();
         assert_eq!(message.events[0].kind, Kind::NodeLost);
-        assert!(message.mail_text.body.contains("200 earlier events are no longer kept"));
+        assert!(message.mail_text.text.contains("200 earlier events are no longer kept"));
     }
 }
