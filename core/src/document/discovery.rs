@@ -35,7 +35,7 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
     Key::new("push", Kind::Map(&PUSH_SOURCE), "Set to `{}` to let a gRPC client supply the real servers through `SyncPool`"),
     Key::new("kubernetes", Kind::Map(&kubernetes::KUBERNETES_SOURCE), "EndpointSlices of a Kubernetes service"),
     Key::new("nacos", Kind::Map(&nacos::NACOS_SOURCE), "Enabled instances of a Nacos service"),
-    Key::new("hold_back", Kind::Duration(&HOLD_BACK_DELAY), "Delay before accepting a result that shrinks the pool by more than half").default("`30s`"),
+    Key::new("hold_back", Kind::Duration(&HOLD_BACK_DELAY), "Delay of the removals if a result shrinks the pool by more than half").default("`30s`"),
     Key::new("drain", Kind::Duration(&DRAIN_TIMEOUT),
         "How long a removed real server keeps its established connections. By default, a persistent service does not \
         wait").default("`5m`"),
