@@ -4,14 +4,11 @@
 //! script by name and pass typed values for its placeholders.
 
 mod client;
-mod executed_files;
-mod permissions;
 pub(crate) mod program;
 pub(crate) mod protocol;
 mod runner;
 #[cfg(test)]
 mod tests;
-mod writers;
 
 pub use client::Runner;
 pub(crate) use client::ScriptError;

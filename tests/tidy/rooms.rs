@@ -19,7 +19,7 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
         "membership", "command", "fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
         "time", "version",
     ]),
-    ("common", &["lib", "otlp", "text", "tree"]),
+    ("common", &["lib", "internal", "otlp", "text", "tree"]),
     ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "data_path",

@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use lvsmesh_common::internal::scripts::{interpreted_file, is_shell};
+
 use super::errors::{CommandError, ValueError};
 use super::toml_reader::{Section, parse_string};
 use super::value_parsers::{parse_name, parse_string_list};
-
-/// Programs that interpret the argument after `-c` as a shell command.
-const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "ksh", "zsh", "su", "runuser"];
 
 pub(super) const CHECK_PLACEHOLDERS: &[&str] = &["{address}", "{port}"];
 
@@ -30,13 +29,8 @@ impl Script {
     /// Returns the script file if the command runs one through a shell, as in `bash /etc/check.sh`.
     #[must_use]
     pub fn interpreted(&self) -> Option<&Path> {
-        let [program, file, ..] = self.command.as_slice() else { return None };
-        Some(Path::new(file)).filter(|file| is_shell(program) && file.is_absolute())
+        interpreted_file(&self.command)
     }
-}
-
-fn is_shell(word: &str) -> bool {
-    SHELLS.contains(&word.rsplit('/').next().unwrap_or_default())
 }
 
 /// Reads each `[SECTION.key.NAME]` table with `read_entry`, and returns the results by name.

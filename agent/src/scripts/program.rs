@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::process::Stdio;
 use std::time::Duration;
 
+use lvsmesh_common::internal::scripts::PATH;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -17,9 +18,6 @@ pub(crate) const MAX_OUTPUT_LEN: usize = 200;
 
 /// Maximum time to wait for output after a program exits, because its children may keep the pipes open.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// The `PATH` of started programs. They inherit nothing from the agent's environment, which contains systemd's sockets.
-pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Builds a command with a clean environment and its own process group, so that its children can be killed with it.
 pub(crate) fn build_command(program: &[String], arguments: &[String]) -> Command {

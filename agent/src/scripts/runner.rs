@@ -1,21 +1,22 @@
 //! The script runner, `lvs-agent scripts`. Starts the scripts in `agent.toml` at the agent's request.
 
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use lvsmesh_common::internal::scripts::{ConfiguredScript, check_protected};
 use lvsmesh_kernel::chain;
-use nix::unistd::{Group, User, geteuid};
+use nix::unistd::geteuid;
 use sd_notify::NotifyState;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
+use super::program;
 use super::protocol::{self, Request, Response};
-use super::{executed_files, permissions, program, writers};
 use crate::config::{Config, Script, Target};
 
 /// An error that keeps the script runner from starting.
@@ -80,7 +81,7 @@ impl LoadedConfig {
 
 fn load_config(path: &Path) -> Result<Arc<Config>, String> {
     let path = std::path::absolute(path).map_err(|error| error.to_string())?;
-    permissions::check_protected(&path, 0)?;
+    check_protected(&path, &[0, geteuid().as_raw()]).map_err(|refusal| refusal.to_string())?;
     Config::load_with_placeholders(&path).map(Arc::new).map_err(|error| chain(&error))
 }
 
@@ -180,35 +181,13 @@ async fn execute(config: &Config, request: &Request, detached: bool) -> Response
 
 /// Checks a script's permissions and builds its command, with the placeholders replaced by `values`.
 fn checked_command(script: &Script, values: &[(&str, String)]) -> Result<Command, String> {
-    let user = script.users.iter().find_map(|name| User::from_name(name).ok().flatten());
-    let user = user.ok_or_else(|| format!("no user `{}`", script.users.join("` or `")))?;
-    let group = match &script.group {
-        None => user.gid,
-        Some(name) => {
-            Group::from_name(name).ok().flatten().ok_or_else(|| format!("no group `{name}`"))?.gid
-        }
-    };
-    let (name, arguments) = script.command.split_first().ok_or("no program")?;
-    let path = permissions::locate_program(name)?;
-    for file in script.interpreted().into_iter().chain([path.as_path()]) {
-        permissions::check_protected(file, user.uid.as_raw())?;
-    }
-    if fs::metadata(&path).is_ok_and(|file| file.mode() & 0o111 == 0) {
-        return Err(format!("{} is not executable", path.display()));
-    }
-    let fill = |word: &String| {
-        values
-            .iter()
-            .fold(word.clone(), |word, (placeholder, value)| word.replace(placeholder, value))
-    };
-    let arguments: Vec<String> = arguments.iter().map(fill).collect();
-    let program = [path.display().to_string()];
-    for file in executed_files::find_executed_files(&[&program[..], &arguments].concat()) {
-        writers::check_only_trusted_writers(&file, &permissions::trusted_uids(user.uid.as_raw()))?;
-    }
-    let mut command = program::build_command(&program, &arguments);
+    let Script { command, users, group } = script;
+    let permitted = ConfiguredScript { command, users, group: group.as_deref() }
+        .check(values, geteuid().as_raw())
+        .map_err(|refusal| refusal.to_string())?;
+    let mut command = program::build_command(&permitted.argv, &[]);
     if geteuid().is_root() {
-        command.uid(user.uid.as_raw()).gid(group.as_raw());
+        command.uid(permitted.uid).gid(permitted.gid);
     }
     Ok(command)
 }

@@ -1,6 +1,7 @@
 //! `lvsctl import`. This module reads the files, and `lvsmesh_interop` parses them.
 
 mod files;
+mod local_scripts;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -172,6 +173,7 @@ fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outc
     let names = validated_import_settings(&import.import_options)?;
     let mut imported =
         import::keepalived::import(&sources, &LocalFiles, import.id.as_deref(), &names);
+    local_scripts::report_refusals(&mut imported);
     let Some(directory) = import.out.as_ref().filter(|_| !imported.document.vips.is_empty()) else {
         if imported.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
             let reason = "scripts, tracking and `bindto` need an `agent.toml` on each director: \

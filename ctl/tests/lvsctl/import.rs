@@ -1,5 +1,8 @@
 //! The options and exit codes of imports that need more than their input.
 
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
 use super::{run_lvsctl, write_temp_file};
 
 const INSTANCE: &str = "vrrp_instance V {\n interface eth0\n virtual_router_id 7\n \
@@ -70,15 +73,51 @@ async fn bindto_without_an_output_directory_gets_a_hint() {
     assert!(imported.stderr.contains("`bindto` need an `agent.toml`"), "{}", imported.stderr);
 }
 
+/// Returns a configuration that tracks `command` as the user of this process, who owns the test's files.
+fn tracking_conf(command: &str) -> String {
+    let user = std::process::Command::new("id").arg("-un").output().expect("there is `id`").stdout;
+    format!("vrrp_script S {{\n script \"{command}\"\n user {}}}\n", String::from_utf8_lossy(&user))
+        + &INSTANCE.replace(" interface", " track_script {\n S\n }\n interface")
+}
+
+#[tokio::test]
+async fn local_script_that_the_agent_would_refuse_fails_a_strict_import() {
+    let (directory, script) = write_temp_file("#!/bin/sh\n");
+    std::fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
+    let assert_import = async |command: &str, code, expected: &str| {
+        let (_directory, path) = write_temp_file(&tracking_conf(command));
+        let out = format!("{path}.out");
+        let imported =
+            run_lvsctl(&["import", "keepalived", "--strict", "--out", &out, &path]).await;
+        assert_eq!(imported.code, code, "{}", imported.stderr);
+        assert!(imported.stderr.contains(expected), "{}", imported.stderr);
+    };
+    for (mode, wrapper, code, expected) in [
+        (0o757, "", 3, "refuse track.script.s: other users can write"),
+        (0o757, "timeout 1 ", 3, "other users can write"),
+        (0o644, "", 3, "is not executable"),
+        (0o755, "", 0, "tracked: s"),
+    ] {
+        std::fs::set_permissions(&script, Permissions::from_mode(mode)).unwrap();
+        assert_import(&format!("{wrapper}{script}"), code, expected).await;
+    }
+    assert_import("/nowhere/check", 0, "cannot check some scripts on this machine: /nowhere").await;
+    if std::fs::metadata(&script).unwrap().uid() == 0 {
+        std::os::unix::fs::chown(&script, Some(1000), None).unwrap();
+        assert_import(&script, 3, "belongs to another user").await;
+    }
+}
+
 #[tokio::test]
 async fn script_under_var_is_inspected() {
     let directory = tempfile::tempdir_in("/var/tmp").unwrap();
+    std::fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
     let script = directory.path().join("check.sh");
-    let text = format!("vrrp_script S {{\n script \"/bin/sh {}\"\n}}\n", script.display())
-        + &INSTANCE.replace(" interface", " track_script {\n S\n }\n interface");
-    let (_directory, path) = write_temp_file(&text);
+    let (_directory, path) =
+        write_temp_file(&tracking_conf(&format!("/bin/sh {}", script.display())));
     for (content, code) in [("true\n", 0), ("systemctl stop keepalived\n", 3)] {
         std::fs::write(&script, content).unwrap();
+        std::fs::set_permissions(&script, Permissions::from_mode(0o644)).unwrap();
         let out = directory.path().join(code.to_string()).display().to_string();
         let imported =
             run_lvsctl(&["import", "keepalived", "--strict", "--out", &out, &path]).await;

@@ -4,10 +4,21 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use nix::unistd::geteuid;
-
-use super::program::PATH;
 use super::writers::{self, is_sticky};
+
+/// The `PATH` of started programs. They inherit nothing from the agent's environment, which contains systemd's sockets.
+pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Why a script is not started.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    /// A file, user or group does not exist, or this process cannot look it up.
+    #[error("{0}")]
+    Missing(String),
+    /// A file has the wrong owner or mode.
+    #[error("{0}")]
+    Permissions(String),
+}
 
 /// Resolves a program to its path. A name without a slash is looked up in `PATH`.
 pub(super) fn locate_program(program: &str) -> Result<PathBuf, String> {
@@ -18,31 +29,31 @@ pub(super) fn locate_program(program: &str) -> Result<PathBuf, String> {
     candidates.find(|path| path.is_file()).ok_or_else(|| format!("`{program}` is not in {PATH}"))
 }
 
-/// Rejects a file that anyone except root and `user` could modify or replace, also through symbolic links. Stricter
-/// than [`writers::check_only_trusted_writers`]: an unsafe mode or owner fails even if no user can exploit it now.
-pub(super) fn check_protected(file: &Path, user: u32) -> Result<(), String> {
-    let unreadable = |error: std::io::Error| format!("{}: {error}", file.display());
+/// Checks a file and every directory above it, also through symbolic links.
+///
+/// # Errors
+///
+/// Fails if a UID outside `trusted` could modify or replace it. An unsafe mode or owner fails even if no user can
+/// exploit it now.
+pub fn check_protected(file: &Path, trusted: &[u32]) -> Result<(), Refusal> {
+    let unreadable =
+        |error: std::io::Error| Refusal::Missing(format!("{}: {error}", file.display()));
     let canonical = fs::canonicalize(file).map_err(unreadable)?;
     for path in canonical.ancestors().chain(file.ancestors()) {
         let metadata = fs::symlink_metadata(path).map_err(unreadable)?;
         let display_path = path.display();
-        if !trusted_uids(user).contains(&metadata.uid()) {
-            return Err(format!(
+        if !trusted.contains(&metadata.uid()) {
+            return Err(Refusal::Permissions(format!(
                 "{display_path} belongs to another user; run `chown -h root {display_path}`"
-            ));
+            )));
         }
         let writable_by_others =
             metadata.mode() & if metadata.gid() == 0 { 0o002 } else { 0o022 } != 0;
         if writable_by_others && !metadata.is_symlink() && !is_sticky(&metadata) {
-            return Err(format!(
+            return Err(Refusal::Permissions(format!(
                 "other users can write {display_path}; run `chmod go-w {display_path}`"
-            ));
+            )));
         }
     }
-    writers::check_only_trusted_writers(file, &trusted_uids(user))
-}
-
-/// Returns the UIDs that may modify the files of a script that runs as `user`.
-pub(super) fn trusted_uids(user: u32) -> [u32; 3] {
-    [0, user, geteuid().as_raw()]
+    writers::check_only_trusted_writers(file, trusted).map_err(Refusal::Permissions)
 }

@@ -1,0 +1,3 @@
+//! Items that only this workspace uses. They may change in any release.
+
+pub mod scripts;
