@@ -42,6 +42,22 @@ fn is_variable_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
+/// Returns the command that `line` runs, without a leading `sudo` and its options.
+fn without_sudo(line: &str) -> &str {
+    let Some((program, mut rest)) = line.split_once(char::is_whitespace) else { return line };
+    if program.rsplit('/').next() != Some("sudo") {
+        return line;
+    }
+    let mut is_option_value = false;
+    while let Some((word, after)) = rest.trim_start().split_once(char::is_whitespace)
+        && (is_option_value || word.starts_with('-'))
+    {
+        is_option_value = ["-u", "--user", "-g", "--group"].contains(&word);
+        rest = after;
+    }
+    rest.trim_start()
+}
+
 impl ScriptExpander<'_> {
     fn process_lines(&mut self, mut lines: &[NumberedLine<'_>], depth: usize) {
         while let Some((&(number, line), rest)) = lines.split_first() {
@@ -94,16 +110,17 @@ impl ScriptExpander<'_> {
             self.variables.insert(name.to_owned(), value);
             return self.outcomes.set(number, Outcome::Idle, "a variable");
         }
+        let line = without_sudo(line);
         let first_word = line.split_whitespace().next().unwrap_or_default();
         if IGNORED_COMMANDS.contains(&first_word) || line.ends_with(')') && !line.contains(' ') {
             return self.outcomes.set(number, Outcome::Idle, "it does not change the table");
         }
-        match self.expand_variables(line) {
+        match self.expand_variables(line).as_deref().map(without_sudo) {
             Some(line)
                 if line.starts_with('-')
                     || line.split_whitespace().next().is_some_and(|it| it.ends_with("ipvsadm")) =>
             {
-                self.numbered_rules.push((number, line));
+                self.numbered_rules.push((number, line.to_owned()));
             }
             None if first_word.starts_with('$') || first_word.ends_with("ipvsadm") => {
                 self.outcomes.mark_unsupported(

@@ -167,3 +167,19 @@ fn held_group_gets_the_note_on_standbys() {
         assert_eq!(report.contains("standby's own connections"), !routed, "{report}");
     }
 }
+
+#[test]
+fn line_may_start_with_sudo() {
+    let settings = ImportSettings {
+        fleet: "web".into(),
+        interface: Some("eth0".into()),
+        ..Default::default()
+    };
+    for program in ["sudo ipvsadm", "/usr/bin/sudo -n -u root /sbin/ipvsadm", "$IPVS"] {
+        let text = format!(
+            "IPVS='sudo ipvsadm'\n{program} -C\n{program} -A -t 10.0.0.1:80\n{program} -a -t 10.0.0.1:80 -r 10.0.0.3"
+        );
+        let Import { document, report, .. } = import("rules", &text, &settings);
+        assert!(document.services.len() == 1 && !report.has_loss(), "{}", report.text());
+    }
+}
