@@ -548,7 +548,7 @@ async fn snapshot_file_is_written_only_if_complete() {
 
 #[tokio::test]
 async fn import_and_export_of_files_work_without_agent() {
-    let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 7\n virtual_ipaddress {\n  192.0.2.1\n }\n frob\n}\n";
+    let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 7\n virtual_ipaddress {\n  192.0.2.1\n }\n frob {\n }\n}\n";
     let (directory, path) = write_temp_file(text);
     let report = directory.path().join("report.json");
     let report = report.to_str().unwrap();

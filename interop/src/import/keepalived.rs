@@ -10,6 +10,7 @@ mod keywords;
 mod lex;
 mod lost_services;
 mod merge_director_configs;
+mod parser_rules;
 mod preprocess;
 mod script_contents;
 mod skipped_statements;
@@ -71,9 +72,10 @@ pub fn import(
         );
     }
     let positions = SourcePositions::from_trees(&trees);
+    let (parsed_trees, parser_outcomes) = parser_rules::apply(&trees);
     let (Import { document, mut report, agents }, outcomes) =
-        skipped_statements::import_remaining(&trees, |remaining| {
-            import_trees(sources, remaining, &positions, files, settings)
+        skipped_statements::import_remaining(parsed_trees, |remaining| {
+            import_trees(sources, remaining, &positions, files, settings, parser_outcomes.clone())
         });
     report.lines.extend(preprocessor_report.lines);
     report.errors.extend(preprocessor_report.errors);
@@ -90,6 +92,7 @@ pub fn import(
         );
     }
     report.sort_lines(&file_order);
+    report.prepend_correction_summary();
     let differences = outcomes
         .behaviour_changes()
         .into_iter()
@@ -105,15 +108,16 @@ pub fn import(
 }
 
 /// Imports the syntax tree of each source. The report gets only remarks and errors, and no lines.
+/// `outcomes` has those of the statements that the parser corrected.
 fn import_trees(
     sources: &[Source],
     trees: &[Vec<Node>],
     positions: &SourcePositions,
     files: &dyn Files,
     settings: &ImportSettings,
+    mut outcomes: Outcomes,
 ) -> (Import, Outcomes) {
     let mut report = Report::default();
-    let mut outcomes = Outcomes::default();
     let mut directors = Vec::new();
     for (source, nodes) in sources.iter().zip(trees) {
         let label: Arc<str> = source.text.name.as_str().into();
@@ -206,6 +210,9 @@ fn report_statements(
                 report.add_inside(block, node.place.clone(), node.text(), outcome, note);
             }
             (None, _) => report.add(node.place.clone(), node.text(), outcome, note),
+        }
+        if outcomes.follows_keepalived(node.id, outcome) {
+            report.mark_last_line_as_following_keepalived();
         }
         if !node.has_block {
             continue;

@@ -94,6 +94,15 @@ pub struct Line {
     pub note: String,
     /// Position of the enclosing block, if the line was skipped as part of that block.
     pub inside: Option<Place>,
+    /// Whether keepalived skips or corrects the line in the same way.
+    pub(crate) follows_keepalived: bool,
+}
+
+impl Line {
+    /// Whether the line had an effect that the document lacks.
+    const fn is_lost(&self) -> bool {
+        self.fate.is_loss() && !self.follows_keepalived
+    }
 }
 
 /// The outcomes of all imported lines, and remarks on the import as a whole.
@@ -120,7 +129,7 @@ impl Report {
     ) {
         let (words, note) =
             (truncate_for_display(words.as_ref()), replace_control_chars(&note.into()));
-        self.lines.push(Line { place, words, fate, note, inside: None });
+        self.lines.push(Line { place, words, fate, note, inside: None, follows_keepalived: false });
     }
 
     /// Adds a line that belongs to `block`, which was skipped as a whole.
@@ -134,7 +143,21 @@ impl Report {
     ) {
         let (words, note) =
             (truncate_for_display(words.as_ref()), replace_control_chars(&note.into()));
-        self.lines.push(Line { place, words, fate, note, inside: Some(block.clone()) });
+        self.lines.push(Line {
+            place,
+            words,
+            fate,
+            note,
+            inside: Some(block.clone()),
+            follows_keepalived: false,
+        });
+    }
+
+    /// Records that keepalived skips or corrects the last added line in the same way.
+    pub(crate) fn mark_last_line_as_following_keepalived(&mut self) {
+        if let Some(line) = self.lines.last_mut() {
+            line.follows_keepalived = true;
+        }
     }
 
     pub(crate) fn add_error(&mut self, text: &str) {
@@ -158,14 +181,25 @@ impl Report {
 
     /// Inserts a first remark that lists the keywords of the statements that were not imported.
     pub fn prepend_loss_summary(&mut self) {
-        let lost = self.lines.iter().filter(|line| line.fate.is_loss() && line.inside.is_none());
+        self.prepend_summary("not imported", Line::is_lost);
+    }
+
+    /// Inserts a first remark that lists the keywords of the statements that keepalived skips or corrects too.
+    pub(crate) fn prepend_correction_summary(&mut self) {
+        self.prepend_summary("skipped or corrected as in keepalived", |line| {
+            line.follows_keepalived
+        });
+    }
+
+    fn prepend_summary(&mut self, title: &str, is_listed: fn(&Line) -> bool) {
+        let lines = self.lines.iter().filter(|line| is_listed(line) && line.inside.is_none());
         let quoted_keyword =
             |line: &Line| format!("`{}`", line.words.split(' ').next().unwrap_or_default());
-        let keywords: BTreeSet<String> = lost.map(quoted_keyword).collect();
+        let keywords: BTreeSet<String> = lines.map(quoted_keyword).collect();
         if !keywords.is_empty() {
             let listed: Vec<&str> = keywords.iter().take(12).map(String::as_str).collect();
             let more = if keywords.len() > listed.len() { " and more" } else { "" };
-            self.prepend_remarks([format!("not imported, see below: {}{more}", listed.join(", "))]);
+            self.prepend_remarks([format!("{title}, see below: {}{more}", listed.join(", "))]);
         }
     }
 
@@ -194,9 +228,9 @@ impl Report {
         self.lines.retain(|line| !(is_skipped(line) && applied.contains(&line.place)));
     }
 
-    /// Whether any configured setting is missing from the document.
+    /// Whether any configured setting is missing from the document. What keepalived skips too does not count.
     pub fn has_loss(&self) -> bool {
-        self.lines.iter().any(|line| line.fate.is_loss())
+        self.lines.iter().any(Line::is_lost)
     }
 
     /// Describes the first skipped service or VIP group, or else the first skipped line.
@@ -274,8 +308,12 @@ impl Report {
             note: &'a str,
         }
 
-        let lines = self.lines.iter().map(|Line { place, words, fate, note, inside: _ }| {
-            LineJson { file: &place.file, line: place.line, words, fate: fate.json_name(), note }
+        let lines = self.lines.iter().map(|Line { place, words, fate, note, .. }| LineJson {
+            file: &place.file,
+            line: place.line,
+            words,
+            fate: fate.json_name(),
+            note,
         });
         Json { lines: lines.collect(), remarks: &self.remarks, errors: &self.errors }
     }

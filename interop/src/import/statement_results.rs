@@ -17,6 +17,10 @@ pub struct Outcomes {
     partly_imported: BTreeSet<usize>,
     /// For each statement that was merged into an equal one, the ID of that one.
     originals: BTreeMap<usize, usize>,
+    /// Statements that every keepalived version skips.
+    skipped_by_keepalived: BTreeSet<usize>,
+    /// Statements whose effect keepalived corrects.
+    corrected: BTreeSet<usize>,
 }
 
 impl Outcomes {
@@ -56,6 +60,23 @@ impl Outcomes {
 
     pub fn mark_unsupported(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Unsupported, note);
+    }
+
+    /// Records that statement `id` is not imported as written, because keepalived does not apply it as written.
+    pub(crate) fn mark_corrected(&mut self, id: usize, note: impl Into<String>) {
+        self.corrected.insert(id);
+        self.mark_changed(id, note);
+    }
+
+    /// Records that nothing is lost if statement `id` is not imported.
+    pub(crate) fn mark_skipped_by_keepalived(&mut self, id: usize) {
+        self.skipped_by_keepalived.insert(id);
+    }
+
+    /// Whether the final `outcome` of statement `id` is due to keepalived's own reading of it.
+    pub(crate) fn follows_keepalived(&self, id: usize, outcome: Outcome) -> bool {
+        let ids = if outcome.is_loss() { &self.skipped_by_keepalived } else { &self.corrected };
+        ids.contains(&id)
     }
 
     pub fn get(&self, id: usize) -> Option<(Outcome, &str)> {

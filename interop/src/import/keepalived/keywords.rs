@@ -5,6 +5,7 @@
 
 mod check;
 mod definition;
+mod forks;
 mod global;
 mod virtual_and_real_servers;
 mod vrrp;
@@ -16,7 +17,7 @@ impl Context {
     /// Returns the keywords that are valid in this context, as groups that contexts can share.
     pub(super) const fn keyword_groups(self) -> &'static [&'static [Keyword]] {
         match self {
-            Self::Top => &[global::TOP_LEVEL],
+            Self::Top => &[global::TOP_LEVEL, forks::TOP_LEVEL],
             Self::Global => &[global::GLOBAL_DEFS, global::PROCESS_TUNING],
             Self::StaticTrackGroup => &[global::TRACK_GROUP],
             Self::TrackFile => &[global::TRACK_FILE],
@@ -25,17 +26,18 @@ impl Context {
             Self::TrackProcess => &[vrrp::TRACK_PROCESS],
             Self::SyncGroup => &[vrrp::SYNC_GROUP, vrrp::NOTIFY, vrrp::TRACK],
             Self::GarpGroup => &[vrrp::GARP_GROUP],
-            Self::Vrrp => &[vrrp::INSTANCE, vrrp::NOTIFY, vrrp::TRACK],
+            Self::Vrrp => &[vrrp::INSTANCE, vrrp::NOTIFY, vrrp::TRACK, forks::INSTANCE],
             Self::Authentication => &[vrrp::AUTHENTICATION],
             Self::AuthHmac => &[vrrp::AUTH_HMAC],
             Self::VirtualServer => &[
                 virtual_and_real_servers::VIRTUAL_SERVER,
                 virtual_and_real_servers::CHECK_DEFAULTS,
+                forks::VIRTUAL_SERVER,
             ],
             Self::RealServer => {
                 &[virtual_and_real_servers::REAL_SERVER, virtual_and_real_servers::CHECK_DEFAULTS]
             }
-            Self::Tcp => &[check::CONNECTION, check::TIMING, check::TCP],
+            Self::Tcp => &[check::CONNECTION, check::TIMING],
             Self::Http => &[check::CONNECTION, check::TIMING, check::HTTP],
             Self::Url => &[check::URL],
             Self::Smtp => &[check::CONNECTION, check::TIMING, check::SMTP],

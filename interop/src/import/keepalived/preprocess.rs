@@ -124,8 +124,11 @@ impl<'a> Reader<'a> {
     }
 
     fn report_syntax_errors(&mut self, errors: Vec<SyntaxError>) {
-        for SyntaxError { place, brace, reason } in errors {
+        for SyntaxError { place, brace, reason, is_tolerated } in errors {
             self.report.add(place, brace, Outcome::Wrong, reason);
+            if is_tolerated {
+                self.report.mark_last_line_as_following_keepalived();
+            }
         }
     }
 

@@ -26,10 +26,9 @@ type Losses = BTreeMap<usize, (Outcome, String)>;
 
 /// Calls `import` until it skips no statement. Returns its last result, with the outcomes of the skipped statements.
 pub(super) fn import_remaining(
-    trees: &[Vec<Node>],
+    mut trees: Vec<Vec<Node>>,
     import: impl Fn(&[Vec<Node>]) -> (Import, Outcomes),
 ) -> (Import, Outcomes) {
-    let mut trees = trees.to_vec();
     let mut losses = Losses::new();
     // Other losses stay for one pass, because they can affect their neighbours, as `regex_no_match` does.
     remove_from_trees(&mut trees, |node, content| {

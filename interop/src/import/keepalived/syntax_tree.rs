@@ -20,9 +20,9 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Returns the first statement in the block that has `keyword`.
+    /// Returns the last statement in the block that has `keyword`, which overrides the others.
     pub(super) fn child(&self, keyword: &str) -> Option<&Self> {
-        self.children.iter().find(|node| node.keyword() == keyword)
+        self.children.iter().rfind(|node| node.keyword() == keyword)
     }
 
     pub(super) fn keyword(&self) -> &str {
@@ -60,6 +60,8 @@ pub(super) struct SyntaxError {
     pub place: Place,
     pub brace: &'static str,
     pub reason: String,
+    /// Whether keepalived reads the same blocks in spite of the error.
+    pub is_tolerated: bool,
 }
 
 impl Builder {
@@ -95,6 +97,7 @@ impl Builder {
                 place: node.place.clone(),
                 brace: "{",
                 reason: format!("the block of `{}` is never closed", node.keyword()),
+                is_tolerated: true,
             });
             self.current_block_statements().push(node);
         }
@@ -125,8 +128,10 @@ impl Builder {
 
     /// Opens the block of the most recent statement, which may be on an earlier line.
     fn open_block(&mut self, place: &Place) -> Option<SyntaxError> {
-        let syntax_error =
-            |reason: String| Some(SyntaxError { place: place.clone(), brace: "{", reason });
+        let is_tolerated = self.open_blocks.is_empty();
+        let syntax_error = |reason: String| {
+            Some(SyntaxError { place: place.clone(), brace: "{", reason, is_tolerated })
+        };
         if self.excess_depth > 0 || self.open_blocks.len() >= MAX_BLOCK_DEPTH {
             self.excess_depth += 1;
             return syntax_error(format!("blocks are nested more than {MAX_BLOCK_DEPTH} deep"));
@@ -158,6 +163,7 @@ impl Builder {
                 place: place.clone(),
                 brace: "}",
                 reason: "unmatched closing brace".to_owned(),
+                is_tolerated: true,
             }),
         }
     }
@@ -182,7 +188,7 @@ mod tests {
         errors.extend(unclosed);
         let errors = errors
             .into_iter()
-            .map(|SyntaxError { place, brace, reason }| format!("{place} {brace} {reason}"))
+            .map(|SyntaxError { place, brace, reason, .. }| format!("{place} {brace} {reason}"))
             .collect();
         (nodes.iter().map(render_node).collect::<Vec<_>>().join("; "), errors)
     }

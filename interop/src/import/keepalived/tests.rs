@@ -12,6 +12,7 @@ mod mail;
 mod newer_keywords;
 mod omega;
 mod other_setups;
+mod parser_rules;
 mod review;
 mod roles;
 mod scripts;
@@ -63,6 +64,25 @@ fn service_conf(settings: &str, body: &str) -> String {
         "virtual_server 10.0.0.1 25 {{\n lb_kind DR\n protocol TCP\n{settings}\n \
          real_server 10.0.0.3 25 {{\n{body}\n }}\n}}\n"
     )
+}
+
+/// Returns `INSTANCE_CONF` with `settings` in place of `nopreempt`.
+fn instance_with(settings: &str) -> String {
+    INSTANCE_CONF.replace("nopreempt", settings)
+}
+
+fn passes_strict(import: &Import) -> bool {
+    !import.report.has_loss() && !import.report.differs
+}
+
+/// Asserts that `written` and `effective` give the same document and `agent.toml`. Returns the import of `written`.
+fn assert_read_as(written: &str, effective: &str) -> Import {
+    let (imported, expected) = (import_conf(written), import_conf(effective));
+    let report = imported.report.text();
+    assert!(!expected.report.has_loss(), "{}", expected.report.text());
+    assert_eq!(document_yaml(&imported), document_yaml(&expected), "{report}");
+    assert_eq!(imported.agents, expected.agents, "{report}");
+    imported
 }
 
 fn document_yaml(import: &Import) -> String {

@@ -214,7 +214,7 @@ fn parse_checker_block(
         "HTTP_GET" => return parse_http_checks(CheckKind::Http, block, host, outcomes),
         "SSL_GET" => return parse_http_checks(CheckKind::Https, block, host, outcomes),
         "SMTP_CHECK" => {
-            let helo_node = block.children.iter().find(|node| node.keyword() == "helo_name");
+            let helo_node = block.child("helo_name");
             let helo = helo_node.and_then(|node| node.value(1)).map(str::to_owned);
             model::Check { helo, ..model::Check::new(CheckKind::Smtp) }
         }

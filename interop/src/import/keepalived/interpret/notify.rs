@@ -41,6 +41,10 @@ pub(super) fn parse_instance_scripts(
             for node in &owner.children {
                 let entry = match node.keyword().strip_prefix("notify") {
                     Some("") => script::parse_notify_script(node, &appended_args, outcomes),
+                    Some("_deleted") if node.value(1).is_none() => {
+                        outcomes.set(node.id, Outcome::Idle, "it names no script");
+                        None
+                    }
                     Some(state @ ("_master" | "_backup" | "_fault" | "_stop" | "_deleted")) => {
                         script::parse_notify_script(node, &[], outcomes)
                             .map(|entry| Entry { on: Some(vec![state[1..].to_owned()]), ..entry })

@@ -73,7 +73,7 @@ pub(super) fn parse_real_server(
         }
     }
     let timing = timing.inherit_from(inherited);
-    let virtualhost = block.children.iter().find(|node| node.keyword() == "virtualhost");
+    let virtualhost = block.child("virtualhost");
     let host = virtualhost.and_then(|node| node.value(1)).or(host);
     config.checks = parse_checks(block, timing, host, outcomes);
     if let Some(virtualhost) = virtualhost.filter(|_| config.has_no_http_check()) {

@@ -61,7 +61,7 @@ pub(super) fn parse_block_script(
         outcomes.mark_invalid(block.id, format!("no usable {keyword}"));
         return None;
     };
-    let entry = parse_command(node, &node.words[1..].join(" "), &[], outcomes)?;
+    let entry = parse_command(node, node.value(1).unwrap_or_default(), &[], outcomes)?;
     let Some(user) = block.child("user") else { return Some(entry) };
     report_supplementary_groups(user, user.value(2), outcomes);
     Some(with_user(entry, &user.words[1..]))

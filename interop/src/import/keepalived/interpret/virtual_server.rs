@@ -104,7 +104,7 @@ pub(super) fn parse_virtual_server(
             }
         }
     }
-    let virtualhost = block.children.iter().find(|node| node.keyword() == "virtualhost");
+    let virtualhost = block.child("virtualhost");
     let host = virtualhost.and_then(|node| node.value(1));
     // Parse real servers last, because the defaults that they inherit may appear after them.
     for node in block.children.iter().filter(|node| node.keyword() == "real_server") {

@@ -29,12 +29,6 @@ pub(super) const TIMING: &[Keyword] = &[
     not_needed("log_all_failures", "`lvsctl status` shows why a real server is down"),
 ];
 
-pub(super) const TCP: &[Keyword] = &[imported(
-    "nb_get_retry",
-    "`pools[].check.retries`; keepalived 2.2.7 ignores the keyword here and retries once",
-)
-.older_versions_only()];
-
 /// Connection options in `MISC_CHECK`, where they cannot be imported.
 pub(super) const UNSUPPORTED_CONNECTION: &[Keyword] = &[
     unsupported("connect_ip", UNSUPPORTED_CHECK_NOTE),

@@ -106,7 +106,7 @@ pub(crate) enum Availability {
     Current,
     OlderVersionsOnly,
     NewerVersionsOnly,
-    /// Supported only by the forks for full NAT: Alibaba's LVS and DPVS.
+    /// Supported only by forks, such as Alibaba's LVS and DPVS.
     ForksOnly,
 }
 

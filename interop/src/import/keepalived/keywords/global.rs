@@ -27,9 +27,6 @@ pub(super) const TOP_LEVEL: &[Keyword] = &[
         .with_block(Context::VirtualServer),
     imported("virtual_server_group", "the service listens on all of the group's addresses")
         .with_list(),
-    changed("local_address_group", "source NAT uses the holder's own address")
-        .with_list()
-        .forks_only(),
     imported("vrrp_sync_group", "its VIP groups are in one failover set")
         .with_block(Context::SyncGroup),
     imported("vrrp_script", "`track.script` in `agent.toml`").with_block(Context::VrrpScript),

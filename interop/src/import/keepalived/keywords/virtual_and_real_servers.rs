@@ -12,9 +12,6 @@ pub(super) const VIRTUAL_SERVER: &[Keyword] = &[
     imported("lvs_sched", "`services[].scheduler`"),
     imported("lb_kind", "`services[].forwarding`"),
     imported("lvs_method", "`services[].forwarding`"),
-    changed("laddr_group_name", "source NAT uses the holder's own address").forks_only(),
-    unsupported("syn_proxy", "IPVS has no SYN proxy: rely on the real servers' SYN cookies")
-        .forks_only(),
     imported("protocol", "`services[].protocol`"),
     imported("persistence_timeout", "`services[].persistence`"),
     imported("persistence_granularity", "`services[].persistence_netmask`"),

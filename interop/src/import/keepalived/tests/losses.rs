@@ -174,7 +174,7 @@ fn equal_statements_of_two_files_are_lost_together() {
         conf("").replace("10.0.0.1 25", "group G") + group,
         conf("").replace("10.0.0.2", "10.0.0.2\n 10.0.0.2 dev eth1"),
     ] {
-        assert!(import_conf(&text).report.has_loss(), "{text}");
+        assert!(import_conf(&text).report.lines.iter().any(|it| it.fate.is_loss()), "{text}");
         assert_copies_agree(&text, &sample_settings(None));
     }
 }

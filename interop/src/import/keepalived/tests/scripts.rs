@@ -139,7 +139,10 @@ fn behaviour_differences_come_first_in_the_report() {
         (instance_conf("notify_fault \"/bin/systemctl stop keepalived\""), "acts on keepalived"),
         (
             instance_conf("")
-                + &instance_conf("").replace("eth0", "eth1").replace("10.0.0", "10.1.0"),
+                + &instance_conf("")
+                    .replace("VI_1", "VI_2")
+                    .replace("eth0", "eth1")
+                    .replace("10.0.0", "10.1.0"),
             "move together",
         ),
         (
