@@ -219,6 +219,10 @@ fn normalized_vip_groups(document: &Document) -> Vec<Vip> {
         vip.vrrp.coexist = lvsmesh_core::model::Coexist::default();
         vip.garp.interval = std::time::Duration::ZERO;
         vip.attach = lvsmesh_core::model::Attach::default();
+        // Without listed peers, keepalived uses multicast.
+        if vip.vrrp.peers.listed().is_empty() {
+            vip.vrrp.peers = Peers::Multicast;
+        }
         // keepalived has no arbiters.
         vip.arbiters.clear();
         vip

@@ -41,7 +41,6 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
                 .to_owned(),
         );
     }
-    remarks.extend(advert_interface_remarks(directors));
     let sets = document.failover_sets().into_iter();
     remarks
         .extend(sets.filter_map(|set| ineffective_weights_remark(directors, set, has_named_sets)));
@@ -161,19 +160,4 @@ fn ineffective_weights_remark(
     (master_min >= backup_max).then(|| format!(
         "the weights can never move {subject}: the master keeps at least {master_min}, a backup reaches {backup_max}"
     ))
-}
-
-/// Returns a remark for each instance that sends adverts on one interface and has VIPs on another.
-fn advert_interface_remarks(directors: &[DirectorConfig]) -> Vec<String> {
-    let mut remarks = BTreeSet::new();
-    for instance in directors.iter().flat_map(|director| &director.instances) {
-        let other_interfaces = instance.addresses.iter().filter_map(|it| it.interface.as_deref());
-        for interface in other_interfaces.collect::<BTreeSet<_>>() {
-            remarks.insert(format!(
-                "{}: keepalived advertises its VIPs for {interface} on {}, but the fleet advertises on {interface}: neither receives the other's adverts, so stop keepalived before the fleet takes over",
-                instance.name, instance.interface
-            ));
-        }
-    }
-    remarks.into_iter().collect()
 }

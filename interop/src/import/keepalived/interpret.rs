@@ -1,10 +1,12 @@
 //! Interprets the syntax tree of one director's configuration as typed settings.
 
+mod adverts;
+mod authentication;
 mod check;
 mod check_targets;
+mod election;
 mod forwarding;
 mod garp;
-mod global_effects;
 mod http_check;
 mod inherited_flags;
 mod listen;
@@ -13,10 +15,12 @@ mod notify;
 mod real_server;
 mod routing;
 mod script;
+mod takeover;
 mod track;
 mod value;
 mod virtual_server;
 mod vrrp;
+mod weight_rule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -72,6 +76,8 @@ pub(super) struct Timeouts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SyncDaemon {
     pub interface: String,
+    /// The VRRP instance whose state the daemon follows.
+    pub instance_name: Option<String>,
     pub sync_id: Option<u32>,
     pub max_packet_len: Option<u32>,
     pub port: Option<u16>,
@@ -97,9 +103,7 @@ pub(super) fn parse_director_config(
         match node.keyword() {
             "vrrp_instance" => {
                 let instance = vrrp::parse_instance(node, &defaults, outcomes);
-                if let Some(instance) = &instance {
-                    parse_legacy_sync_daemon(node, instance.vrrp.vrid, &mut director, outcomes);
-                }
+                parse_legacy_sync_daemon(node, &mut director, outcomes);
                 director.instances.extend(instance);
             }
             "virtual_server" => {
@@ -113,10 +117,11 @@ pub(super) fn parse_director_config(
             _ => {}
         }
     }
+    resolve_sync_instance(&mut director, outcomes);
     director.mail_settings.discard_if_alerts_disabled(nodes, outcomes);
     collect_scripts_and_tracking(nodes, &mut director, outcomes);
     report_unused_groups(nodes, outcomes);
-    global_effects::report(nodes, &director.instances, outcomes);
+    adverts::report_differences(nodes, &director.instances, outcomes);
     director
 }
 
@@ -141,6 +146,7 @@ fn parse_global_defs(
             }
             "script_user" => script::report_supplementary_groups(node, node.value(2), outcomes),
             "v3_checksum_as_v2" => defaults.checksum = vrrp::parse_checksum(node),
+            "vrrp_strict" => defaults.strict_statement_id = Some(node.id),
             "vrrp_version" => defaults.version = value::parse_vrrp_version(node, outcomes),
             "default_interface" => defaults.interface = value::parse_interface(node, outcomes),
             "lvs_timeouts" => director.ipvs_timeouts = parse_lvs_timeouts(node, outcomes),
@@ -200,13 +206,8 @@ fn parse_notify_fifo(node: &Node, director: &mut DirectorConfig, outcomes: &mut 
 }
 
 /// Parses an instance's obsolete `lvs_sync_daemon_interface`, unless `lvs_sync_daemon` is set. keepalived still starts
-/// the sync daemon for it, with the instance's VRID as the sync ID.
-fn parse_legacy_sync_daemon(
-    block: &Node,
-    vrid: u8,
-    director: &mut DirectorConfig,
-    outcomes: &mut Outcomes,
-) {
+/// the sync daemon for it, with sync ID 0.
+fn parse_legacy_sync_daemon(block: &Node, director: &mut DirectorConfig, outcomes: &mut Outcomes) {
     for node in &block.children {
         if node.keyword() != "lvs_sync_daemon_interface" {
             continue;
@@ -216,8 +217,20 @@ fn parse_legacy_sync_daemon(
             outcomes.set(node.id, crate::import::report::Outcome::Idle, reason);
             continue;
         }
-        director.sync_daemon = parse_sync_daemon(node, outcomes)
-            .map(|sync| SyncDaemon { sync_id: Some(vrid.into()), ..sync });
+        director.sync_daemon = parse_sync_daemon(node, outcomes);
+    }
+}
+
+/// Gives the sync daemon its instance's VRID as the default ID, or removes it if there is no such instance.
+fn resolve_sync_instance(director: &mut DirectorConfig, outcomes: &mut Outcomes) {
+    let Some(daemon) = &mut director.sync_daemon else { return };
+    let Some(name) = &daemon.instance_name else { return };
+    if let Some(instance) = director.instances.iter().find(|it| it.name == *name) {
+        daemon.sync_id.get_or_insert(instance.vrrp.vrid.into());
+    } else {
+        let note = format!("there is no vrrp_instance `{name}`, so keepalived starts no daemon");
+        outcomes.mark_corrected(daemon.statement_id, note);
+        director.sync_daemon = None;
     }
 }
 
@@ -255,6 +268,7 @@ fn parse_sync_daemon(node: &Node, outcomes: &mut Outcomes) -> Option<SyncDaemon>
     };
     let mut daemon = SyncDaemon {
         interface: interface.to_owned(),
+        instance_name: None,
         sync_id: None,
         max_packet_len: None,
         port: None,
@@ -265,7 +279,7 @@ fn parse_sync_daemon(node: &Node, outcomes: &mut Outcomes) -> Option<SyncDaemon>
     let mut words = node.words.iter().skip(2).peekable();
     while let Some(word) = words.next() {
         let is_valid = match word.as_str() {
-            "inst" => words.next().is_some(),
+            "inst" => words.next().map(|name| daemon.instance_name = Some(name.clone())).is_some(),
             "id" => value::parse_next(&mut words).map(|id| daemon.sync_id = Some(id)).is_some(),
             "maxlen" => {
                 value::parse_next(&mut words).map(|n| daemon.max_packet_len = Some(n)).is_some()
@@ -277,7 +291,9 @@ fn parse_sync_daemon(node: &Node, outcomes: &mut Outcomes) -> Option<SyncDaemon>
             }
             // The instance name, and the sync ID after it, may also be positional arguments.
             other => {
-                if let Ok(id) = other.parse() {
+                if daemon.instance_name.is_none() && node.value(2) == Some(other) {
+                    daemon.instance_name = Some(other.to_owned());
+                } else if let Ok(id) = other.parse() {
                     daemon.sync_id = Some(id);
                 }
                 true

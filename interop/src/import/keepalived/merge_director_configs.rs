@@ -48,6 +48,9 @@ pub(super) fn merge_into_draft(
         }
     }
     assign_failover_sets(&mut groups, directors, &entries.entries, outcomes);
+    for group in &groups {
+        report_weights_without_preemption(&group.instances(directors), outcomes);
+    }
     if has_several_directors {
         report_missing_instances(directors, &groups, report);
     }
@@ -81,6 +84,31 @@ fn assign_failover_sets(
             instance.failover_set.clone_from(&placement.failover_set);
         }
         group.placement = placement;
+    }
+}
+
+/// Reports the instances that do not preempt at once, if a weight on any director can change who outranks whom.
+fn report_weights_without_preemption(
+    instances: &[(usize, &VrrpInstance)],
+    outcomes: &mut Outcomes,
+) {
+    let mut items = instances.iter().flat_map(|(_, it)| &it.tracking.items);
+    if !items.any(|item| item.entry.weight.is_some()) {
+        return;
+    }
+    for (_, instance) in instances {
+        let note = match instance.preempt_delay {
+            Some(Duration::ZERO) => continue,
+            Some(_) => {
+                "in lvsmesh, a tracking weight moves the VIPs at once; keepalived waits for `preempt_delay`: to \
+                 tolerate a short failure, raise the item's `fall` in `agent.toml`"
+            }
+            None => {
+                "in lvsmesh, a tracking weight can move the VIPs to this director; keepalived with `nopreempt` leaves \
+                 them where they are"
+            }
+        };
+        outcomes.mark_behaviour_change(instance.statement_id, note);
     }
 }
 

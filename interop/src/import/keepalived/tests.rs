@@ -6,6 +6,7 @@ mod floating_ip;
 mod full_nat;
 mod groups;
 mod includes;
+mod instance_corrections;
 mod local_sorry_server;
 mod losses;
 mod mail;
@@ -69,6 +70,11 @@ fn service_conf(settings: &str, body: &str) -> String {
 /// Returns `INSTANCE_CONF` with `settings` in place of `nopreempt`.
 fn instance_with(settings: &str) -> String {
     INSTANCE_CONF.replace("nopreempt", settings)
+}
+
+fn import_two(first: &str, second: &str) -> Import {
+    let sources = [director_source(Some("a"), "a", first), director_source(Some("b"), "b", second)];
+    import(&sources, &NoIncludes, None, &sample_settings(None))
 }
 
 fn passes_strict(import: &Import) -> bool {

@@ -478,14 +478,9 @@ pub(super) fn build_fleet_settings(
         }
     }
     fleet.notifications.mail = first_mail.and_then(|(mail, _)| mail);
-    let mut sync_daemons = directors
-        .iter()
-        .filter_map(|director| Some((director.sync_daemon.as_ref()?, director.instances.first())));
-    if let Some((first, instance)) = sync_daemons.next() {
-        let id = first
-            .sync_id
-            .or(instance.map(|instance| instance.vrrp.vrid.into()))
-            .unwrap_or_default();
+    let mut sync_daemons = directors.iter().filter_map(|director| director.sync_daemon.as_ref());
+    if let Some(first) = sync_daemons.next() {
+        let id = first.sync_id.unwrap_or_default();
         let sync = model::Sync {
             interface: first.interface.clone(),
             id: u8::try_from(id).unwrap_or_else(|_| {
@@ -504,14 +499,12 @@ pub(super) fn build_fleet_settings(
                 .filter(|length| limits::SYNC_MAXLEN.contains(&(*length).into())),
         };
         fleet.ipvs.sync = Some(sync);
-        for (other, _) in sync_daemons {
-            if (&other.interface, other.sync_id) != (&first.interface, first.sync_id) {
-                let first = positions.describe(first.statement_id);
-                outcomes.mark_changed(
-                    other.statement_id,
-                    format!("these timeouts differ from those at {first}; using the latter"),
-                );
-            }
+        for other in sync_daemons.filter(|other| other.sync_id != first.sync_id) {
+            let first = positions.describe(first.statement_id);
+            outcomes.mark_changed(
+                other.statement_id,
+                format!("the ID differs from that at {first}; using the latter"),
+            );
         }
     }
     fleet

@@ -6,6 +6,7 @@ use std::time::Duration;
 use lvsmesh_core::model::text;
 
 use super::vrrp::VrrpInstance;
+use super::weight_rule::WeightRule;
 use super::{script, value};
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
@@ -103,8 +104,19 @@ pub(super) fn parse_tracking(
 ) -> BTreeMap<usize, Tracking> {
     let mut by_instance: BTreeMap<usize, Tracking> = BTreeMap::new();
     let mut first_interfaces = BTreeMap::new();
+    // The priorities of each sync group's members.
+    let mut members_by_group: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
+    for (instance, _) in instances {
+        if let Some(group) = blocks.find_sync_group(&instance.name) {
+            members_by_group.entry(group.id).or_default().push(instance.vrrp.priority);
+        }
+    }
     for &(instance, block) in instances {
         let group = blocks.find_sync_group(&instance.name);
+        let members = group.and_then(|group| members_by_group.get(&group.id));
+        let members = members.map_or(&[][..], Vec::as_slice);
+        let own_rule = WeightRule::of_instance(instance.vrrp.priority, group, members.len());
+        let group_rule = WeightRule::of_sync_group(members);
         let mut items = Vec::new();
         for list in group.into_iter().chain([block]).flat_map(|it| &it.children) {
             let Some(&(kind, definitions)) =
@@ -125,16 +137,9 @@ pub(super) fn parse_tracking(
                 else {
                     continue;
                 };
-                if entry.weight.is_some() {
-                    // A sync group applies the weights of its own lists.
-                    let is_own = block.children.iter().any(|it| it.id == list.id);
-                    report_weight_behaviour_change(
-                        line,
-                        instance,
-                        group.filter(|_| is_own),
-                        outcomes,
-                    );
-                }
+                let is_own = block.children.iter().any(|it| it.id == list.id);
+                let rule = if is_own { own_rule } else { group_rule };
+                let Some(entry) = rule.apply(kind, line.id, entry, outcomes) else { continue };
                 items.push(TrackedItem { kind, name: line.keyword().to_owned(), entry });
             }
         }
@@ -150,9 +155,11 @@ pub(super) fn parse_tracking(
             .into_iter()
             .flatten()
             .filter_map(|(name, is_tracked)| is_tracked.then_some(name));
-        let other_interfaces = instance.addresses.iter().flat_map(|it| &it.interface);
         let other_interfaces =
-            other_interfaces.chain(instance.routes.iter().flat_map(|route| &route.interface));
+            instance.addresses.iter().filter(|it| it.is_tracked).flat_map(|it| &it.interface);
+        let other_interfaces = other_interfaces
+            .chain(instance.routes.iter().flat_map(|route| &route.interface))
+            .chain(instance.rules.iter().flat_map(|rule| &rule.interface));
         for name in other_interfaces
             .filter(|name| **name != instance.interface)
             .chain(primaries)
@@ -176,28 +183,6 @@ pub(super) fn parse_tracking(
         }
     }
     by_instance
-}
-
-fn report_weight_behaviour_change(
-    line: &Node,
-    instance: &VrrpInstance,
-    group: Option<&Node>,
-    outcomes: &mut Outcomes,
-) {
-    let honours_weights = |group: &Node| {
-        group.child("sync_group_tracking_weight").or(group.child("global_tracking")).is_some()
-    };
-    if group.is_some_and(|group| !honours_weights(group)) {
-        outcomes.mark_behaviour_change(
-            line.id,
-            "in lvsmesh, a tracking weight can cause a failover; keepalived ignores it in a sync group",
-        );
-    } else if instance.preempt_delay.is_none() {
-        outcomes.mark_behaviour_change(
-            line.id,
-            "in lvsmesh, a tracking weight can move the VIPs to this director; keepalived with `nopreempt` leaves them where they are",
-        );
-    }
 }
 
 /// Parses one item of a tracking list: `NAME [weight N [reverse]]`.

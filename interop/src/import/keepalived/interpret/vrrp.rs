@@ -6,13 +6,12 @@ use std::time::Duration;
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{
-    Auth, Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
+    Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
 use super::track::Tracking;
-use super::{garp, inherited_flags, routing, value};
+use super::{authentication, election, garp, inherited_flags, routing, takeover, value};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 /// Defaults for VRRP instances, from `global_defs`.
@@ -22,6 +21,8 @@ pub(super) struct InstanceDefaults {
     pub(super) checksum: Checksum,
     pub(super) interface: Option<String>,
     pub(super) garp: garp::GarpSettings,
+    /// The statement ID of `vrrp_strict`.
+    pub(super) strict_statement_id: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +48,10 @@ pub(crate) struct VrrpInstance {
 }
 
 impl VrrpInstance {
+    pub(crate) fn is_ipv6(&self) -> bool {
+        self.addresses.first().is_some_and(|it| it.address.is_ipv6())
+    }
+
     /// Returns the first address on the instance's own interface, or else its first address.
     pub(crate) fn main_address(&self) -> Option<IpAddr> {
         self.addresses.iter().min_by_key(|it| it.interface.is_some()).map(|it| it.address)
@@ -79,6 +84,8 @@ pub(crate) struct VirtualAddress {
     /// Whether adverts omit the address.
     pub is_excluded: bool,
     pub label: Option<String>,
+    /// Whether the instance fails with the address's interface. `no_track` clears it.
+    pub is_tracked: bool,
     pub statement_id: usize,
 }
 
@@ -93,24 +100,19 @@ pub(super) fn parse_instance(
         return None;
     };
     // Parse `interface` first, because it may appear after the addresses that are compared with it.
-    let interface_node = block.children.iter().rfind(|node| node.keyword() == "interface");
-    let interface = match interface_node {
+    let interface = match block.child("interface") {
         Some(node) => value::parse_interface(node, outcomes),
         None => defaults.interface.clone(),
     };
     let mut version = defaults.version;
-    let (mut vrid, mut priority, mut interval, mut auth) = (None, None, None, None);
+    let (mut vrid, mut interval) = (None, None);
     let mut checksum = defaults.checksum;
     let mut addresses = Vec::new();
     let mut garp = defaults.garp;
-    let mut peers = Peers::Multicast;
     let (mut advert_source, virtual_mac) = (None, block.child("use_vmac").is_some());
     for node in &block.children {
         match node.keyword() {
             "virtual_router_id" => vrid = value::parse_number(node, 1u8, 255, outcomes),
-            "priority" => {
-                priority = value::parse_number(node, 1u8, 255, outcomes).map(|p| (p, node.id));
-            }
             "advert_int" => {
                 interval = value::parse_timer(node, outcomes).map(|duration| (duration, node.id));
             }
@@ -124,8 +126,6 @@ pub(super) fn parse_instance(
                     outcomes.mark_changed(earlier, "a later line sets the source address");
                 }
             }
-            "unicast_peer" => peers = parse_unicast_peers(node, outcomes),
-            "authentication" => auth = parse_authentication(node, outcomes),
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
                 let excluded = node.keyword() == "virtual_ipaddress_excluded";
                 addresses.extend(node.children.iter().filter_map(|line| {
@@ -141,17 +141,6 @@ pub(super) fn parse_instance(
             _ => {}
         }
     }
-    let priority = match priority {
-        Some((255, id)) => {
-            outcomes.mark_behaviour_change(
-                id,
-                "priority 255 cannot be preempted, so `vip take` fails: stop keepalived instead",
-            );
-            255
-        }
-        Some((priority, _)) => priority,
-        None => 100,
-    };
     let mut address_lists =
         block.children.iter().filter(|node| node.keyword().starts_with("virtual_ipaddress"));
     if addresses.is_empty() && address_lists.any(|list| !list.children.is_empty()) {
@@ -166,7 +155,8 @@ pub(super) fn parse_instance(
         outcomes.mark_invalid(block.id, "no interface, and no default_interface");
         return None;
     };
-    // The first address determines the address family, as in keepalived.
+    // The first advertised address determines the address family, as in keepalived.
+    addresses.sort_by_key(|it| it.is_excluded);
     let is_ipv6 =
         addresses.first().is_some_and(|address: &VirtualAddress| address.address.is_ipv6());
     let mut advertised = addresses.iter().filter(|it| !it.is_excluded);
@@ -190,24 +180,31 @@ pub(super) fn parse_instance(
         }
         adjusted
     });
-    // keepalived ignores `nopreempt` and `preempt_delay` in an instance that starts as master.
-    let starts_as_backup =
-        block.child("state").and_then(|node| node.value(1)) != Some("MASTER") && priority < 255;
-    if !starts_as_backup {
-        report_ignored_preemption(block, outcomes);
+    let strict_statement_id = match block.child("strict_mode") {
+        Some(node) => inherited_flags::is_on(node).then_some(node.id),
+        None => defaults.strict_statement_id,
+    };
+    let is_strict = strict_statement_id.is_some();
+    let (auth, uses_ah) = authentication::parse(block, version, is_strict, outcomes);
+    let election::Election { priority, preempt_delay, starts_as_master } =
+        election::parse(block, is_strict, uses_ah, outcomes);
+    // Strict mode resets `accept` in version 2.
+    let accepts = priority == election::OWNER_PRIORITY
+        || (version == VrrpVersion::V3 && block.child("accept").is_some());
+    if let Some(id) = strict_statement_id.filter(|_| !accepts && !addresses.is_empty()) {
+        let note = "keepalived drops packets to the VIPs of a strict instance unless it has version 3 and `accept`, \
+                    but the holder accepts them: use a firewall to close its own ports";
+        outcomes.mark_behaviour_change(id, note);
     }
-    let delay = block
-        .child("preempt_delay")
-        .filter(|_| starts_as_backup)
-        .and_then(|node| value::parse_timer(node, outcomes));
-    let preempt_delay = (!starts_as_backup || block.child("nopreempt").is_none())
-        .then(|| delay.unwrap_or_default());
+    if let Some(node) = block.child("version").filter(|it| it.value(1) == Some("2"))
+        && is_ipv6
+        && !is_strict
+    {
+        takeover::report_obstacle(node.id, "the fleet uses only version 3 for IPv6", outcomes);
+    }
+    let peers = parse_peers(block, is_ipv6, outcomes);
     let (routes, rules) = routing::parse_routes_and_rules(block, outcomes);
-    if version == VrrpVersion::V3 && auth.is_some() {
-        auth = None;
-        outcomes.set(block.id, Outcome::Changed, "version 3 has no authentication: skipped");
-    }
-    let mut vrrp = Vrrp {
+    let vrrp = Vrrp {
         vrid,
         version,
         advert_interval,
@@ -221,7 +218,7 @@ pub(super) fn parse_instance(
     };
     if let Some(node) = block
         .child("use_vmac")
-        .filter(|node| node.words.iter().any(|keyword| keyword.contains(':')))
+        .filter(|node| !is_strict && node.words.iter().any(|keyword| keyword.contains(':')))
     {
         outcomes.mark_behaviour_change(node.id, "a custom MAC address is not supported: the standard VRRP virtual MAC (RFC 9568) is used");
     }
@@ -233,10 +230,6 @@ pub(super) fn parse_instance(
             "the device's name and `group` are not supported: adapt firewall rules and routes that use them",
         );
     }
-    // Adverts cannot reach peers of the other address family.
-    if let Peers::Unicast(unicast_peers) = &mut vrrp.peers {
-        unicast_peers.retain(|peer| peer.is_ipv6() == is_ipv6);
-    }
     Some(VrrpInstance {
         name: name.to_owned(),
         interface,
@@ -244,7 +237,7 @@ pub(super) fn parse_instance(
         addresses,
         garp: garp.into_garp(),
         preempt_delay,
-        starts_as_master: !starts_as_backup,
+        starts_as_master,
         tracking: Tracking::default(),
         failover_set: SetName::DEFAULT,
         routes,
@@ -259,31 +252,20 @@ pub(super) fn parse_checksum(node: &Node) -> Checksum {
     if inherited_flags::is_on(node) { Checksum::Plain } else { Checksum::default() }
 }
 
-/// Reports the preemption settings of an instance that starts as master, which have no effect.
-fn report_ignored_preemption(block: &Node, outcomes: &mut Outcomes) {
-    let state = block.child("state").filter(|node| node.value(1) == Some("MASTER"));
-    for node in &block.children {
-        if !["nopreempt", "preempt_delay"].contains(&node.keyword()) {
-            continue;
-        }
-        let reason = "keepalived ignores it in an instance that starts as master";
-        outcomes.set(node.id, Outcome::Idle, reason);
-        if let Some(state) = state {
-            outcomes.mark_changed(state.id, "the instance preempts at once, as in keepalived");
-        }
-    }
-}
-
-/// Parses `unicast_peer { ADDRESS [min_ttl N] [max_ttl N] ... }`.
-fn parse_unicast_peers(block: &Node, outcomes: &mut Outcomes) -> Peers {
+/// Parses an instance's `unicast_peer { ADDRESS [min_ttl N] [max_ttl N] ... }` blocks, which add up.
+fn parse_peers(block: &Node, is_ipv6: bool, outcomes: &mut Outcomes) -> Peers {
     let mut peers = Vec::new();
-    for line in &block.children {
+    let lists = block.children.iter().filter(|node| node.keyword() == "unicast_peer");
+    for line in lists.flat_map(|list| &list.children) {
         match line.keyword().parse::<IpAddr>() {
             Ok(peer) if peer.is_multicast() || peer.is_unspecified() || peer.is_loopback() => {
                 outcomes.mark_invalid(
                     line.id,
                     format!("{peer} is not the unicast address of another machine"),
                 );
+            }
+            Ok(peer) if peer.is_ipv6() != is_ipv6 => {
+                outcomes.mark_changed(line.id, "adverts cannot reach a peer of the other family");
             }
             Ok(peer) if peers.contains(&peer) => {}
             Ok(peer) => {
@@ -297,49 +279,27 @@ fn parse_unicast_peers(block: &Node, outcomes: &mut Outcomes) -> Peers {
             }
         }
     }
-    Peers::Unicast(peers)
+    if !peers.is_empty() {
+        return Peers::Unicast(peers);
+    }
+    if let Some(node) = block.child("unicast_fault_no_peer") {
+        let note = "without peers, keepalived never serves this instance, but the fleet serves it with multicast";
+        outcomes.mark_behaviour_change(node.id, note);
+    } else if let Some(node) = block.child("unicast_peer") {
+        outcomes.mark_corrected(node.id, "without peers, keepalived uses multicast");
+    }
+    Peers::Multicast
 }
 
-/// Clamps `interval` and rounds it down to an advert interval that the VRRP version can encode.
+/// Clamps `interval` and rounds it to the nearest advert interval that the VRRP version can encode.
 fn fit_advert_interval(interval: Duration, version: VrrpVersion) -> Duration {
     let (range, step) = match version {
         VrrpVersion::V2 => (limits::ADVERT_V2, limits::ADVERT_STEP_V2),
         VrrpVersion::V3 => (limits::ADVERT_V3, limits::ADVERT_STEP_V3),
     };
     let interval = interval.clamp(*range.start(), *range.end());
-    let steps = interval.as_millis() / step.as_millis();
+    let steps = (interval + step / 2).as_millis() / step.as_millis();
     step * u32::try_from(steps).unwrap_or(1).max(1)
-}
-
-fn parse_authentication(block: &Node, outcomes: &mut Outcomes) -> Option<Auth> {
-    let find = |keyword| block.children.iter().find(|node| node.keyword() == keyword);
-    let (kind, pass) = (find("auth_type"), find("auth_pass"));
-    if let Some(kind) = kind
-        && kind.value(1) != Some("PASS")
-    {
-        outcomes.mark_unsupported(
-            kind.id,
-            "only PASS is supported: adverts are sent without authentication",
-        );
-        if let Some(pass) = pass {
-            outcomes.mark_unsupported(pass.id, "belongs to an unsupported authentication type");
-        }
-        return None;
-    }
-    let pass = pass?;
-    let Some(text) = pass.value(1).filter(|text| !text.is_empty()) else {
-        outcomes.mark_invalid(pass.id, "missing value");
-        return None;
-    };
-    // keepalived sends the first eight bytes.
-    let mut end = text.len().min(*limits::PASS.end());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    if end < text.len() {
-        outcomes.mark_changed(pass.id, "truncated to 8 bytes, as in keepalived");
-    }
-    Some(Auth::Pass(text[..end].to_owned()))
 }
 
 /// Parses `IPADDR[/MASK] [brd ..] [dev ..] [scope ..] [label ..] ...`.
@@ -371,7 +331,7 @@ fn parse_virtual_address(
         return None;
     };
     let prefix = Some(prefix).filter(|prefix| (1..host_prefix_len).contains(prefix));
-    let (mut other_interface, mut label) = (None, None);
+    let (mut other_interface, mut label, mut is_tracked) = (None, None, true);
     let mut words = line.words.iter().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -385,6 +345,7 @@ fn parse_virtual_address(
                 words.next();
             }
             "nodad" if address.is_ipv6() => {}
+            "no_track" => is_tracked = false,
             "label" => label = words.next().cloned(),
             "brd" | "broadcast" | "scope" | "peer" | "preferred_lft" | "track_group" => {
                 let value = words.next().map_or("", String::as_str);
@@ -412,6 +373,7 @@ fn parse_virtual_address(
         interface: other_interface,
         is_excluded,
         label,
+        is_tracked,
         statement_id: line.id,
     })
 }

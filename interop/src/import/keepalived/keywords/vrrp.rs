@@ -45,7 +45,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
         "`vips[].vrrp.checksum` chooses between the two checksums of version 3",
     ),
     changed("v3_checksum_as_v2", "`vips[].vrrp.checksum: plain`").newer_versions_only(),
-    unsupported("mcast_dst_ip", "adverts go to 224.0.0.18 (RFC 9568 §5.1.1.2)"),
+    changed("mcast_dst_ip", "adverts go to 224.0.0.18 (RFC 9568 §5.1.1.2)"),
     imported("mcast_src_ip", SOURCE_ADDRESS_NOTE),
     imported("unicast_src_ip", SOURCE_ADDRESS_NOTE),
     changed(
@@ -104,7 +104,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
     not_needed("lower_prio_no_advert", ADVERTS_NOTE),
     not_needed("higher_prio_send_advert", ADVERTS_NOTE),
     not_needed("skip_check_adv_addr", ADVERTS_NOTE),
-    not_needed("strict_mode", "as `vrrp_strict`, for one instance"),
+    changed("strict_mode", "as `vrrp_strict`, for one instance"),
     not_needed("owner_ignore_adverts", ADVERTS_NOTE).newer_versions_only(),
     changed(
         "garp_master_delay",

@@ -20,6 +20,8 @@ fn own_interface_is_tracked_unless_the_instance_says_otherwise() {
         (sync_group("") + &instance(1, "", ""), "eth0 eth1"),
         (sync_group("") + &instance(1, "dont_track_primary", ""), "eth0"),
         (instance(1, "", "dev eth0"), "eth0 eth1"),
+        (instance(1, "", "dev eth0 no_track"), "eth1"),
+        (instance(1, "virtual_rules {\n iif eth2 table 9\n }", ""), "eth2"),
         (instance(1, "dont_track_primary", "dev eth0"), "eth0"),
     ] {
         let agents = import_conf(&text).agents;
@@ -37,7 +39,9 @@ fn only_statements_with_an_effect_are_differences() {
     for (text, differs) in [
         (with("vrrp_strict", ""), true),
         (with("", "strict_mode"), true),
-        (with("vrrp_strict", "accept"), false),
+        (with("vrrp_strict", "accept"), true),
+        (with("vrrp_strict", "accept\n version 3"), false),
+        (with("", "mcast_dst_ip 224.0.0.18"), false),
         (with("vrrp_strict", "strict_mode off"), false),
         (with("vrrp_mcast_group4 224.0.0.18", ""), false),
         (with("vrrp_mcast_group4 224.0.0.19", ""), true),

@@ -17,6 +17,7 @@ vrrp_instance V {
 interface eth0
 virtual_router_id 7
 authentication {
+auth_type PASS
 auth_pass secret
 }
 virtual_ipaddress {

@@ -91,10 +91,13 @@ fn router_id_names_a_director_only_with_several_files() {
 }
 
 #[test]
-fn undefined_tracked_script_is_reported_as_not_imported() {
+fn undefined_tracked_script_is_reported_as_skipped() {
     let text = instance_conf("a", 9, 100, " track_script {\n  disk_free weight -20\n }\n");
     let remarks = remarks_text(&import_conf(&text));
-    assert!(remarks.starts_with("not imported, see below: `disk_free`"), "{remarks}");
+    assert!(
+        remarks.starts_with("skipped or corrected as in keepalived, see below: `disk_free`"),
+        "{remarks}"
+    );
 }
 
 #[test]
@@ -138,7 +141,7 @@ fn vip_on_a_different_interface_than_its_adverts_is_reported() {
     let imported = import_conf(&text);
     assert_eq!(imported.document.vips[0].interface, "bond1");
     assert!(
-        remarks_text(&imported).contains("stop keepalived before"),
+        remarks_text(&imported).contains("stop keepalived on the backups"),
         "{}",
         remarks_text(&imported)
     );
@@ -210,7 +213,7 @@ fn lvs_sync_daemon_interface_applies_unless_lvs_sync_daemon_is_set() {
         (sync.interface, sync.id)
     };
     let text = instance_conf("a", 9, 100, "") + &instance_conf("b", 10, 100, legacy_statement);
-    assert_eq!(sync(&text), ("bond2".to_owned(), 10));
+    assert_eq!(sync(&text), ("bond2".to_owned(), 0));
     let both = "global_defs {\n lvs_sync_daemon bond3 id 5\n}\n".to_owned() + &text;
     assert_eq!(sync(&both), ("bond3".to_owned(), 5));
 }
