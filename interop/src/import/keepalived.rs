@@ -5,6 +5,7 @@ mod behaviour_differences;
 mod check_sources;
 mod director_roles;
 mod failover_sets;
+mod interface_names;
 mod interpret;
 mod keywords;
 mod lex;
@@ -145,8 +146,13 @@ fn import_trees(
     script_contents::report_script_effects(trees, &document, files, &mut outcomes);
     let roles = director_roles::find_roles(trees, &document);
     report.prepend_remarks(roles.remarks);
-    let agents =
-        agent_configs::build_agent_files(&directors, &roles.is_real_server, &checks, &document);
+    let agents = agent_configs::build_agent_files(
+        &directors,
+        &roles.is_real_server,
+        &checks,
+        &document,
+        &mut outcomes,
+    );
     (Import { document, report, agents }, outcomes)
 }
 

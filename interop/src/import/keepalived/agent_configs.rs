@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::model::{CheckKind, Document, Vip};
+use lvsmesh_core::model::{CheckKind, Document};
 
+use super::interface_names::{find_vip_group, interface_mapping};
 use super::interpret::{
     DirectorConfig, Listen, TrackedItem, VirtualServerConfig, VrrpInstance, format_agent_duration,
     insert_placeholders,
@@ -159,6 +160,7 @@ pub(super) fn build_agent_files(
     is_real_server: &[bool],
     checks: &Entries,
     document: &Document,
+    outcomes: &mut Outcomes,
 ) -> Vec<(String, AgentFile)> {
     let used_commands: BTreeSet<&String> = document
         .pools
@@ -185,7 +187,7 @@ pub(super) fn build_agent_files(
         let file = AgentFile {
             name: director.name.clone(),
             roles,
-            interfaces: interface_mapping(director, document),
+            interfaces: interface_mapping(director, document, outcomes),
             checks: Section {
                 source_addresses: director.source_addresses.clone(),
                 ..checks.clone()
@@ -197,26 +199,6 @@ pub(super) fn build_agent_files(
         (object_names::unique_name(&base_name, "director", &mut directories), file)
     };
     directors.iter().enumerate().map(file).collect()
-}
-
-fn find_vip_group<'a>(instance: &VrrpInstance, document: &'a Document) -> Option<&'a Vip> {
-    let groups = document.vips.iter().filter(|vip| match instance.main_address() {
-        Some(address) => vip.addresses.contains(&address),
-        None => vip.addresses.is_empty() && vip.vrrp.vrid == instance.vrrp.vrid,
-    });
-    groups.min_by_key(|vip| vip.interface != instance.interface)
-}
-
-/// Maps the document's interface names, which come from the first file, to this director's names where they differ.
-fn interface_mapping(director: &DirectorConfig, document: &Document) -> BTreeMap<String, String> {
-    let mapping_for = |instance: &VrrpInstance| {
-        let all_on_other_interfaces =
-            instance.addresses.iter().map(|it| it.interface.is_some()).min() == Some(true);
-        let vip = find_vip_group(instance, document).filter(|_| !all_on_other_interfaces)?;
-        (vip.interface != instance.interface)
-            .then(|| (vip.interface.clone(), instance.interface.clone()))
-    };
-    director.instances.iter().filter_map(mapping_for).collect()
 }
 
 fn build_notify_section(director: &DirectorConfig, document: &Document) -> Section {

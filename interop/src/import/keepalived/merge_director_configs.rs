@@ -1,5 +1,6 @@
 //! Merges the configurations of several directors. Conflicts are reported, and the first file wins.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,8 +8,8 @@ use std::time::Duration;
 use lvsmesh_core::document::changes;
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
-    Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, PoolSource, RealServer, VipRoute,
-    Vrrp, text,
+    Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, Pool, PoolSource, RealServer,
+    Scheduler, VipRoute, VipRule, Vrrp, text,
 };
 
 use super::failover_sets::{self, Instances, Placement};
@@ -39,7 +40,14 @@ pub(super) fn merge_into_draft(
                 preempt_delay: instance.preempt_delay,
                 director_name: director.name.clone(),
             };
-            merge_instance(instance, member, &mut groups, positions, outcomes);
+            match find_group(instance, director_index, director, &mut groups) {
+                Some(group) => merge_instance(instance, member, group, positions, outcomes),
+                None => groups.push(MergedGroup {
+                    instance: instance.clone(),
+                    members: vec![member],
+                    placement: Placement::default(),
+                }),
+            }
         }
         for virtual_server in &director.virtual_servers {
             for entry in translate_virtual_servers::build_entries(virtual_server, outcomes) {
@@ -205,31 +213,46 @@ struct GroupMember {
     director_name: Option<String>,
 }
 
+/// Returns the group of earlier files that has the VRID of `instance` and one of its addresses. Names are local to a
+/// director, so they decide only for a group that shares no address with any of its instances.
+fn find_group<'a>(
+    instance: &VrrpInstance,
+    director_index: usize,
+    director: &DirectorConfig,
+    groups: &'a mut [MergedGroup],
+) -> Option<&'a mut MergedGroup> {
+    // An IPv4 and an IPv6 instance may share a VRID.
+    let has_same_vrid = |other: &VrrpInstance| {
+        (other.vrrp.vrid, other.is_ipv6()) == (instance.vrrp.vrid, instance.is_ipv6())
+    };
+    let candidates = groups.iter_mut().filter(|group| {
+        has_same_vrid(&group.instance)
+            && group.members.iter().all(|it| it.director_index != director_index)
+    });
+    let ranked = candidates.filter_map(|group| {
+        let merged = &group.instance;
+        let addresses: BTreeSet<IpAddr> = merged.addresses.iter().map(|it| it.address).collect();
+        let count_shared = |other: &VrrpInstance| {
+            other.addresses.iter().filter(|it| addresses.contains(&it.address)).count()
+        };
+        let shared_count = count_shared(instance);
+        let has_same_name = merged.interface == instance.interface || merged.name == instance.name;
+        let mut rivals = director.instances.iter().filter(|it| has_same_vrid(it));
+        let is_match = shared_count > 0
+            || (has_same_name && rivals.clone().all(|it| count_shared(it) == 0))
+            || (addresses.is_empty() && instance.addresses.is_empty() && rivals.nth(1).is_none());
+        is_match.then_some((Reverse((shared_count, has_same_name)), group))
+    });
+    ranked.min_by_key(|(rank, _)| *rank).map(|(_, group)| group)
+}
+
 fn merge_instance(
     instance: &VrrpInstance,
     member: GroupMember,
-    groups: &mut Vec<MergedGroup>,
+    group: &mut MergedGroup,
     positions: &SourcePositions,
     outcomes: &mut Outcomes,
 ) {
-    // An IPv4 and an IPv6 instance may share a VRID.
-    let is_ipv6 = |vrrp_instance: &VrrpInstance| {
-        vrrp_instance.addresses.first().is_some_and(|it| it.address.is_ipv6())
-    };
-    let is_same_group = |group: &&mut MergedGroup| {
-        let merged = &group.instance;
-        (merged.vrrp.vrid, is_ipv6(merged)) == (instance.vrrp.vrid, is_ipv6(instance))
-            && (merged.interface == instance.interface || merged.name == instance.name)
-            && group.members.iter().all(|other| other.director_index != member.director_index)
-    };
-    let Some(group) = groups.iter_mut().find(is_same_group) else {
-        groups.push(MergedGroup {
-            instance: instance.clone(),
-            members: vec![member],
-            placement: Placement::default(),
-        });
-        return;
-    };
     group.members.push(member);
     let merged = &mut group.instance;
     if shared_settings(instance) == shared_settings(merged) {
@@ -258,16 +281,23 @@ fn merge_instance(
         format!("sent {repeat} times, refreshed every {refresh}, at least {interval} apart")
     };
     compare("gratuitous ARP", describe_garp(instance), describe_garp(merged));
+    // Interface names are mapped, so only their presence is compared.
     let routing_of = |vrrp_instance: &VrrpInstance| {
-        let unless_own_interface =
-            |name: Option<String>| name.filter(|name| *name != vrrp_instance.interface);
+        let unless_own_interface = |name: Option<String>| {
+            name.filter(|name| *name != vrrp_instance.interface).map(|_| String::new())
+        };
         let routes = vrrp_instance.routes.iter().map(|it| VipRoute {
             interface: unless_own_interface(it.interface.clone()),
             ..it.clone()
         });
+        let rules = vrrp_instance.rules.iter().map(|it| VipRule {
+            interface: it.interface.as_ref().map(|_| String::new()),
+            ..it.clone()
+        });
         (
             routes.collect::<BTreeSet<_>>(),
-            vrrp_instance.rules.clone(),
+            vrrp_instance.routes.len(),
+            rules.collect::<Vec<_>>(),
             vrrp_instance.vrrp.virtual_mac,
         )
     };
@@ -498,11 +528,37 @@ fn describe_differences(first: &Entry, second: &Entry) -> Vec<String> {
     let to_document = |entry: &Entry| Document {
         fleet: Fleet::default(),
         vips: Vec::new(),
-        pools: vec![entry.pool.clone()],
+        pools: vec![comparable_pool(entry)],
         services: vec![entry.service.clone()],
     };
     changes(&to_document(first), &to_document(second))
         .into_iter()
         .map(|line| line.split_once(": ").map_or(line.clone(), |(_, change)| change.to_owned()))
         .collect()
+}
+
+/// Returns the entry's pool, sorted wherever the order has no effect.
+fn comparable_pool(entry: &Entry) -> Pool {
+    let mut pool = entry.pool.clone();
+    for check in &mut pool.checks {
+        check.only.sort();
+    }
+    pool.checks.sort();
+    if let PoolSource::Listed(servers) = &mut pool.source {
+        match entry.service.scheduler {
+            // Their hash tables are filled in the order of the servers.
+            Scheduler::Sh | Scheduler::Dh | Scheduler::Mh => {}
+            // The order decides which of two servers of equal weight gets the traffic.
+            Scheduler::Fo | Scheduler::Ovf => servers.sort_by_key(|server| server.weight),
+            Scheduler::Rr
+            | Scheduler::Wrr
+            | Scheduler::Lc
+            | Scheduler::Wlc
+            | Scheduler::Lblc
+            | Scheduler::Lblcr
+            | Scheduler::Sed
+            | Scheduler::Nq => servers.sort(),
+        }
+    }
+    pool
 }

@@ -10,6 +10,7 @@ mod instance_corrections;
 mod local_sorry_server;
 mod losses;
 mod mail;
+mod merging;
 mod newer_keywords;
 mod omega;
 mod other_setups;
