@@ -143,8 +143,8 @@ fn group_orphan_addresses(
         entries.retain(|entry| {
             let Some(address) = entry.address.filter(|it| orphans.contains(it)) else { return true };
             let reason = format!(
-                "skipped: no VIP group has {address}; specify its interface with --vip-interface, or \
-                 --vip-routed if a routing daemon announces it"
+                "skipped: no VIP group has {address}; add `--vip-interface NAME` with the directors' interface on \
+                 that network, or `--vip-routed` if a routing daemon announces it"
             );
             outcomes.mark_unsupported(entry.listen, reason.clone());
             outcomes.mark_unsupported(entry.origin, reason);

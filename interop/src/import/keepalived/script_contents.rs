@@ -96,7 +96,7 @@ impl Scripts<'_> {
                 let reason = format!("{path} stops keepalived, which moves no VIP of the fleet");
                 outcomes.mark_behaviour_change(
                     node.id,
-                    reason + ": make a mandatory tracked script fail instead",
+                    format!("{reason}: {}", stop_replacement(node)),
                 );
             }
             // The address may come from an argument, a variable or another file.
@@ -195,7 +195,17 @@ pub(super) fn names_keepalived(line: &str) -> bool {
     })
 }
 
-fn stops_keepalived(line: &str) -> bool {
+/// Returns what replaces a command that stops keepalived in the script of `node`.
+pub(super) fn stop_replacement(node: &Node) -> &'static str {
+    if node.keyword() == "script" {
+        "replace that command with `exit 1`, and track the script without `weight`"
+    } else {
+        "replace that command with `echo 1 >/run/vip-fault`, and add `[track.file.fault]` with \
+         `path = \"/run/vip-fault\"` and `mandatory = true` to `agent.toml`; removing the file ends the fault"
+    }
+}
+
+pub(super) fn stops_keepalived(line: &str) -> bool {
     let stop_words = ["stop", "restart", "kill", "killall", "pkill"];
     names_keepalived(line) && split_words(line).any(|word| stop_words.contains(&file_name(word)))
 }

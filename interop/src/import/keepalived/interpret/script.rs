@@ -2,7 +2,9 @@
 
 use crate::agent_config::{Entry, User};
 use crate::import::keepalived::lex::parse_escape;
-use crate::import::keepalived::script_contents::names_keepalived;
+use crate::import::keepalived::script_contents::{
+    names_keepalived, stop_replacement, stops_keepalived,
+};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
@@ -31,8 +33,16 @@ pub(super) fn parse_command(
         return None;
     }
     if needs_shell {
-        let reason = "the command has shell syntax, so bash runs it; keepalived 2 passes shell syntax to the program as literal arguments";
-        outcomes.mark_behaviour_change(node.id, reason);
+        if words.len() == 1 && line.starts_with("</") {
+            outcomes.mark_changed(node.id, "bash runs it; keepalived uses /bin/sh");
+        } else {
+            let reason = format!(
+                "the command has shell syntax, so bash runs it; keepalived 2 passes shell syntax to the program as \
+                 literal arguments. To run a shell in both, {}",
+                shell_replacement(node, line, appended_args)
+            );
+            outcomes.mark_behaviour_change(node.id, reason);
+        }
         let text =
             if appended_args.is_empty() { line.to_owned() } else { format!("{line} \"$@\"") };
         words = [SHELL, "-c", &text].map(str::to_owned).into();
@@ -42,13 +52,33 @@ pub(super) fn parse_command(
         return None;
     }
     if names_keepalived(line) {
+        let is_probe = line.contains("-0 keepalived");
+        let advice =
+            if stops_keepalived(line) && !is_probe { stop_replacement(node) } else { "remove it" };
         outcomes.mark_behaviour_change(
             node.id,
-            "the command acts on keepalived, which will no longer run: make a tracked script fail instead",
+            format!("the command acts on keepalived, which will no longer run: {advice}"),
         );
     }
     words.extend(appended_args.iter().map(|&word| word.to_owned()));
     Some(Entry { command: Some(words), ..Entry::default() })
+}
+
+/// Returns how to rewrite `node`, whose command `line` has shell syntax.
+fn shell_replacement(node: &Node, line: &str, appended_args: &[&str]) -> String {
+    let statement = |command: String| {
+        let mut words = vec![node.keyword().to_owned(), command];
+        words.extend(node.words.iter().skip(2).cloned());
+        words.join(" ")
+    };
+    // keepalived's versions resolve nested escapes differently, so no line that needs them suits all.
+    if line.contains(['\'', '"', '\\']) || !appended_args.is_empty() {
+        let statement = statement("/PATH/OF/FILE".to_owned());
+        return format!(
+            "move the command into a file that starts with `#!{SHELL}`, and write: {statement}"
+        );
+    }
+    format!("write: {}", statement(format!("\"{SHELL} -c '{line}'\"")))
 }
 
 /// Parses the script of a block: the command line in its `keyword` statement, and an optional `user`.

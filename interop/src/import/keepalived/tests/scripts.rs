@@ -180,3 +180,38 @@ fn scripts_tracking_and_routes_survive_an_export() {
         (document_yaml(&imported), &imported.agents)
     );
 }
+
+fn import_tracked(statement: &str) -> Import {
+    import_conf(
+        &(format!("vrrp_script s {{\n {statement}\n}}\n")
+            + &instance_conf("track_script {\n s\n }")),
+    )
+}
+
+#[test]
+fn printed_replacement_for_shell_syntax_passes_strict_with_the_same_command() {
+    let original = import_tracked("script \"ss -ltn | grep -q :80 || exit 1\"");
+    let (_, replacement) = original.report.remarks[0].split_once("write: ").unwrap();
+    let replaced = import_tracked(replacement);
+    assert!(passes_strict(&replaced), "{}", replaced.report.text());
+    assert_eq!(replaced.agents, original.agents);
+    let quoted = import_tracked("script \"ps | grep 'a b'\"");
+    assert!(quoted.report.remarks[0].contains("into a file"), "{}", quoted.report.text());
+}
+
+#[test]
+fn bare_redirection_is_no_difference() {
+    assert!(passes_strict(&import_tracked("script \"</dev/tcp/127.0.0.1/80\"")));
+}
+
+#[test]
+fn command_that_stops_keepalived_gets_a_replacement() {
+    for (imported, expected) in [
+        (import_tracked("script \"sh -c 'pidof nginx || pkill keepalived'\""), "`exit 1`"),
+        (import_tracked("script \"pidof keepalived\""), "remove it"),
+        (import_tracked("script \"killall -0 keepalived\""), "remove it"),
+        (import_conf(&instance_conf("notify_fault \"pkill keepalived\"")), "[track.file.fault]"),
+    ] {
+        assert!(imported.report.remarks[0].contains(expected), "{}", imported.report.text());
+    }
+}
