@@ -17,6 +17,7 @@ pub(crate) fn populated_status() -> v1::StatusResponse {
     let vip = v1::VipStatus {
         routed: Some(v1::RoutedStatus { directors: vec![route], ..Default::default() }),
         name: "web".into(),
+        holder: "lvs-2".into(),
         addresses: vec!["192.0.2.1".into()],
         failback: Some(v1::FailbackStatus::default()),
         ..Default::default()
