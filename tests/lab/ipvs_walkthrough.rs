@@ -1,5 +1,5 @@
 //! Runs the walk-through in `docs/migrate.md` as written: from a keepalived pair and Consul to a fleet with discovery
-//! and dashboards.
+//! and dashboards, and back.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -59,6 +59,17 @@ fn wait_for_command_output(site: &Site, command: &str, predicate: impl Fn(&str) 
     assert!(matched.is_some(), "`{command}` says: {output}");
 }
 
+fn go_back_to_keepalived(site: &Site) {
+    // The export needs a static pool.
+    site.machine(LVS_1.0).run_ok("lvsctl apply -f shop.yaml --yes --wait ready");
+    let steps =
+        section(MIGRATION_GUIDE, "## Go back to keepalived").expect("the page has a way back");
+    for commands in fenced_blocks(steps, Some("sh")) {
+        site.run_commands(&commands);
+    }
+    wait_until_served(site, "keepalived, with the export,");
+}
+
 #[test]
 fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
     Lab::require_ipvs();
@@ -116,4 +127,6 @@ fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
             prometheus.count_series(&query).filter(|found| *found > 0)
         });
     }
+    drop(prometheus);
+    go_back_to_keepalived(&site);
 }
