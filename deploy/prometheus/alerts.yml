@@ -191,7 +191,8 @@ groups:
           summary: Services cannot be published to a registry
           description: "`lvsctl status` shows the registry and the error."
       - alert: LvsmeshHoldersChange
-        expr: sum by (fleet, set) (increase(lvsmesh_failovers_total[30m])) > 3
+        # `increase` extrapolates, so three failovers give slightly more than 3.
+        expr: sum by (fleet, set) (increase(lvsmesh_failovers_total[30m])) > 3.5
         labels: { severity: warning }
         annotations:
           summary: "The VIPs of failover set {{ $labels.set }} are flapping between directors"

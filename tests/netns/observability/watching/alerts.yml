@@ -65,7 +65,8 @@ tests:
       - { series: 'lvsmesh_service_path_failing{fleet="DataPathFails",service="web"}', values: 1+0x20 }
       - { series: 'lvsmesh_raft_diverged_nodes{fleet="Diverged",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="PublishingFails",instance="n1"}', values: 1+0x20 }
-      - { series: 'lvsmesh_failovers_total{set="db",fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
+      - { series: 'lvsmesh_failovers_total{set="db",fleet="ThreeMoves",instance="n1"}', values: 1+1x3 4+0x16 }
+      - { series: 'lvsmesh_failovers_total{set="db",fleet="HoldersChange",instance="n1"}', values: 1+1x4 5+0x15 }
       - { series: 'lvsmesh_vip_address_conflicts{fleet="a",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_vip_address_conflicts{fleet="AddressConflict",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="Drift",instance="n1"}', values: 0+1x20 }
