@@ -107,14 +107,17 @@ impl UiCertificate {
     /// files, which browsers verify themselves.
     #[must_use]
     pub fn fingerprint(&self) -> Option<String> {
-        let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        self.self_signed_names.as_ref().map(|_| loaded.1.fingerprint.clone())
+        self.self_signed_names.as_ref().map(|_| self.current().fingerprint)
     }
 
-    /// Returns the TLS configuration for a new connection. Reloads replaced files, and keeps the previous certificate
-    /// while they are unusable.
+    /// Returns the TLS configuration for a new connection.
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
+        self.current().config
+    }
+
+    /// Renews a self-signed certificate and reloads replaced files. Keeps the previous certificate if that fails.
+    fn current(&self) -> LoadedCertificate {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if loaded.0.elapsed() >= RELOAD_INTERVAL {
             loaded.0 = Instant::now();
@@ -132,7 +135,7 @@ impl UiCertificate {
                 }
             }
         }
-        Arc::clone(&loaded.1.config)
+        loaded.1.clone()
     }
 }
 
@@ -247,5 +250,21 @@ mod tests {
         assert!(
             UiCertificate::from_files(missing).unwrap_err().to_string().starts_with("cannot read")
         );
+    }
+
+    #[test]
+    fn fingerprint_is_that_of_the_renewed_certificate() {
+        let dir = tempfile::tempdir().unwrap();
+        let certificate = UiCertificate::self_signed(dir.path(), vec!["lvs-1".into()]).unwrap();
+        let (key, mut params) =
+            (KeyPair::generate().unwrap(), CertificateParams::new(["lvs-1".to_owned()]).unwrap());
+        params.not_after = (SystemTime::now() + RENEWAL_MARGIN / 2).into();
+        let pem = params.self_signed(&key).unwrap().pem();
+        let old =
+            LoadedCertificate::from_pem(pem.as_bytes(), key.serialize_pem().as_bytes()).unwrap();
+        *certificate.loaded.lock().unwrap() = (Instant::now() - RELOAD_INTERVAL, old.clone());
+        let printed = certificate.fingerprint().unwrap();
+        assert_ne!(printed, old.fingerprint);
+        assert_eq!(printed, certificate.current().fingerprint);
     }
 }
