@@ -91,7 +91,11 @@ async fn maintain_certificate(pki: &Pki, keys: &KeyStore, credentials: &Credenti
                     let (new, now) = (credentials.expiry(), SystemTime::now());
                     if new.is_premature(now) || now >= new.renewal(0) {
                         // This clock and the issuer's disagree, so the next certificate would be no better.
-                        sleep(new.retry_delay()).await;
+                        let rotation = applied
+                            .wait_for(|next| next.state.authorities() != state.authorities());
+                        if timeout(new.retry_delay(), rotation).await.is_ok_and(|it| it.is_err()) {
+                            return;
+                        }
                     }
                     continue;
                 }

@@ -22,6 +22,8 @@ pub struct Expiry {
     lifetime_secs: u64,
     /// Start of validity of the node's own certificate, in Unix seconds.
     valid_from: u64,
+    /// Expiry of the node's own certificate, in Unix seconds.
+    valid_until: u64,
     /// Expiry of the CA alone, in Unix seconds.
     ca_expires_at: u64,
 }
@@ -31,7 +33,8 @@ impl Expiry {
     /// new CA overlap during a rotation.
     pub(crate) fn earliest(chain: &[impl AsRef<[u8]>], authorities: &[impl AsRef<[u8]>]) -> Self {
         let own = chain.iter().filter_map(|der| Self::from_der("cert", der.as_ref()));
-        let valid_from = own.clone().next().map_or(0, |leaf| leaf.valid_from);
+        let (valid_from, valid_until) =
+            own.clone().next().map_or((0, u64::MAX), |leaf| (leaf.valid_from, leaf.at));
         let issuers = own.clone().skip(1);
         let own = own.min_by_key(|expiry| expiry.at);
         let authority = authorities.iter().filter_map(|der| Self::from_der("ca", der.as_ref()));
@@ -43,10 +46,11 @@ impl Expiry {
             warning_period_secs: 0,
             lifetime_secs: 0,
             valid_from,
+            valid_until,
             ca_expires_at,
         };
         let first = own.into_iter().chain(authority).min_by_key(|expiry| expiry.at);
-        Self { valid_from, ca_expires_at, ..first.unwrap_or(never) }
+        Self { valid_from, valid_until, ca_expires_at, ..first.unwrap_or(never) }
     }
 
     fn from_der(file: &'static str, der: &[u8]) -> Option<Self> {
@@ -62,6 +66,7 @@ impl Expiry {
             warning_period_secs: WARNING_PERIOD_SECS.min(lifetime_secs / 3),
             lifetime_secs,
             valid_from: not_before,
+            valid_until: at,
             ca_expires_at: u64::MAX,
         })
     }
@@ -118,12 +123,12 @@ impl Expiry {
     }
 
     /// Returns the renewal time. `jitter` selects a point between half (0) and three quarters (255) of the lifetime, so
-    /// that nodes do not all renew at once.
+    /// that nodes do not all renew at once. The CA's expiry does not count, because a renewal cannot postpone it.
     #[must_use]
     pub fn renewal(&self, jitter: u8) -> SystemTime {
-        let quarter = self.lifetime_secs / 4;
+        let quarter = self.valid_until.saturating_sub(self.valid_from) / 4;
         let remaining = 2 * quarter - quarter * u64::from(jitter) / 255;
-        UNIX_EPOCH + Duration::from_secs(self.at.saturating_sub(remaining))
+        UNIX_EPOCH + Duration::from_secs(self.valid_until.saturating_sub(remaining))
     }
 }
 
@@ -151,6 +156,7 @@ mod tests {
             warning_period_secs: 30 * DAY_SECS,
             lifetime_secs: 90 * DAY_SECS,
             valid_from: 0,
+            valid_until: 100 * DAY_SECS,
             ca_expires_at: u64::MAX,
         };
         let day = Expiry {
@@ -159,6 +165,7 @@ mod tests {
             warning_period_secs: DAY_SECS / 3,
             lifetime_secs: DAY_SECS,
             valid_from: 0,
+            valid_until: 100 * DAY_SECS,
             ca_expires_at: u64::MAX,
         };
         #[rustfmt::skip]
@@ -204,6 +211,8 @@ mod tests {
             assert!(text.starts_with("the fleet's CA expires in 19 days"), "{text}");
             assert!(text.contains("lvsctl ca rotate"), "{text}");
         }
+        let outliving = Expiry::earliest(&[&certificate(3630, 3670), &ca], &[&ca]);
+        assert_eq!(outliving.renewal(0), day(3650), "the CA's expiry makes no renewal due");
         let expired = finding(3640, 3670, 3652);
         assert!(expired.starts_with("the fleet's CA expired 2 days ago"), "{expired}");
         let overdue = finding(3610, 3640, 3638);
@@ -217,7 +226,8 @@ mod tests {
             at: 100 * DAY_SECS,
             warning_period_secs: 0,
             lifetime_secs: 40 * DAY_SECS,
-            valid_from: 0,
+            valid_from: 60 * DAY_SECS,
+            valid_until: 100 * DAY_SECS,
             ca_expires_at: u64::MAX,
         };
         let renewal_day = |jitter| {
