@@ -15,6 +15,8 @@ pub mod network;
 mod node_roles;
 pub mod ports;
 pub mod process_privileges;
+mod ruleset;
+mod service_packets;
 pub mod state_consistency;
 pub mod sysctls;
 
@@ -40,7 +42,8 @@ pub mod internal {
         MisplacedVip, OwnInterface, UnmanagedServers, check_addressing, interface_of,
         lost_address_findings, missing_addresses,
     };
-    pub use super::firewall::{check_conntrack_table, check_firewall};
+    pub use super::firewall::{FirewallReport, check_conntrack_table, check_firewall};
+    pub use super::service_packets::PacketRoutes;
 
     pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";
 }

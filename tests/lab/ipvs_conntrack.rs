@@ -2,6 +2,7 @@
 //! agents, and `rs-1` has none.
 
 mod firewalls;
+mod forward_chain;
 mod source_nat;
 
 use std::io::{self, BufRead as _, BufReader, Write as _};

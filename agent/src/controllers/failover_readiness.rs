@@ -7,7 +7,7 @@ mod prerequisites;
 mod voter_connectivity;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lvsmesh_core::kernel_planner::internal::is_forwarded_to;
 use lvsmesh_core::model::Role;
@@ -32,6 +32,11 @@ const LINK_TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of files, addresses, scripts and single points of failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Minimum interval between checks of the firewall under one revision. Each may start three processes.
+const FIREWALL_INTERVAL: Duration = Duration::from_secs(30);
+/// A slow check of the firewall is followed by a pause of this many times its duration.
+const FIREWALL_PAUSE_FACTOR: u32 = 200;
+
 /// Dependencies of the failover readiness checks.
 #[derive(Clone, Debug)]
 pub struct Prober {
@@ -43,6 +48,7 @@ pub struct Prober {
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(prober: Prober, shutdown: CancellationToken) {
+    let is_director = prober.config.borrow().roles.contains(&Role::Director);
     tokio::select! {
         biased;
         () = shutdown.cancelled() => {}
@@ -51,7 +57,8 @@ pub async fn run(prober: Prober, shutdown: CancellationToken) {
         () = monitor_files_and_modules(&prober) => {}
         () = monitor_addresses(&prober) => {}
         () = monitor_script_availability(&prober) => {}
-        () = monitor_other_vrrp_daemon(&prober), if prober.config.borrow().roles.contains(&Role::Director) => {}
+        () = monitor_other_vrrp_daemon(&prober), if is_director => {}
+        () = monitor_firewall(&prober), if is_director => {}
         () = count_single_points_of_failure(&prober) => {}
     }
 }
@@ -115,6 +122,20 @@ async fn monitor_files_and_modules(prober: &Prober) {
         if changed.is_ok_and(|changed| changed.is_err()) {
             std::future::pending::<()>().await;
         }
+    }
+}
+
+async fn monitor_firewall(prober: &Prober) {
+    let mut applied = prober.fleet.raft.state.clone();
+    loop {
+        let revision = prober.fleet.applied_state().revision();
+        // Let the reconciler set the sysctls of this revision first.
+        sleep(CHECK_INTERVAL).await;
+        let started_at = Instant::now();
+        prober.doctor.update_firewall_warnings().await;
+        let pause =
+            (FIREWALL_INTERVAL - CHECK_INTERVAL).max(started_at.elapsed() * FIREWALL_PAUSE_FACTOR);
+        drop(timeout(pause, applied.wait_for(|now| now.state.revision() != revision)).await);
     }
 }
 

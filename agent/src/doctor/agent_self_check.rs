@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::own_addresses::own_interfaces;
-use super::{firewall, read, routes, state_consistency};
+use super::{read, routes, state_consistency};
 use crate::config::Config;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::{ADD_DIRECTOR_COMMAND, FailureImpact, only_director_note};
@@ -65,7 +65,7 @@ impl Doctor {
         let (clocks, diverged, firewall_findings) = tokio::join!(
             self.clock_offsets(&state),
             state_consistency::compare_with_voters(&self.fleet),
-            firewall::firewall_findings(state.document(), &purpose)
+            self.firewall_findings()
         );
         machine.clocks = clocks;
         let report = self.report.borrow().clone();

@@ -1,25 +1,120 @@
 //! Reads what the firewall check of a director needs.
 
-use lvsmesh_core::doctor::internal::{check_conntrack_table, check_firewall};
-use lvsmesh_core::doctor::{Finding, Purpose};
-use lvsmesh_core::model::Document;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+
+use lvsmesh_core::data_path::listeners;
+use lvsmesh_core::doctor::Finding;
+use lvsmesh_core::doctor::internal::{
+    FirewallReport, PacketRoutes, check_conntrack_table, check_firewall,
+};
+use lvsmesh_core::model::{Forwarding, Member, Vip};
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::plan::internal::CONNTRACK_SYSCTL;
+use lvsmesh_core::state::State;
+use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::internal::list_firewall_rules;
-use lvsmesh_kernel::sysctl;
+use lvsmesh_kernel::{macvlan, sysctl};
+use nix::net::if_::if_nametoindex;
 
-pub(super) async fn firewall_findings(document: &Document, purpose: &Purpose) -> Vec<Finding> {
-    let read = |name: &str| {
-        let text = std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"));
-        text.ok().and_then(|it| it.trim().parse().ok()).unwrap_or(0)
-    };
-    let table = Vec::from_iter(check_conntrack_table(read("count"), read("max")));
-    // Only a director with services has an IPVS table.
-    let Some(plan) = purpose.plan.as_ref().filter(|plan| !plan.table.is_empty()) else {
-        return table;
-    };
-    let listings = list_firewall_rules().await;
-    let ipvs_conntrack =
-        matches!(sysctl::read(&Sysctl(CONNTRACK_SYSCTL.to_owned())), Ok(Some(1..)));
-    [table, check_firewall(&listings, ipvs_conntrack, document, plan)].concat()
+use super::Doctor;
+use crate::config::Config;
+
+/// Documentation addresses, whose route is that of a distant client. Nothing is sent to them.
+const DISTANT_IPV4: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 254));
+const DISTANT_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1));
+
+impl Doctor {
+    /// Checks the firewall, and updates its warnings in this node's status.
+    pub(super) async fn firewall_findings(&self) -> Vec<Finding> {
+        let read = |name: &str| {
+            let text =
+                std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"));
+            text.ok().and_then(|it| it.trim().parse().ok()).unwrap_or(0)
+        };
+        let table = check_conntrack_table(read("count"), read("max"));
+        let FirewallReport { findings, certain_drops } =
+            self.firewall_report().await.unwrap_or_default();
+        self.failover_readiness.send_modify(|it| it.firewall_drops = certain_drops);
+        table.into_iter().chain(findings).collect()
+    }
+
+    /// Updates the firewall warnings in this node's status. Starts no process unless there could be one.
+    pub(crate) async fn update_firewall_warnings(&self) {
+        if uses_nat(&self.fleet.applied_state()) || is_ipvs_conntrack_on() {
+            self.firewall_findings().await;
+        } else {
+            self.failover_readiness.send_modify(|it| it.firewall_drops.clear());
+        }
+    }
+
+    /// Returns `None` unless this node is a director with services.
+    async fn firewall_report(&self) -> Option<FirewallReport> {
+        let (state, config) = (self.fleet.applied_state(), Arc::clone(&self.config));
+        let own = state.member(self.fleet.identity.id).filter(|it| it.is_director())?.clone();
+        state.document().services.iter().find(|it| may_serve(&state, &own, &it.vip))?;
+        let listings = list_firewall_rules().await;
+        let check = move || {
+            let mut listeners = listeners(&state);
+            listeners.retain(|it| may_serve(&state, &own, &it.service.vip));
+            let routes = KernelRoutes { config: &config, groups: &state.document().vips };
+            check_firewall(&listings, is_ipvs_conntrack_on(), state.document(), &listeners, &routes)
+        };
+        tokio::task::spawn_blocking(check).await.ok()
+    }
+}
+
+fn is_ipvs_conntrack_on() -> bool {
+    matches!(sysctl::read(&Sysctl(CONNTRACK_SYSCTL.to_owned())), Ok(Some(1..)))
+}
+
+fn uses_nat(state: &State) -> bool {
+    let mut servers = state.document().pools.iter().flat_map(|pool| state.real_servers(pool));
+    state.document().services.iter().any(|it| it.forwarding == Forwarding::Nat)
+        || servers.any(|it| it.forwarding == Some(Forwarding::Nat))
+}
+
+fn may_serve(state: &State, director: &Member, group: &str) -> bool {
+    state.document().vip(group).is_some_and(|group| match group.is_routed() {
+        true => group.routed.includes(director),
+        false => state.document().may_hold(&group.failover_set, director),
+    })
+}
+
+struct KernelRoutes<'a> {
+    config: &'a Config,
+    groups: &'a [Vip],
+}
+
+impl KernelRoutes<'_> {
+    /// Returns `interface` and its devices for virtual MACs, which receive the frames for those.
+    fn with_virtual_devices(&self, interface: &str) -> Vec<String> {
+        let device = |group: &Vip| {
+            let (mac, parent) = (group.virtual_mac()?, if_nametoindex(interface).ok()?);
+            Some(macvlan::Device { parent, mac, ipv6: false }.name())
+        };
+        let groups = self
+            .groups
+            .iter()
+            .filter(|it| self.config.interfaces.local(&it.interface) == interface);
+        groups.filter_map(device).chain([interface.to_owned()]).collect()
+    }
+}
+
+impl PacketRoutes for KernelRoutes<'_> {
+    fn server_interfaces(&self, server: IpAddr) -> Vec<String> {
+        next_hop(server).map(|hop| self.with_virtual_devices(&hop.interface)).unwrap_or_default()
+    }
+
+    fn client_interfaces(&self, group: &Vip, vip: IpAddr) -> Vec<String> {
+        if group.is_routed() {
+            return Vec::new();
+        }
+        let mut interfaces =
+            self.with_virtual_devices(self.config.interfaces.local(&group.interface));
+        let client = if vip.is_ipv6() { DISTANT_IPV6 } else { DISTANT_IPV4 };
+        interfaces.extend(next_hop(client).map(|hop| hop.interface));
+        interfaces.dedup();
+        interfaces
+    }
 }

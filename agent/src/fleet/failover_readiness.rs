@@ -22,6 +22,8 @@ pub struct FailoverReadiness {
     pub single_points: Option<usize>,
     /// Name of another VRRP daemon that runs on this director, such as keepalived.
     pub vrrp_daemon: Option<String>,
+    /// How this director's firewall certainly drops packets of services.
+    pub(crate) firewall_drops: Vec<String>,
     pub(crate) paths: PathStatus,
     pub(crate) interfaces: Vec<OwnInterface>,
 }

@@ -187,6 +187,7 @@ impl LocalStatus for LocalNode {
                 checks.warnings(),
                 readiness.warnings(&checks),
                 readiness.paths.warnings().collect(),
+                readiness.firewall_drops.clone(),
                 self.clone_warnings(&applied),
                 if status.leading { self.joins.warnings(&applied, Instant::now()) } else { vec![] },
                 self.config_differences.to_vec(),

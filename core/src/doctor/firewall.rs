@@ -8,47 +8,112 @@
 //! | off | FINs and resets are invalid, and all others are new |
 //! | on | the SYN is new, and the packets that follow are invalid |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use super::finding::{Check, Finding, Severity};
-use super::firewall_rules::{Rule, drops_forwarded_replies, reachable_rules};
+use super::firewall_rules::{Rule, reachable_rules};
+use super::ruleset::Fate;
+use super::service_packets::{PacketRoutes, ServicePackets, nat_servers};
+use crate::data_path::Listener;
 use crate::model::{Document, Forwarding, Listen, Service};
-use crate::plan::NodePlan;
 
 /// Maximum number of services that a finding names.
 const MAX_NAMED: usize = 5;
+const TRACKING_REMEDY: &str =
+    "set `conntrack` to 1 in `fleet.ipvs.sysctls.values`, together with `fleet.ipvs.notrack: true`";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Problem {
     DropsInvalid,
     AcceptsOnlyNew,
     UntrackedNat,
-    DropsNatReplies,
-    ForwardPolicy,
+}
+
+/// Why NAT replies do not, or may not, pass the forward hook.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ReplyProblem {
+    DroppedUnlessTracked,
+    Dropped,
+    Undecided,
+    Unlisted,
+}
+
+/// The result of [`check_firewall`].
+#[derive(Clone, Debug, Default)]
+pub struct FirewallReport {
+    pub findings: Vec<Finding>,
+    /// The descriptions of the findings whose rules certainly keep clients from being served.
+    pub certain_drops: Vec<String>,
 }
 
 /// Checks a director's firewall. `listings` has the output of `nft list ruleset` and of `iptables-save`.
-/// `ipvs_conntrack` is whether the IPVS sysctl `conntrack` is on.
+/// `ipvs_conntrack` is whether the IPVS sysctl `conntrack` is on. `listeners` are those that the director may serve.
 #[must_use]
 pub fn check_firewall(
     listings: &[String],
     ipvs_conntrack: bool,
     document: &Document,
-    plan: &NodePlan,
-) -> Vec<Finding> {
-    let firewalls: Vec<Firewall> = listings.iter().map(|it| Firewall::parse(it)).collect();
-    let has_notrack = !plan.director.conntrack.notrack.is_empty();
-    let drops_invalid = firewalls.iter().any(|it| it.drops_invalid);
-    let mut affected: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
-    let drops_replies =
-        [false, true].map(|is_ipv6| listings.iter().any(|it| drops_forwarded_replies(it, is_ipv6)));
-    for service in document.services.iter().filter(|it| it.forwarding == Forwarding::Nat) {
-        let mut served = document.vip(&service.vip).into_iter().flat_map(|vip| service.served(vip));
-        if served.any(|address| drops_replies[usize::from(address.is_ipv6())]) {
-            affected.entry(Problem::ForwardPolicy).or_default().push(&service.name);
+    listeners: &[Listener],
+    routes: &dyn PacketRoutes,
+) -> FirewallReport {
+    let packets = ServicePackets::new(listings, document, routes);
+    let (mut report, mut advised_to_track) = (FirewallReport::default(), BTreeSet::new());
+    let mut obstructed: BTreeMap<ReplyProblem, (IpAddr, Vec<&str>)> = BTreeMap::new();
+    for listener in listeners {
+        let Some(first) = nat_servers(listener).next() else { continue };
+        let found = match listings {
+            [] => Some((ReplyProblem::Unlisted, first.address.ip())),
+            _ => ReplyProblem::find(&packets, listener, ipvs_conntrack),
+        };
+        if let Some((problem, server)) = found {
+            let (_, services) = obstructed.entry(problem).or_insert((server, Vec::new()));
+            services.push(&listener.service.name);
         }
     }
-    for service in document.services.iter().filter(|it| !it.is_udp()) {
+    for (problem, (server, mut services)) in obstructed {
+        services.dedup();
+        let finding = problem.to_finding(&services, server);
+        if finding.severity == Severity::Fault {
+            report.certain_drops.push(finding.what.clone());
+        }
+        if problem == ReplyProblem::DroppedUnlessTracked {
+            advised_to_track.extend(services);
+        }
+        report.findings.push(finding);
+    }
+    let services =
+        document.services.iter().filter(|it| !advised_to_track.contains(it.name.as_str()));
+    for (problem, services) in input_problems(listings, ipvs_conntrack, document, services) {
+        report.findings.push(problem.to_finding(&services, ipvs_conntrack));
+        let is_dropped = |listener: &&Listener| {
+            ipvs_conntrack
+                && services.contains(&listener.service.name.as_str())
+                && packets.one_way_request_fate(listener) == Fate::Dropped
+        };
+        let mut dropped: Vec<&str> =
+            listeners.iter().filter(is_dropped).map(|it| it.service.name.as_str()).collect();
+        dropped.dedup();
+        if !dropped.is_empty() {
+            report.certain_drops.push(problem.to_finding(&dropped, ipvs_conntrack).what);
+        }
+    }
+    report
+}
+
+/// Returns the names of the services that each problem of the prerouting and input chains affects.
+fn input_problems<'a>(
+    listings: &[String],
+    ipvs_conntrack: bool,
+    document: &Document,
+    services: impl Iterator<Item = &'a Service>,
+) -> BTreeMap<Problem, Vec<&'a str>> {
+    let firewalls: Vec<Firewall> = listings.iter().map(|it| Firewall::parse(it)).collect();
+    let has_notrack =
+        document.fleet.ipvs.notrack || document.services.iter().any(|it| it.source_nat);
+    let drops_invalid = firewalls.iter().any(|it| it.drops_invalid);
+    let mut affected: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
+    for service in services.filter(|it| !it.is_udp()) {
         let only_new = firewalls.iter().any(|it| it.accepts_only_new(service));
         let is_exempt = || firewalls.iter().any(|it| it.exempts(document, service));
         let drops_its_invalid = drops_invalid && !is_exempt();
@@ -60,8 +125,6 @@ pub fn check_firewall(
             }
         } else if ipvs_conntrack || service.source_nat {
             None
-        } else if firewalls.iter().any(|it| it.drops_invalid_replies) {
-            Some(Problem::DropsNatReplies)
         } else {
             // `notrack` does not help the replies, which such a firewall usually forwards only if they are tracked.
             (only_new || drops_its_invalid).then_some(Problem::UntrackedNat)
@@ -71,9 +134,6 @@ pub fn check_firewall(
         }
     }
     affected
-        .iter()
-        .map(|(problem, services)| problem.to_finding(services, ipvs_conntrack))
-        .collect()
 }
 
 /// Reports a connection tracking table that is nearly full. A full one drops new connections.
@@ -87,7 +147,6 @@ pub fn check_conntrack_table(count: u64, max: u64) -> Option<Finding> {
 /// The rules of one listing that matter here.
 struct Firewall {
     drops_invalid: bool,
-    drops_invalid_replies: bool,
     accepting: Vec<Rule>,
     /// Rules that keep invalid packets from being dropped.
     exemptions: Vec<Rule>,
@@ -101,9 +160,7 @@ impl Firewall {
             .into_iter()
             .partition(|rule| rule.untracks() || (rule.accepts() && rule.names_state("invalid")));
         accepting.retain(Rule::accepts);
-        let drops_invalid_replies =
-            reachable_rules(listing, &["forward"]).iter().any(Rule::drops_invalid);
-        Self { drops_invalid, drops_invalid_replies, accepting, exemptions }
+        Self { drops_invalid, accepting, exemptions }
     }
 
     /// Whether the service's port is open, but only for packets in the state `new`.
@@ -131,34 +188,83 @@ fn first_port(service: &Service) -> Option<u16> {
     }
 }
 
+fn format_names(services: &[&str]) -> String {
+    let mut names = services[..services.len().min(MAX_NAMED)].join(", ");
+    if services.len() > MAX_NAMED {
+        names += &format!(" and {} more", services.len() - MAX_NAMED);
+    }
+    names
+}
+
+impl ReplyProblem {
+    /// Returns the listener's problem, and a real server that has it.
+    fn find(
+        packets: &ServicePackets<'_>,
+        listener: &Listener,
+        ipvs_conntrack: bool,
+    ) -> Option<(Self, IpAddr)> {
+        let is_tracked = ipvs_conntrack || listener.service.source_nat;
+        let (fate, server) = packets.obstructed_replies(listener, is_tracked)?;
+        let problem = if fate == Fate::Unknown {
+            Self::Undecided
+        } else if matches!(packets.obstructed_replies(listener, true), Some((Fate::Dropped, _))) {
+            Self::Dropped
+        } else {
+            Self::DroppedUnlessTracked
+        };
+        Some((problem, server))
+    }
+
+    fn to_finding(self, services: &[&str], server: IpAddr) -> Finding {
+        let replies =
+            format!("NAT replies for {}, such as those of {server}", format_names(services));
+        let dropped = format!("the firewall's FORWARD chain drops {replies}");
+        let undecided = format!("cannot tell whether the firewall forwards {replies}");
+        match self {
+            Self::DroppedUnlessTracked => Finding::fault(
+                Check::Firewall,
+                format!("{dropped}, because IPVS does not track NAT connections"),
+                TRACKING_REMEDY,
+            ),
+            Self::Dropped => Finding::fault(
+                Check::Firewall,
+                dropped,
+                "accept the real servers' packets there; on a Docker host, run \
+                 `iptables -I DOCKER-USER -s SUBNET -j ACCEPT`",
+            ),
+            Self::Undecided => Finding::note(
+                Check::Firewall,
+                undecided,
+                "test from a client; replies are `established` only with the IPVS sysctl `conntrack` or `source_nat`",
+            ),
+            Self::Unlisted => Finding::note(
+                Check::Firewall,
+                undecided,
+                "neither `nft` nor `iptables-save` listed the rules; install one, or test from a client",
+            ),
+        }
+    }
+}
+
 impl Problem {
     fn to_finding(self, services: &[&str], ipvs_conntrack: bool) -> Finding {
-        let mut names = services[..services.len().min(MAX_NAMED)].join(", ");
-        if services.len() > MAX_NAMED {
-            names += &format!(" and {} more", services.len() - MAX_NAMED);
-        }
+        let names = format_names(services);
         let (cause, remedy) = match self {
             Self::DropsInvalid => (
                 "drops packets that connection tracking considers invalid",
                 "set `fleet.ipvs.notrack: true`, which needs the `nft` program",
-            ),
-            Self::ForwardPolicy => (
-                "has a FORWARD chain with the policy `drop`, as on a Docker host",
-                "accept the real servers' packets there, as with `iptables -I DOCKER-USER -s SUBNET -j ACCEPT`",
             ),
             Self::AcceptsOnlyNew => (
                 "opens ports only for `ct state new`",
                 "accept `ct state { new, untracked }` (iptables: `--ctstate NEW,UNTRACKED`) on these ports, and set \
                  `fleet.ipvs.notrack: true`",
             ),
-            Self::UntrackedNat | Self::DropsNatReplies => (
+            Self::UntrackedNat => (
                 "filters by connection state, but IPVS does not track NAT connections",
-                "set `conntrack` to 1 in `fleet.ipvs.sysctls.values`, together with `fleet.ipvs.notrack: true`",
+                TRACKING_REMEDY,
             ),
         };
-        let (severity, effect) = if self == Self::ForwardPolicy {
-            (Severity::Fault, format!("NAT replies for {names} are dropped"))
-        } else if ipvs_conntrack || self == Self::DropsNatReplies {
+        let (severity, effect) = if ipvs_conntrack {
             (Severity::Fault, format!("clients of {names} cannot complete a handshake"))
         } else if self == Self::UntrackedNat {
             (
@@ -183,6 +289,7 @@ impl Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data_path::Server;
     use crate::model::Vip;
 
     const FIREWALLD: &str = include_str!("../../../tests/data/firewalld-1.3.3.nft");
@@ -195,16 +302,52 @@ mod tests {
         )
     }
 
-    /// Returns the findings for a service on 192.0.2.1:80, one per line.
-    fn findings(listing: &str, forwarding: Forwarding, notrack: bool, conntrack: bool) -> String {
+    /// The clients are on `eth0`, and the real servers on this interface.
+    struct ServersOn(&'static str);
+
+    impl PacketRoutes for ServersOn {
+        fn server_interfaces(&self, _: IpAddr) -> Vec<String> {
+            vec![self.0.to_owned()]
+        }
+
+        fn client_interfaces(&self, group: &Vip, _: IpAddr) -> Vec<String> {
+            vec![group.interface.clone()]
+        }
+    }
+
+    /// Returns a service on 192.0.2.1:80 with the real server 10.8.0.2:80.
+    fn site(forwarding: Forwarding) -> (Document, [Listener; 1]) {
+        let vip = [192, 0, 2, 1].into();
+        let service = Service { forwarding, ..Service::new("http", "web", 80, "web") };
         let document = Document {
-            vips: vec![Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()])],
-            services: vec![Service { forwarding, ..Service::new("http", "web", 80, "web") }],
+            vips: vec![Vip::new("web", "eth0", 1, vec![vip])],
+            services: vec![service.clone()],
             ..Document::default()
         };
-        let mut plan = NodePlan::default();
-        plan.director.conntrack.notrack.extend(document.vips[0].served().filter(|_| notrack));
-        let findings = check_firewall(&[listing.to_owned()], conntrack, &document, &plan);
+        let servers = vec![Server { address: ([10, 8, 0, 2], 80).into(), forwarding, node: None }];
+        (document, [Listener { service, vip, servers, stranded: false, draining: false }])
+    }
+
+    fn report(
+        listing: &str,
+        forwarding: Forwarding,
+        notrack: bool,
+        conntrack: bool,
+    ) -> FirewallReport {
+        let (mut document, listeners) = site(forwarding);
+        document.fleet.ipvs.notrack = notrack;
+        check_firewall(
+            &[listing.to_owned()],
+            conntrack,
+            &document,
+            &listeners,
+            &ServersOn("br-lan"),
+        )
+    }
+
+    /// Returns the findings, one per line.
+    fn findings(listing: &str, forwarding: Forwarding, notrack: bool, conntrack: bool) -> String {
+        let findings = report(listing, forwarding, notrack, conntrack).findings;
         let lines: Vec<String> =
             findings.iter().map(|it| format!("{}: {it}", it.severity.name())).collect();
         lines.join("\n")
@@ -241,7 +384,8 @@ mod tests {
     fn forward_policy_drops_nat_replies_unless_a_rule_may_accept_them() {
         let docker =
             "oifname \"docker0\" ct state established,related accept\niifname \"docker0\" accept";
-        let saved = "*filter\n:FORWARD DROP [0:0]\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i br-1f -j ACCEPT\n";
+        let saved = "*filter\n:FORWARD DROP [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n\
+                     -A FORWARD -i br-1f -j ACCEPT\n";
         for (listing, drops) in [
             (nft_chain("forward", docker), true),
             (nft_chain("forward", docker).replace("inet", "ip6"), false),
@@ -296,6 +440,60 @@ mod tests {
             format!("*raw\n-A PREROUTING -d 192.0.2.1/32 -j CT --notrack\n{JUMPS_TO_DROP}"),
         ] {
             assert_eq!(findings(&listing, Forwarding::Dr, false, false), "", "{listing}");
+        }
+    }
+
+    #[test]
+    fn forward_chain_is_judged_by_the_state_and_interface_of_untracked_replies() {
+        for (rules, expected) in [
+            ("ct state established,related accept", Some(("fault", "set `conntrack` to 1"))),
+            ("ct state invalid accept", Some(("fault", "DOCKER-USER"))),
+            ("iifname \"docker0\" accept\niifname \"wg0\" accept", Some(("fault", "10.8.0.2"))),
+            ("ip saddr @servers accept", Some(("note", "cannot tell"))),
+            ("iifname \"br-lan\" accept\nct state invalid drop", None),
+        ] {
+            let listing = nft_chain("forward", rules);
+            let found = findings(&listing, Forwarding::Nat, false, false);
+            let (severity, part) = expected.unwrap_or_default();
+            assert_eq!(found.is_empty(), expected.is_none(), "{rules}: {found}");
+            assert!(found.starts_with(severity) && found.contains(part), "{rules}: {found}");
+            let certain = report(&listing, Forwarding::Nat, false, false).certain_drops;
+            assert_eq!(certain.len(), usize::from(severity == "fault"), "{rules}");
+        }
+    }
+
+    #[test]
+    fn only_a_notrack_rule_that_may_match_replies_changes_their_state() {
+        for (rule, severity) in [("ip daddr 192.0.2.1 notrack", "fault"), ("notrack", "note")] {
+            let forward = nft_chain("forward", "ct state untracked accept");
+            let listing = format!("{}\n{forward}", nft_chain("prerouting", rule));
+            assert!(
+                findings(&listing, Forwarding::Nat, true, false).starts_with(severity),
+                "{rule}"
+            );
+        }
+    }
+
+    #[test]
+    fn local_server_is_not_forwarded_and_unlisted_rules_are_noted() {
+        let (document, listeners) = site(Forwarding::Nat);
+        let check = |listings: &[String], interface| {
+            check_firewall(listings, false, &document, &listeners, &ServersOn(interface)).findings
+        };
+        assert_eq!(check(&[nft_chain("forward", "")], "lo"), []);
+        assert_eq!(check(&[], "eth1")[0].severity, Severity::Note);
+    }
+
+    #[test]
+    fn dropped_handshake_is_certain_only_if_no_earlier_rule_accepts_it() {
+        let accepts_first = nft_chain("input", "tcp dport 80 accept\nct state invalid drop");
+        for (listing, conntrack, count) in
+            [(FIREWALLD, true, 1), (FIREWALLD, false, 0), (&accepts_first, true, 0)]
+        {
+            assert_eq!(
+                report(listing, Forwarding::Dr, false, conntrack).certain_drops.len(),
+                count
+            );
         }
     }
 }

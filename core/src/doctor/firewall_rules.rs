@@ -8,19 +8,12 @@ use crate::model::PortRange;
 
 const STATES: [&str; 5] = ["new", "established", "related", "invalid", "untracked"];
 
-/// An extra word in each rule that names the bridge of containers or virtual machines.
-const CONTAINER_BRIDGE: &str = "<bridge>";
-
 /// The words of one rule, in lower case and without quoted text or the punctuation of lists.
 pub(super) struct Rule(Vec<String>);
 
 impl Rule {
     fn parse(line: &str) -> Self {
-        let is_bridge = |word: &str| {
-            ["docker", "br-", "podman", "cni-", "virbr"].iter().any(|it| word.starts_with(it))
-        };
-        let bridge = line.split([' ', '"']).any(is_bridge).then_some(CONTAINER_BRIDGE);
-        let unquoted = line.split('"').step_by(2).chain(bridge);
+        let unquoted = line.split('"').step_by(2);
         let words = unquoted.flat_map(|part| part.split([' ', '\t', ',', '{', '}', ';']));
         Self(words.filter(|word| !word.is_empty()).map(str::to_lowercase).collect())
     }
@@ -68,13 +61,6 @@ impl Rule {
         in_verdict_map || (self.names_state("invalid") && (self.has("drop") || self.has("reject")))
     }
 
-    /// Whether the rule could accept a real server's reply. The rules for a container bridge or for new connections cannot.
-    fn may_accept_replies(&self) -> bool {
-        let names_other_state =
-            STATES.iter().any(|it| self.names_state(it)) && !self.names_state("established");
-        self.accepts() && !names_other_state && !self.has(CONTAINER_BRIDGE)
-    }
-
     pub(super) fn untracks(&self) -> bool {
         self.has("notrack") || self.has("--notrack")
     }
@@ -115,20 +101,4 @@ pub(super) fn reachable_rules(listing: &str, hooks: &[&str]) -> Vec<Rule> {
         }
     }
     reached
-}
-
-/// Whether a table's forward chain has the policy `drop`, and no rule that could accept a real server's reply.
-pub(super) fn drops_forwarded_replies(listing: &str, is_ipv6: bool) -> bool {
-    let is_policy = |line: &str| {
-        (!is_ipv6 && line.starts_with(":FORWARD DROP"))
-            || (line.contains("hook forward") && line.contains("policy drop"))
-    };
-    // Each table decides by itself.
-    let other_family = if is_ipv6 { "ip " } else { "ip6 " };
-    let tables =
-        listing.trim_start_matches("table ").split("\ntable ").flat_map(|it| it.split("\n*"));
-    tables.filter(|it| !it.starts_with(other_family) && !it.starts_with("bridge ")).any(|table| {
-        table.lines().any(is_policy)
-            && !reachable_rules(table, &["forward"]).iter().any(Rule::may_accept_replies)
-    })
 }

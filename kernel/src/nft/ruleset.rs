@@ -1,4 +1,4 @@
-//! Lists the machine's firewall rules, for `lvsctl doctor`.
+//! Lists the machine's firewall rules.
 
 use std::process::Stdio;
 
@@ -14,8 +14,8 @@ const LISTERS: [(&str, &[&str]); 3] = [
     ("ip6tables-save", &[]),
 ];
 
-/// Returns the output of `nft list ruleset`, `iptables-save` and `ip6tables-save`. Omits a program that is missing or
-/// times out.
+/// Returns the output of `nft list ruleset`, `iptables-save` and `ip6tables-save`. Omits a program that is missing,
+/// fails or times out.
 pub async fn list_firewall_rules() -> Vec<String> {
     let listings = join_all(LISTERS.map(|(program, arguments)| list(program, arguments))).await;
     listings.into_iter().flatten().collect()
@@ -25,5 +25,5 @@ async fn list(program: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new(program);
     command.args(arguments).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(TIMEOUT, command.output()).await.ok()?.ok()?;
-    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }

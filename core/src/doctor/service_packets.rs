@@ -1,0 +1,137 @@
+//! Describes a service's packets as a director's filter rules see them.
+//!
+//! Requests pass the input hook, and the replies of NAT servers the forward hook. Unless the IPVS sysctl `conntrack` is
+//! on, IPVS discards the connection tracking entry of each packet, so a reply is never `established`: a SYN-ACK is
+//! `invalid`, and other replies are `new`.
+
+use std::net::IpAddr;
+
+use super::ruleset::{Fate, Hook, Host, Packet, Ruleset};
+use crate::data_path::{Listener, Server};
+use crate::model::{Document, Forwarding, Listen, Protocol, Service, Vip};
+
+/// The interfaces that a director's packets use. A list has the alternatives, and is empty if they are not known.
+pub trait PacketRoutes {
+    /// Returns the interfaces on which packets from `server` may arrive.
+    fn server_interfaces(&self, server: IpAddr) -> Vec<String>;
+    /// Returns the interfaces through which clients may exchange packets with `vip` of `group`.
+    fn client_interfaces(&self, group: &Vip, vip: IpAddr) -> Vec<String>;
+}
+
+pub(super) struct ServicePackets<'a> {
+    ruleset: Ruleset,
+    document: &'a Document,
+    routes: &'a dyn PacketRoutes,
+    vips: Vec<IpAddr>,
+}
+
+impl<'a> ServicePackets<'a> {
+    pub(super) fn new(
+        listings: &[String],
+        document: &'a Document,
+        routes: &'a dyn PacketRoutes,
+    ) -> Self {
+        let vips = document.vips.iter().flat_map(Vip::served).collect();
+        Self { ruleset: Ruleset::parse(listings), document, routes, vips }
+    }
+
+    /// Returns the worst fate of the replies of the listener's NAT servers, with a server that meets it. Returns `None`
+    /// if all replies are accepted.
+    pub(super) fn obstructed_replies(
+        &self,
+        listener: &Listener,
+        is_tracked: bool,
+    ) -> Option<(Fate, IpAddr)> {
+        let protocol = protocol(&listener.service);
+        let any_reply = Packet {
+            is_ipv6: listener.vip.is_ipv6(),
+            protocol,
+            destination: Host::Except(&self.vips),
+            ..Packet::default()
+        };
+        let states: &[Option<&str>] = match protocol {
+            _ if is_tracked => &[Some("established")],
+            Some(Protocol::Tcp) => &[Some("invalid"), Some("new")],
+            Some(Protocol::Udp) => &[Some("new")],
+            Some(Protocol::Sctp) | None => &[None],
+        };
+        // A connection needs its replies in each of the states.
+        let worst_fate = |reply: Packet<'_>, inputs: &[String], outputs: &[String]| {
+            let replies = states.iter().map(|state| Packet { state: *state, ..reply });
+            replies.map(|reply| self.fate(Hook::Forward, reply, inputs, outputs)).max()
+        };
+        // Most rulesets need no look at single servers and their routes.
+        if worst_fate(any_reply, &[], &[]) == Some(Fate::Accepted) {
+            return None;
+        }
+        let (outputs, mut uncertain) = (self.client_interfaces(listener), None);
+        for Server { address, .. } in nat_servers(listener) {
+            let inputs = self.routes.server_interfaces(address.ip());
+            // The replies of a server on the director itself are not forwarded.
+            if inputs == ["lo"] {
+                continue;
+            }
+            let source_port = Some(address.port()).filter(|port| *port != 0);
+            let reply = Packet { source: Host::At(address.ip()), source_port, ..any_reply };
+            match worst_fate(reply, &inputs, &outputs)? {
+                Fate::Dropped => return Some((Fate::Dropped, address.ip())),
+                Fate::Unknown => uncertain = uncertain.or(Some((Fate::Unknown, address.ip()))),
+                Fate::Accepted => {}
+            }
+        }
+        uncertain
+    }
+
+    /// Returns the fate of a client's packets after its SYN, if IPVS keeps the connection tracked and the replies
+    /// bypass the director.
+    pub(super) fn one_way_request_fate(&self, listener: &Listener) -> Fate {
+        let request = Packet {
+            is_ipv6: listener.vip.is_ipv6(),
+            protocol: protocol(&listener.service),
+            source: Host::Except(&self.vips),
+            destination: Host::At(listener.vip),
+            destination_port: listener.port(),
+            state: Some("invalid"),
+            ..Packet::default()
+        };
+        self.fate(Hook::Input, request, &self.client_interfaces(listener), &[])
+    }
+
+    fn client_interfaces(&self, listener: &Listener) -> Vec<String> {
+        let group = self.document.vip(&listener.service.vip);
+        group.map(|group| self.routes.client_interfaces(group, listener.vip)).unwrap_or_default()
+    }
+
+    /// Returns the fate of `packet`, which is certain only if it is the same for all interfaces.
+    fn fate(&self, hook: Hook, packet: Packet<'_>, inputs: &[String], outputs: &[String]) -> Fate {
+        let mut fates = Vec::new();
+        for input_interface in alternatives(inputs) {
+            for output_interface in alternatives(outputs) {
+                let packet = Packet { input_interface, output_interface, ..packet };
+                fates.push(self.ruleset.fate(hook, &packet));
+                if self.ruleset.may_untrack(&packet) {
+                    let untracked = Packet { state: Some("untracked"), ..packet };
+                    fates.push(self.ruleset.fate(hook, &untracked));
+                }
+            }
+        }
+        Fate::of_alternatives(fates)
+    }
+}
+
+pub(super) fn nat_servers(listener: &Listener) -> impl Iterator<Item = &Server> {
+    listener.servers.iter().filter(|server| server.forwarding == Forwarding::Nat)
+}
+
+/// Returns each of `interfaces`, or one unknown interface if there is none.
+fn alternatives(interfaces: &[String]) -> impl Iterator<Item = Option<&str>> {
+    let known = interfaces.iter().map(|name| Some(name.as_str()));
+    known.chain(interfaces.is_empty().then_some(None))
+}
+
+fn protocol(service: &Service) -> Option<Protocol> {
+    match &service.listen {
+        Listen::Port { protocol, .. } => Some(*protocol),
+        Listen::Mark { marking, .. } => marking.as_ref().map(|marking| marking.protocol),
+    }
+}
