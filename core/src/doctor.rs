@@ -10,6 +10,7 @@ pub mod disk;
 mod finding;
 mod firewall;
 mod firewall_rules;
+mod leftovers;
 pub mod modules;
 pub mod network;
 mod node_roles;
@@ -43,6 +44,7 @@ pub mod internal {
         lost_address_findings, missing_addresses,
     };
     pub use super::firewall::{FirewallReport, check_conntrack_table, check_firewall};
+    pub use super::leftovers::check_leftovers;
     pub use super::service_packets::PacketRoutes;
 
     pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";

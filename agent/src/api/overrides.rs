@@ -90,6 +90,13 @@ async fn execute_override(
         end_ms,
     });
     let description = audit_description(request, verdict);
+    let mut real_servers: Vec<String> = selected.iter().map(SocketAddr::to_string).collect();
+    if real_servers.is_empty() {
+        // An override can outlast its real server.
+        let cleared =
+            state.overrides().filter(|(place, _)| places.iter().any(|it| it.covers(place)));
+        real_servers.extend(cleared.map(|(place, _)| place.real_server()));
+    }
     let remaining_warning = wider_override_warning(&state, &places).filter(|_| verdict.is_none());
     let local_warning = fleet
         .submit_drain_or_override(
@@ -100,7 +107,7 @@ async fn execute_override(
         .await?;
     tracing::info!(what, ?verdict, author = context.author, "override");
     Ok(v1::SetOverrideResponse {
-        real_servers: selected.iter().map(SocketAddr::to_string).collect(),
+        real_servers,
         end_unix_ms: end_ms.unwrap_or_default(),
         warnings: version_warning
             .into_iter()

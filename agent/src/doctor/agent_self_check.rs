@@ -93,6 +93,7 @@ impl Doctor {
         let mut findings = doctor::examine(&machine, &purpose);
         findings.extend(report.obstacles);
         if purpose.is_director() {
+            findings.extend(doctor::internal::check_leftovers(&state));
             let state = Arc::clone(&state);
             let examine =
                 move || super::forwarding::forwarding_findings(&state, &machine.interfaces);

@@ -47,4 +47,12 @@ async fn override_persists_until_expiry_when_leader_changes() {
     // The document has no service to explain.
     let explain = ExplainRequest { service: "web".into(), ..Default::default() };
     assert_eq!(n1.control().explain(explain).await.unwrap_err().code(), Code::NotFound);
+
+    // Clearing the override of a server that has left its pool is reported as a change.
+    let mut without_pools = apply_request(1, None);
+    without_pools.document.as_mut().unwrap().pools.clear();
+    n2.control().apply(without_pools).await.unwrap();
+    let clear = override_request("192.0.2.9");
+    let response = n2.control().set_override(clear).await.unwrap().into_inner();
+    assert_eq!(response.real_servers, ["192.0.2.9:80"]);
 }

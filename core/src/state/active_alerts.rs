@@ -83,7 +83,9 @@ impl State {
                 }));
             }
         }
-        alerts.extend(self.drains().map(|(place, drain)| Event {
+        let unmatched = self.unmatched_places();
+        let drains = self.drains().filter(|(place, _)| !unmatched.contains(place));
+        alerts.extend(drains.map(|(place, drain)| Event {
             real_server: place.real_server(),
             service: place.service.clone().unwrap_or_default(),
             reason: drain.to_string(),

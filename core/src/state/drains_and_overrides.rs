@@ -1,5 +1,9 @@
 //! Operators' drains and overrides, which take precedence over the document and health checks.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::State;
 use super::event_log::Events;
 use super::override_map::{Drains, Overrides};
 use crate::command::{Drain, Place, Verdict};
@@ -96,5 +100,45 @@ impl DrainsAndOverrides {
 
     fn override_verdict(&self, real_server: &RealServer) -> Option<Verdict> {
         self.overrides.lookup(real_server, None).map(|(_, entry)| entry.verdict)
+    }
+}
+
+impl State {
+    /// Returns the targets of the drains and overrides that match no real server. A node's name stands for all its
+    /// addresses, so those match as long as one of them does.
+    pub(crate) fn unmatched_places(&self) -> BTreeSet<&Place> {
+        let DrainsAndOverrides { drains, overrides } = &self.drains_and_overrides;
+        let places: BTreeSet<&Place> = drains.0.keys().chain(overrides.0.keys()).collect();
+        let mut by_address: BTreeMap<IpAddr, Vec<&Place>> = BTreeMap::new();
+        for place in &places {
+            by_address.entry(place.address).or_default().push(place);
+        }
+        let mut matched: BTreeSet<&Place> = BTreeSet::new();
+        for pool in &self.document().pools {
+            for server in self.real_servers(pool) {
+                let applies = |place: &&Place| {
+                    place.has(server)
+                        && place.service.as_ref().is_none_or(|it| self.uses_pool(it, &pool.name))
+                };
+                matched.extend(
+                    by_address.get(&server.address).into_iter().flatten().copied().filter(applies),
+                );
+            }
+        }
+        let has_matched_sibling = |place: &Place| {
+            let owners = self.members().filter(|member| member.addresses.contains(&place.address));
+            let mut addresses = owners.flat_map(|member| &member.addresses);
+            addresses.any(|&address| matched.contains(&Place { address, ..place.clone() }))
+        };
+        places.difference(&matched).copied().filter(|place| !has_matched_sibling(place)).collect()
+    }
+
+    /// Whether `pool` is the pool of `service`, or one of its sorry pools.
+    fn uses_pool(&self, service: &str, pool: &str) -> bool {
+        let document = self.document();
+        let first =
+            document.services.iter().find(|it| it.name == service).map(|it| it.pool.as_str());
+        let pools = std::iter::successors(first, |name| document.pool(name)?.sorry_pool());
+        pools.take(document.pools.len()).any(|name| name == pool)
     }
 }
