@@ -256,6 +256,11 @@ const METRICS: &[Measure] = &[
         |s| count_sample(s.observer.faults.diverged_nodes.borrow().len())),
     gauge("publishing.failing", "Registries that this node cannot publish to", |s| count_sample(s.unpublished.failing_target_count())),
     gauge("certificate.expiring", "1 while this node warns that its certificate or CA expires soon, has expired or is not valid yet", |s| s.credentials.iter().flat_map(|files| bool_sample(files.warning(SystemTime::now()).is_some())).collect()),
+    gauge(
+        "operator.certificate.expiring",
+        "1 if the operator's last certificate expires soon or has lately expired; only for lifetimes above 30 days",
+        |s| fleet_state::operator_expiry_samples(&served_state(s)),
+    ),
     gauge("node.ready", "1 if the node has configured itself as a real server without errors", |s| node_ready_samples(&s.raft.state.borrow().state)),
 ];
 

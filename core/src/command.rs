@@ -162,6 +162,9 @@ impl Command {
             Self::Discovered(discovered) if !discovered.unhealthy.is_empty() => {
                 Feature::UnhealthyInstances.level()
             }
+            Self::AddOperator { operator, .. } if operator.start_ms.is_some() => {
+                Feature::OperatorLifetimes.level()
+            }
             Self::AddOperator { operator, .. } if operator.ahead_by.is_some() => {
                 Feature::RenewalAtRotation.level()
             }

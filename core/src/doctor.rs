@@ -14,6 +14,7 @@ mod leftovers;
 pub mod modules;
 pub mod network;
 mod node_roles;
+mod operator_expiry;
 pub mod ports;
 pub mod process_privileges;
 mod ruleset;
@@ -45,6 +46,7 @@ pub mod internal {
     };
     pub use super::firewall::{FirewallReport, check_conntrack_table, check_firewall};
     pub use super::leftovers::check_leftovers;
+    pub use super::operator_expiry::LongLivedCertificate;
     pub use super::service_packets::PacketRoutes;
 
     pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";

@@ -92,6 +92,8 @@ pub enum Feature {
     SharedTokens,
     /// Voters reach each other through spare addresses too.
     SecondPath,
+    /// The record of an operator certificate has its time of issue.
+    OperatorLifetimes,
     /// The event log also keeps older events that do not follow from health checks.
     OlderEvents,
 }
@@ -157,7 +159,7 @@ impl Feature {
             | Self::LocalDiscovery
             | Self::ConflictEvents
             | Self::SharedTokens => 7,
-            Self::SecondPath | Self::OlderEvents => 8,
+            Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
         }
     }
 
@@ -198,6 +200,9 @@ impl Feature {
             Self::LocalDiscovery => "discovery continues without a quorum",
             Self::ConflictEvents => "events for address conflicts",
             Self::SharedTokens => "the last use of a token for several machines replaces no node",
+            Self::OperatorLifetimes => {
+                "expiry warnings tell short-lived operator certificates from others"
+            }
             Self::SecondPath => {
                 "voters also reach each other on the VIPs' networks, so the management network may fail"
             }

@@ -234,7 +234,11 @@ impl Client {
             }),
         };
         if let Some(refusal) = refusal {
-            return Some(Failure::new(Exit::Denied, format!("{endpoint}: {refusal}")));
+            let hint = self.tls.as_ref().and_then(Certificates::expiry_hint);
+            return Some(Failure {
+                hint,
+                ..Failure::new(Exit::Denied, format!("{endpoint}: {refusal}"))
+            });
         }
         was_never_sent(status)
             .then(|| Failure::new(Exit::Failed, format!("{endpoint}: closed the connection")))
@@ -242,7 +246,13 @@ impl Client {
 
     /// Builds the error for unreachable endpoints, with a specific hint if all of them are local sockets.
     fn all_unreachable_error(&self, unreachable: Vec<Failure>) -> Failure {
+        let is_denied = unreachable.iter().any(|failure| failure.exit_code == Exit::Denied);
         let failure = merge_connect_errors(unreachable);
+        if let Some(hint) =
+            self.tls.as_ref().filter(|_| is_denied).and_then(Certificates::expiry_hint)
+        {
+            return failure.with_hint(hint);
+        }
         match self.endpoints.iter().all(|endpoint| is_local_socket(endpoint)) {
             true => failure.with_hint("check the local agent with `systemctl status lvs-agent`, or use another one with --endpoint HOST and a certificate"),
             false => failure,

@@ -7,10 +7,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::model::text;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use x509_parser::extensions::GeneralName;
+use x509_parser::time::ASN1Time;
 
 use crate::error::{Exit, Failure, tls_error_message};
 
@@ -116,6 +119,27 @@ impl Certificates {
             .ca_certificate(Certificate::from_pem(&self.ca))
             .identity(Identity::from_pem(&self.cert, &self.key))
             .timeout(timeout)
+    }
+
+    /// Returns the hint for a rejected certificate, if it has expired.
+    pub(crate) fn expiry_hint(&self) -> Option<String> {
+        let der = CertificateDer::from_pem_slice(&self.cert).ok()?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+        let end = Some(certificate.validity().not_after).filter(|end| *end < ASN1Time::now())?;
+        let names = certificate.subject_alternative_name().ok().flatten();
+        let uri_part = |marker: &str| {
+            names.iter().flat_map(|it| &it.value.general_names).find_map(|name| {
+                let GeneralName::URI(uri) = name else { return None };
+                uri.split_once(marker).map(|(_, part)| part).filter(|part| text::is_name(part))
+            })
+        };
+        Some(format!(
+            "your certificate expired at {}. With the built-in CA, create a new one with \
+             `lvsctl operator create {} --role {}`, as root on a director; otherwise get one from your CA",
+            text::time(u64::try_from(end.timestamp()).ok()? * 1000),
+            uri_part("/operator/").unwrap_or("NAME"),
+            uri_part("lvsmesh:role/").unwrap_or("ROLE"),
+        ))
     }
 
     /// Checks that the certificates parse and that the key matches.

@@ -216,3 +216,9 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires soon, or is not valid"
           description: "`lvsctl doctor` shows the expiry and the remedy."
+      - alert: LvsmeshOperatorCertificateEnds
+        expr: max by (fleet, operator) (lvsmesh_operator_certificate_expiring) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of operator {{ $labels.operator }} expires soon, or has expired"
+          description: "`lvsctl doctor` shows the expiry and the command that replaces it."

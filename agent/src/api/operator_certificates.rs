@@ -149,13 +149,13 @@ async fn issue_operator_certificate(
         name: certificate_request.name.clone(),
         role: certificate_request.role,
         key: certificate_request.signing_request.fingerprint(),
+        start_ms: fleet.applied_state().allows(Feature::OperatorLifetimes).then_some(unix_ms),
         end_ms: unix_ms.saturating_add(lifetime),
         author: context.author.clone(),
         outgoing: false,
         ahead_by,
     };
-    let description =
-        format!("operator create {} --role {}", certificate_request.name, certificate_request.role);
+    let description = operator.audited_command();
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
     fleet.propose_audited(context, description, command).await?;
     tracing::info!(name = certificate_request.name, role = %certificate_request.role, author = context.author, "operator certificate issued");

@@ -41,6 +41,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::SharedTokens,
         Feature::SecondPath,
         Feature::OlderEvents,
+        Feature::OperatorLifetimes,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

@@ -94,6 +94,8 @@ impl Doctor {
         findings.extend(report.obstacles);
         if purpose.is_director() {
             findings.extend(doctor::internal::check_leftovers(&state));
+            let certificates = doctor::internal::LongLivedCertificate::all(&state);
+            findings.extend(certificates.iter().filter_map(|it| it.finding(now_unix_ms())));
             let state = Arc::clone(&state);
             let examine =
                 move || super::forwarding::forwarding_findings(&state, &machine.interfaces);

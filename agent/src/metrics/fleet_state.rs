@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
+use lvsmesh_core::doctor::internal::LongLivedCertificate;
 use lvsmesh_core::failover::Hold;
 use lvsmesh_core::kernel_planner::internal::discovery_pause;
 use lvsmesh_core::kernel_planner::{explain, sorry_pool_activity};
@@ -11,6 +12,7 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Discovery, Pool, PoolSource};
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
+use lvsmesh_kernel::clock::unix_ms;
 
 use super::sample::{Sample, labelled_sample};
 use super::{Sources, raft_status, served_state};
@@ -121,6 +123,16 @@ pub(super) fn discovery_samples(sources: &Sources, or_failing: bool) -> Vec<Samp
             labelled_sample(&[("pool", &it.pool)], f64::from(is_paused || is_failing))
         })
         .collect()
+}
+
+pub(super) fn operator_expiry_samples(state: &State) -> Vec<Sample> {
+    let sample = |it: &LongLivedCertificate<'_>| {
+        labelled_sample(
+            &[("operator", &it.operator.name)],
+            f64::from(it.finding(unix_ms()).is_some()),
+        )
+    };
+    LongLivedCertificate::all(state).iter().flat_map(sample).collect()
 }
 
 pub(super) fn node_ready_samples(state: &State) -> Vec<Sample> {

@@ -322,6 +322,7 @@ mod tests {
             author: String::new(),
             outgoing: false,
             ahead_by: None,
+            start_ms: None,
         };
         fleet.state = fleet.state.clone().with_join_tokens(join_tokens);
         fleet.apply_command(Command::AddOperator { operator, unix_ms: 0 });

@@ -56,6 +56,8 @@ pub struct Operator {
     pub role: OperatorRole,
     /// Fingerprint of the certificate's public key.
     pub key: [u8; 32],
+    /// Time of issue in Unix milliseconds. Recorded from cluster version 8.
+    pub start_ms: Option<u64>,
     /// Expiry time in Unix milliseconds.
     pub end_ms: u64,
     /// The user who issued the certificate.
@@ -68,6 +70,12 @@ pub struct Operator {
 }
 
 impl Operator {
+    /// Returns the entry of the audit log for issuing this certificate. It is stored, so its wording is fixed.
+    #[must_use]
+    pub fn audited_command(&self) -> String {
+        format!("operator create {} --role {}", self.name, self.role)
+    }
+
     /// Returns the short ID that identifies the certificate in listings and for revocation.
     #[must_use]
     pub fn id(&self) -> String {
@@ -168,6 +176,7 @@ mod tests {
             author: "local/lvs-1".into(),
             outgoing: false,
             ahead_by: None,
+            start_ms: None,
         };
         let mut operators = Operators::default();
         for operator in
@@ -197,6 +206,7 @@ mod tests {
                 author: String::new(),
                 outgoing: false,
                 ahead_by: None,
+                start_ms: None,
             }
         };
         let mut operators: Operators = (0..MAX_OPERATORS).map(record).collect();

@@ -57,6 +57,8 @@ impl Prometheus {
             .into_iter()
             .chain(dashboard_queries())
             .filter(|it| !it.contains("lvsmesh_service_path_failing"))
+            // Only the built-in CA records certificates. `security::certificates` covers this series.
+            .filter(|it| !it.contains("lvsmesh_operator_certificate_expiring"))
             // Only fleets with named failover sets have this series.
             .filter(|it| it.contains("lvsmesh_holding") || !it.contains("lvsmesh_set_holding"))
             .collect()

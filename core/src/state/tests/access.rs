@@ -130,6 +130,7 @@ fn operator_certificates_are_dropped_when_their_ca_is_retired() {
             author: String::new(),
             outgoing: false,
             ahead_by: None,
+            start_ms: None,
         },
         unix_ms: 0,
     };

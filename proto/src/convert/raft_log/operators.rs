@@ -29,6 +29,7 @@ impl From<&Operator> for internal::Operator {
             role: operator.role.to_string(),
             key: operator.key.to_vec(),
             ahead_by: operator.ahead_by.map(Vec::from).unwrap_or_default(),
+            start_unix_ms: operator.start_ms.unwrap_or_default(),
             end_unix_ms: operator.end_ms,
             author: operator.author.clone(),
             outgoing: operator.outgoing,
@@ -48,6 +49,7 @@ impl TryFrom<internal::Operator> for Operator {
         Ok(Self {
             role: OperatorRole::named(&wire.role).ok_or_else(unknown_role)?,
             key: decode_digest("operator.key", &wire.key)?,
+            start_ms: Some(wire.start_unix_ms).filter(|it| *it != 0),
             end_ms: wire.end_unix_ms,
             ahead_by: (!wire.ahead_by.is_empty())
                 .then(|| decode_digest("operator.ahead_by", &wire.ahead_by))

@@ -115,7 +115,7 @@ fn arb_operator() -> impl Strategy<Value = Operator> {
     (arb_text(), 0..4_usize, any::<[u8; 32]>(), any::<u64>(), arb_text(), any::<bool>()).prop_map(
         |(name, role, key, end_ms, author, outgoing)| {
             let role = OperatorRole::ALL[role];
-            Operator { name, role, key, end_ms, author, outgoing, ahead_by: None }
+            Operator { name, role, key, end_ms, author, outgoing, ahead_by: None, start_ms: None }
         },
     )
 }
@@ -311,6 +311,7 @@ fn arb_state() -> impl Strategy<Value = State> {
             author: "local/a".into(),
             outgoing: false,
             ahead_by: None,
+            start_ms: None,
         };
         apply(&mut state, Command::AddOperator { operator, unix_ms: 0 });
         for candidate in candidates {
