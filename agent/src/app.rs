@@ -213,7 +213,7 @@ impl Agent {
             Channels::new(connector.with_authenticator(raft.authenticator(identity.epoch)));
         let timeouts = Timeouts::from(&config.beat.timing);
         let membership = MembershipState::new(raft.clone());
-        // Check for a clone before the lease thread starts, because this node campaigns from then on.
+        // Check the membership before the lease thread starts, because this node campaigns from then on.
         let state = raft.state.borrow().state.clone();
         credentials.iter().for_each(|credentials| credentials.set_member_keys(state.join_tokens()));
         let advertised = config.advertise.grpc;
@@ -225,8 +225,11 @@ impl Agent {
             advertised,
             timeouts.answer,
         );
-        if let Some(non_member) = clone_check.await {
+        let removal = removal_detection::stored_removal(&config.data_dir, &identity, &state);
+        if let Some(non_member) = clone_check.await.or(removal) {
             membership.mark_non_member(&non_member);
+            // The Raft thread answers in order, so it has then withdrawn this node's vote from the lease thread.
+            raft.last_log_position().await;
         }
         let member = state.member(identity.id).cloned();
         let lease_keyring = LeaseKeyring::new(Arc::clone(&identity), &config.data_dir);
@@ -326,6 +329,16 @@ impl Agent {
         spawn.spawn_task("lease thread priority", priority);
         spawn.spawn_task("systemd watchdog", feed_watchdog(move || counters.turns.get(), stop()));
         spawn.spawn_task("Raft transport", transport.run(fleet.raft.clone(), stop()));
+        let store_removal = removal_detection::store_removal(
+            fleet.membership.clone(),
+            Arc::clone(&fleet.identity),
+            config.data_dir.clone(),
+        );
+        let shutdown = stop();
+        spawn.spawn_task("removal record", async move {
+            shutdown.run_until_cancelled(store_removal).await;
+            shutdown.cancelled().await;
+        });
         if let Some(guard) = agent.guard.clone() {
             spawn.spawn_task("guard supervisor", supervise_guard(guard, stop()));
         }

@@ -6,6 +6,7 @@ pub mod identity;
 pub mod listening_sockets;
 pub mod owned_kernel_objects;
 pub mod private_file;
+pub(crate) mod removal_record;
 pub mod sandbox_paths;
 pub(crate) mod spare_records;
 

@@ -6,10 +6,12 @@
 //!
 //! The leader sends nothing to a removed node, so a node that was unreachable during its removal must poll. A node
 //! polls while it receives nothing from a leader, and when a peer closes its stream. A negative result is final,
-//! because node IDs are never reused and a fleet's epoch only increases.
+//! because node IDs are never reused and a fleet's epoch only increases. Only a removal is stored: a clone stops
+//! being one when the original is gone, and a recovery can be abandoned.
 
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +22,11 @@ use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use lvsmesh_proto::internal::v1::{GreetRequest, SelfRequest, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::identity::Identity;
+use crate::node::removal_record::RemovalRecord;
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::Channels;
@@ -31,6 +34,7 @@ use crate::transport::channels::Channels;
 /// Interval between membership checks while no leader messages arrive. Longer than the maximum heartbeat interval of a
 /// learner in a large fleet (one second).
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_QUERIED_DIRECTORS: usize = 9;
 
 /// Why a machine is not a member of the fleet.
@@ -151,6 +155,37 @@ impl MembershipState {
                 "this machine is not a fleet member: it starts no Raft elections, refuses writes, and leaves its kernel state unchanged"
             );
         }
+    }
+}
+
+/// Returns the removal that an earlier run of this node has stored.
+pub(crate) fn stored_removal(
+    data_dir: &Path,
+    identity: &Identity,
+    state: &State,
+) -> Option<NonMember> {
+    let reason = RemovalRecord::new(data_dir, identity, state)?.read()?;
+    Some(NonMember { kind: NonMemberKind::Removed, reason })
+}
+
+/// Waits until this node is known to be removed, and stores that. Retries while the disk fails.
+pub(crate) async fn store_removal(
+    membership: MembershipState,
+    identity: Arc<Identity>,
+    data_dir: PathBuf,
+) {
+    drop(membership.subscribe().wait_for(Option::is_some).await);
+    let Some(NonMember { kind: NonMemberKind::Removed, reason }) = membership.non_member() else {
+        return;
+    };
+    let state = membership.raft.state.borrow().state.clone();
+    let Some(record) = RemovalRecord::new(&data_dir, &identity, &state) else { return };
+    loop {
+        let (record, reason) = (record.clone(), reason.clone());
+        let store = move || if record.read().is_some() { Ok(()) } else { record.write(reason) };
+        let Ok(Err(error)) = tokio::task::spawn_blocking(store).await else { return };
+        tracing::error!(%error, "cannot store this node's removal, so it may claim the VIPs after a restart");
+        sleep(STORE_RETRY_INTERVAL).await;
     }
 }
 

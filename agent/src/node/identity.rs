@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use lvsmesh_core::model::{NodeId, NodeName};
 use serde::{Deserialize, Serialize};
 
-use super::private_file;
+use super::{private_file, removal_record};
 use crate::transport::lease_hmac::LeaseKey;
 
 const FILE_NAME: &str = "identity.toml";
@@ -193,7 +193,7 @@ impl Identity {
             .map_err(|source| IdentityError::Io { doing: "write", path, source })
     }
 
-    /// Removes the identity file if it exists.
+    /// Removes the identity file if it exists, and then the record of its removal from the fleet.
     ///
     /// # Errors
     ///
@@ -204,7 +204,10 @@ impl Identity {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 Err(IdentityError::Io { doing: "remove", path, source })
             }
-            Ok(()) | Err(_) => Ok(()),
+            Ok(()) | Err(_) => {
+                removal_record::clear(dir);
+                Ok(())
+            }
         }
     }
 

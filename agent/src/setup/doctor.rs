@@ -21,7 +21,8 @@ use super::recover::{self, RecoverError};
 use crate::config::Config;
 use crate::doctor::own_addresses::own_interfaces;
 use crate::doctor::{listen_addresses, read};
-use crate::node::identity::IdentityError;
+use crate::fleet::removal_detection::stored_removal;
+use crate::node::identity::{Identity, IdentityError};
 
 /// The node name of a machine without a usable configuration.
 const FALLBACK_NODE_NAME: &str = "this";
@@ -62,6 +63,10 @@ pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
     let mut is_agent_running = false;
     match recover::last_state(&config) {
         Ok((node_id, state)) => {
+            let identity = Identity::load(&config.data_dir, &config.name).ok();
+            let removal = identity.and_then(|it| stored_removal(&config.data_dir, &it, &state));
+            findings
+                .extend(removal.map(|it| Finding::fault(Check::Membership, &it.reason, it.hint())));
             let plan = plan_node_holding(&state, node_id, &Holdings::all_sets(state.document()));
             purpose.plan = Some(config.interfaces.plan(plan));
             let interfaces = own_interfaces(&config, state.document());

@@ -318,6 +318,7 @@ pub async fn force_new_fleet(
     identity.epoch = forced.epoch;
     identity.store(&config.data_dir)?;
     crate::raft::clear_regressed(store.path());
+    crate::node::removal_record::clear(&config.data_dir);
 
     let term = findings.term + RECOVERY_TERM_INCREMENT;
     let mut snapshot =

@@ -109,6 +109,7 @@ async fn cloned_node_is_rejected_and_original_keeps_running() {
 
     copy.start().await;
     assert_not_a_member(&copy, "n2", "copy", "node 2 is already running at ").await;
+    assert!(!copy.data_path("removed.json").exists(), "only a removal is stored");
     for agent in [&n1, &n2, &n3] {
         let status = agent.wait_for_status("all vote", |status| are_all_voters(status, 3)).await;
         assert_eq!(raft_role(&status, "n2"), Some("voter"), "{status:?}");
