@@ -8,6 +8,7 @@ mod causes;
 pub mod diagnostics;
 pub(crate) mod director_states;
 mod directors;
+mod expired_certificates;
 mod historical_status;
 pub mod ipvs_table;
 pub(crate) mod local_node;
@@ -30,6 +31,8 @@ use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::kernel_planner::{self, ServiceView};
 use lvsmesh_core::model::{Document, Member, NoQuorum, NodeId};
+use lvsmesh_core::peer_identity::SECOND_INIT;
+use lvsmesh_core::released_text::internal::PeerError;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -91,8 +94,8 @@ fn fleet_status_at(
     };
     let to_node_status = |member: &Member| v1::NodeStatus {
         stop_outage: Some(
-            impact
-                .outage_reason(member.id, Loss::Stop)
+            expired_certificates::restart_obstacle(state, raft, responses, member.id)
+                .or_else(|| impact.outage_reason(member.id, Loss::Stop))
                 .or(critical_nodes.remove(&member.name))
                 .unwrap_or_default(),
         ),
@@ -316,7 +319,11 @@ fn collect_warnings(
         match responses.get(&member.id) {
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
-                let line = format!("node {name} ({address}) is unreachable: {reason}");
+                let mut line = format!("node {name} ({address}) is unreachable: {reason}");
+                // Without a quorum, this node may be the one that is outside the fleet.
+                if status.quorum && PeerError::parse(&line) == Some(PeerError::UnknownCa) {
+                    line += &format!(", so it may belong to another fleet: {SECOND_INIT}");
+                }
                 warnings.push_about(Topic::Unreachable(name.clone()), line);
                 if let Some(sign) = liveness_evidence(&impact.fleet_view, responses, member.id) {
                     let port = address.port();

@@ -8,11 +8,18 @@
 pub mod internal {
     use crate::peer_identity::SECOND_INIT;
 
+    /// Ends the error of a connection to a node whose certificate is from an untrusted CA.
+    pub const UNKNOWN_CA: &str = "it has another CA";
+
     /// Why a call failed although the node's machine answers.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum PeerError<'a> {
         OtherFleet,
         OtherNode,
+        /// The node is in another fleet, or its fleet has rotated the CA without the caller.
+        UnknownCa,
+        /// The certificate of the called node has expired.
+        ExpiredCertificate,
         /// One node does not accept the other as a member, for this reason.
         Rejected(&'a str),
         NoAgent,
@@ -25,6 +32,10 @@ pub mod internal {
             let has = |parts: &str| parts.split('|').any(|part| error.contains(part));
             if has(SECOND_INIT) {
                 Some(Self::OtherFleet)
+            } else if has(UNKNOWN_CA) {
+                Some(Self::UnknownCa)
+            } else if has("invalid peer certificate: certificate expired") {
+                Some(Self::ExpiredCertificate)
             } else if has("has the address of node|answers at that address|is not that of") {
                 Some(Self::OtherNode)
             } else if has("epoch|was removed from the fleet|not known as a fleet member") {

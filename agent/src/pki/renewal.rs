@@ -179,7 +179,9 @@ async fn detect_missed_rotation(fleet: &FleetHandle, keys: &KeyStore) -> Option<
             connect_tls(Arc::clone(&tls_config), director.grpc, HANDSHAKE_TIMEOUT).await;
         if handshake.is_err_and(|error| is_untrusted_ca_error(&error)) {
             return Some(format!(
-                "director {} has a certificate from an unknown CA: the fleet rotated its CA without this node; stop the agent, run `lvs-agent leave`, and join again with a token from `lvsctl token create`",
+                "director {} has a certificate from an unknown CA: the fleet rotated its CA without this node, which \
+                 may have been removed; stop the agent, run `lvs-agent leave`, and join again with a token from \
+                 `lvsctl token create`",
                 director.name
             ));
         }

@@ -9,13 +9,14 @@ use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::released_text::internal::PeerError;
+use lvsmesh_core::released_text::internal::{PeerError, UNKNOWN_CA};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
+use super::expired_certificates::has_expired_certificate;
 use super::summary::{join_names, vips_of};
 use super::warnings::{Topic, Warning};
 use crate::fleet::node_status::{NodeResponses, holds_set, set_ineligibility};
@@ -380,6 +381,9 @@ impl Evidence<'_> {
     fn describe_unreachable(&self, names: &[String], symptoms: &Symptoms<'_>) -> v1::Cause {
         let (mut errors, mut details) = (Vec::new(), Vec::new());
         let (mut identity_step, mut restart_step) = (None, None);
+        let own = &self.status.answered_by;
+        let is_own_certificate_expired =
+            has_expired_certificate(self.state, self.responses, self.raft.id);
         for (warning, _) in symptoms {
             let Topic::Unreachable(name) = &warning.topic else { continue };
             let Some(member) = self.state.member_by_name(name) else { continue };
@@ -391,17 +395,44 @@ impl Evidence<'_> {
             let error = self.responses.get(&member.id).and_then(|it| it.as_ref().err());
             let error = error.map(ToString::to_string).unwrap_or_default();
             let (problem, step) = match PeerError::parse(&error) {
-                Some(PeerError::OtherFleet) => {
+                // Without a quorum, this node cannot tell which of the two is outside the fleet.
+                Some(PeerError::UnknownCa) if !self.status.quorum => {
+                    details
+                        .push(format!("{own} may have been removed, or have missed a CA rotation"));
+                    let step = format!(
+                        "run lvsctl history on {name}. If it has this fleet's revisions, stop the agent on {own} and \
+                         run lvs-agent leave on {own}; if it shows a new fleet, see docs/recovery.md"
+                    );
+                    (UNKNOWN_CA, step)
+                }
+                Some(PeerError::ExpiredCertificate) if !is_own_certificate_expired => {
+                    ("its certificate has expired", renewal_step(name))
+                }
+                Some(PeerError::ExpiredCertificate) => (
+                    "the certificates of both nodes have expired",
+                    renewal_step(&format!("{own} and {name}")),
+                ),
+                // The peer's TLS alert may be lost when it closes the connection.
+                None if is_own_certificate_expired => {
+                    details.push(error.clone());
+                    ("this node's certificate has expired", renewal_step(own))
+                }
+                Some(PeerError::OtherFleet | PeerError::UnknownCa) => {
                     let detail = format!("{name} can join again only after {remove}");
                     details.extend(is_half_of_pair.then_some(detail));
                     let repair = "stop its agent, run lvs-agent leave, and join it";
                     let step = format!("if lvs-agent init ran on {name} again, {repair}");
                     ("it seems to belong to another fleet", step)
                 }
-                Some(PeerError::OtherNode) => (
-                    "another node answers at its address",
-                    format!("if {name} is gone, run {remove}; if not, restore its address"),
-                ),
+                Some(PeerError::OtherNode) => {
+                    let detail = format!(
+                        "{own} may have been removed: first run lvsctl node list on that other node"
+                    );
+                    details.extend((!self.status.quorum).then_some(detail));
+                    let step =
+                        format!("if {name} is gone, run {remove}; if not, restore its address");
+                    ("another node answers at its address", step)
+                }
                 Some(PeerError::Rejected(reason)) => {
                     details.push(reason.to_owned());
                     let repair = "stop the agent and run lvs-agent join --replace";
@@ -444,6 +475,7 @@ impl Evidence<'_> {
             (1, _) => format!("node {list} is unreachable"),
             _ => format!("nodes {list} are unreachable"),
         };
+        details.dedup();
         errors.extend(details);
         v1::Cause {
             what,
@@ -501,6 +533,10 @@ impl Evidence<'_> {
             ..v1::Cause::default()
         }
     }
+}
+
+fn renewal_step(nodes: &str) -> String {
+    format!("replace the file of tls.cert on {nodes}; it is reloaded automatically")
 }
 
 fn describe_warning(warning: &Warning) -> v1::Cause {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use lvsmesh_core::peer_identity::SECOND_INIT;
 use lvsmesh_core::peer_paths::internal::VerifiedSpare;
+use lvsmesh_core::released_text::internal::UNKNOWN_CA;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
@@ -177,9 +177,7 @@ fn add_untrusted_ca_hint(error: io::Error) -> io::Error {
     if !is_untrusted_ca_error(&error) {
         return error;
     }
-    io::Error::other(format!(
-        "{error}; it has another CA, so it may belong to another fleet: {SECOND_INIT}"
-    ))
+    io::Error::other(format!("{error}; {UNKNOWN_CA}"))
 }
 
 /// Whether the connection failed because the peer's certificate is from an untrusted CA.
