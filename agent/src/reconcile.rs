@@ -27,8 +27,10 @@ use std::time::Duration;
 pub use interface_monitor::{Links, monitor};
 pub use iteration::ReorderRequest;
 use iteration::RoundRunner;
+use lvsmesh_core::doctor::internal::former_member_hint;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::state::State;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
 pub use report::{NodeReport, RoutedRound};
@@ -201,7 +203,7 @@ pub async fn run<K: Kernel>(
             }));
         }
         let mut latest = runner.report().clone();
-        latest.warnings.extend(lease_warnings(&lease));
+        latest.warnings.extend(lease_warnings(&lease, &state.state));
         let groups = runner.planned_groups();
         let mut unclaimable = lease.outlook.borrow().unclaimable.clone();
         let faults = routing.borrow_and_update().clone();
@@ -276,15 +278,17 @@ fn handle_kernel_event<K: Kernel>(
 }
 
 /// Returns the lease thread's warnings, one line each.
-fn lease_warnings(lease: &LeaseHandle) -> Vec<String> {
+fn lease_warnings(lease: &LeaseHandle, state: &State) -> Vec<String> {
     let status = lease.outlook.borrow();
     let foreign = status.foreign.iter().map(|foreign| {
+        let hint = former_member_hint(state, foreign.source, foreign.is_agent);
         format!(
-            "vips/{}: an external VRRP master is active: {} with priority {}{}",
+            "vips/{}: an external VRRP master is active: {} with priority {}{}{}",
             foreign.vip,
             foreign.source,
             foreign.priority,
-            if foreign.yielding { "; yielding to it" } else { "" }
+            if foreign.yielding { "; yielding to it" } else { "" },
+            hint.map(|hint| format!("; {hint}")).unwrap_or_default()
         )
     });
     status.faults.iter().cloned().chain(foreign).collect()

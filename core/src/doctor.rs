@@ -10,6 +10,7 @@ pub mod disk;
 mod finding;
 mod firewall;
 mod firewall_rules;
+mod former_member;
 mod leftovers;
 pub mod modules;
 pub mod network;
@@ -45,6 +46,7 @@ pub mod internal {
         lost_address_findings, missing_addresses,
     };
     pub use super::firewall::{FirewallReport, check_conntrack_table, check_firewall};
+    pub use super::former_member::former_member_hint;
     pub use super::leftovers::check_leftovers;
     pub use super::operator_expiry::LongLivedCertificate;
     pub use super::service_packets::PacketRoutes;

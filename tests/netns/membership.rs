@@ -4,4 +4,5 @@ mod addresses;
 mod disasters;
 mod members;
 mod rejoin;
+mod removed;
 mod sole_voter;

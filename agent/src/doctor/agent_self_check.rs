@@ -13,7 +13,7 @@ use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
 use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
 use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
-use lvsmesh_core::model::{Document, Member, NoQuorum};
+use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
 use lvsmesh_kernel::interface::next_hop;
@@ -58,7 +58,7 @@ impl Doctor {
         let ipvs: BTreeSet<String> =
             needed(&purpose).into_iter().filter(|module| module == IPVS).collect();
         let mut machine = read(&self.config, ipvs, true).await;
-        machine.foreign = foreign_routers(state.document(), &lease_status);
+        machine.foreign = foreign_routers(&state, &lease_status);
         let filter_fault =
             lease_status.gate_faults.iter().find(|it| matches!(it, FilterFault::Failed(_)));
         machine.process.ungated = filter_fault.map(ToString::to_string);
@@ -419,9 +419,9 @@ fn clock_offset_ms(sent_ms: u64, round_trip: Duration, remote_ms: u64) -> i64 {
 
 /// Returns the VRRP routers outside the fleet whose adverts this node receives, each with the affected VIP group's
 /// settings.
-fn foreign_routers(document: &Document, lease_status: &LeaseStatus) -> Vec<Foreign> {
+fn foreign_routers(state: &State, lease_status: &LeaseStatus) -> Vec<Foreign> {
     let groups: BTreeMap<&str, _> =
-        document.vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();
+        state.document().vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();
     let routers =
         lease_status.foreign.iter().chain(&lease_status.neighbours).filter_map(|foreign| {
             let group = groups.get(foreign.vip.as_str())?;
@@ -432,6 +432,11 @@ fn foreign_routers(document: &Document, lease_status: &LeaseStatus) -> Vec<Forei
                 source: foreign.source,
                 priority: foreign.priority,
                 misfit: foreign.misfit.clone(),
+                former_member_hint: doctor::internal::former_member_hint(
+                    state,
+                    foreign.source,
+                    foreign.is_agent,
+                ),
             })
         });
     routers.collect()

@@ -44,6 +44,8 @@ pub struct Foreign {
     pub yielding: bool,
     /// How the master's adverts differ from the group's configuration, if they do.
     pub misfit: Option<String>,
+    /// Whether the master is an agent that is not a member.
+    pub is_agent: bool,
 }
 
 /// The status of the lease thread and its VIP groups, for operators and controllers.

@@ -48,6 +48,8 @@ pub struct Foreign {
     pub priority: u8,
     /// How the router's adverts differ from the group's settings, if they do.
     pub misfit: Option<String>,
+    /// The remedy if the router seems to be a removed director.
+    pub former_member_hint: Option<String>,
 }
 
 /// Returns the message for a VIP that another program on this machine has configured.
@@ -74,10 +76,14 @@ impl Program {
 
 impl Foreign {
     pub(super) fn to_finding(&self) -> Finding {
-        let Self { group, vrid, interface, source, priority, misfit: mismatch } = self;
+        let Self { group, vrid, interface, source, priority, misfit: mismatch, former_member_hint } =
+            self;
         let problem = format!(
             "{source}, which is not a fleet member, uses VRID {vrid} of vips/{group} on {interface}, with priority {priority}"
         );
+        if let Some(hint) = former_member_hint {
+            return Finding::warning(Check::Vrid, problem, hint);
+        }
         match mismatch {
             Some(mismatch) => Finding::warning(
                 Check::Vrid,

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+mod fleet_state;
+
 use super::modules::Presence;
 use super::ports::Obstacle;
 use super::*;
@@ -208,6 +210,7 @@ fn grpc_port(obstacle: Obstacle) -> Port {
 
 fn foreign_router(misfit: Option<&str>) -> Foreign {
     Foreign {
+        former_member_hint: None,
         group: "web".into(),
         vrid: 51,
         interface: "eth0".into(),

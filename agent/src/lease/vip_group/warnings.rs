@@ -152,10 +152,12 @@ impl VipGroup {
             priority: router.priority,
             yielding: false,
             misfit: Some(UnrelatedRouter::DESCRIPTION.to_owned()),
+            is_agent: false,
         }));
         status.foreign.extend(group.foreign_master(now).map(|master| Foreign {
             vip: self.vip.name.clone(),
             source: master.source,
+            is_agent: group.is_unreported_agent(master.source),
             priority: master.priority,
             yielding: group.coexist().state() == State::Yielding,
             misfit: self.advert_mismatches.description_for(master.source).map(str::to_owned),

@@ -109,6 +109,12 @@ impl Group {
         self.foreign_master(now).and(self.routers.rejection.as_deref())
     }
 
+    /// Whether adverts from `source` have had the agents' mark, although no director reports that address.
+    #[must_use]
+    pub fn is_unreported_agent(&self, source: IpAddr) -> bool {
+        self.routers.unreported_sources.contains_key(&source)
+    }
+
     /// Compares this node with another member that advertises below the group's configured priority, if there is one.
     #[must_use]
     pub fn rival(&self, now: Mono) -> Option<Rival> {
