@@ -277,7 +277,7 @@ vrrp_instance VI_1 {
     }
     notify_master /usr/local/bin/promote
 }"#,
-    setup_script: "chmod 755 /usr/local/bin/promote",
+    setup_script: "",
     events: &[],
     ..HAPROXY
 };
@@ -287,6 +287,7 @@ fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
     let bench = Testbed::boot(1);
     let machine = &bench.machines[A];
     std::fs::write(machine.host_path("/usr/local/bin/promote"), PRIVILEGED_SCRIPT).unwrap();
+    machine.run_ok("chmod 755 /usr/local/bin/promote");
     bench.start_lvsmesh(&SCRIPTS);
     machine.retry_until_ok("test -e /run/done; lvsctl status");
     assert_eq!(machine.run_ok("cat /tmp/state; stat -c %a /run/state"), "master\n644\n");
