@@ -108,7 +108,7 @@ impl Undrain {
         }
         match &waiter {
             Some(waiter) if director.is_some_and(|it| !it.in_pool) => {
-                waiter.until_director_is_ready(&client, &target).await?
+                waiter.until_director_is_ready(&client, &target).await?;
             }
             Some(waiter) => waiter.until_serving(&client, &target, &filter.service).await?,
             None => {}
@@ -147,7 +147,7 @@ fn describe_undrained(
             Some(reason) => {
                 text += &format!(
                     "{address} is no longer drained, but is not ready for new connections: {reason}\n"
-                )
+                );
             }
             None => serving.push(address.as_str()),
         }
