@@ -176,8 +176,10 @@ impl Drain {
             ));
         }
         if self.wait && !drained.is_empty() {
-            let remaining =
-                wait::wait_until_drained(&client, &drained, &services, self.deadline).await?;
+            let timeout = wait::wait_until_unscheduled(&client, &drained, &services, self.deadline)
+                .await
+                .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
+            let remaining = wait::wait_until_drained(&client, &drained, &services, timeout).await?;
             if let Some(remaining) = remaining {
                 let timeout_text = text::duration(self.deadline);
                 let message = format!(

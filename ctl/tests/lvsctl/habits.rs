@@ -304,3 +304,35 @@ async fn edit_retries_conflicts_until_the_timeout() {
         assert_eq!(output.code, code, "{}", output.stderr);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_server_is_not_drained_while_the_holder_still_gives_it_a_weight() {
+    for (weight, code) in [(1, 8), (0, 0)] {
+        let fleet = Fleet::start().await;
+        let script = &fleet.agent.script;
+        script.respond(v1::DrainResponse {
+            real_servers: vec!["192.168.3.3:80".into()],
+            ..Default::default()
+        });
+        for _ in 0..2 {
+            let vips = vec![v1::VipStatus { holder: "lvs-1".into(), ..Default::default() }];
+            script.respond(v1::StatusResponse { vips, ..Default::default() });
+            let destinations = vec![v1::IpvsDestination {
+                address: "192.168.3.3".into(),
+                port: 80,
+                weight,
+                ..Default::default()
+            }];
+            let service = v1::IpvsService {
+                protocol: 6,
+                address: "192.168.3.100".into(),
+                port: 80,
+                destinations,
+                ..Default::default()
+            };
+            script.respond(v1::ListIpvsResponse { services: vec![service], ..Default::default() });
+        }
+        let output = fleet.run("drain rs-1 --wait --deadline 1ms").await;
+        assert_eq!(output.code, code, "{}", output.stderr);
+    }
+}

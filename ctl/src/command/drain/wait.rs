@@ -13,6 +13,9 @@ use crate::output::print_stderr;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Time for the last handshakes to complete. Until then, IPVS counts a new connection as inactive, like a closed one.
+const HANDSHAKE_TIME: Duration = Duration::from_millis(500);
+
 /// Time after a director's agent stops until its route has expired and the router has moved its traffic elsewhere.
 const ROUTE_EXPIRY: Duration = Duration::from_secs(7);
 
@@ -61,10 +64,43 @@ pub(in crate::command) struct OpenConnections {
     director_names: String,
     connections: u64,
     persistence_templates: u64,
+    /// Whether a director still gives one of the servers a weight.
+    is_scheduled: bool,
     /// Whether the counts include routed groups without a sync daemon.
     includes_unsynced: bool,
     /// Unreachable directors that may have more connections.
     uncounted_directors: BTreeSet<String>,
+}
+
+/// Waits until the directors that carry traffic have applied a drain. Before that, an idle moment proves nothing.
+/// Returns what is left of `timeout`.
+pub(super) async fn wait_until_unscheduled(
+    client: &Client,
+    drained: &[String],
+    services: &[v1::IpvsService],
+    timeout: Duration,
+) -> Result<Duration, Failure> {
+    let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
+    let (started_at, mut unknown_directors) = (Instant::now(), UnknownDirectors::default());
+    loop {
+        let count =
+            count_fleet_connections(client, &drained, services, &mut unknown_directors).await;
+        tokio::time::sleep(HANDSHAKE_TIME).await;
+        let remaining = timeout.saturating_sub(started_at.elapsed());
+        match (count.map(|it| it.is_scheduled), remaining.is_zero()) {
+            (Some(false), _) | (None, true) => return Ok(remaining),
+            (Some(true), true) => {
+                return Err(Failure::new(
+                    Exit::TimedOut,
+                    "a director still gives the real server new connections",
+                )
+                .with_hint(
+                    "it stays drained; `lvsctl explain SERVICE` shows each director's weight",
+                ));
+            }
+            (Some(true) | None, false) => {}
+        }
+    }
 }
 
 /// Waits until no director that carries traffic has a connection to the `drained` real servers. Counts only `services`,
@@ -147,7 +183,15 @@ async fn count_fleet_connections(
             ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == is_routed
         });
         remove_services_of_other_holders(&mut table, &status.vips);
-        Some(count_table_connections(&table, drained, services))
+        let count = count_table_connections(&table, drained, services);
+        // A drain does not change the weights of unmanaged services.
+        let foreign: Vec<&String> =
+            status.nodes.iter().filter(|it| it.name == node).flat_map(|it| &it.foreign).collect();
+        table.services.retain(|it| {
+            ServiceKey::try_from(it).is_ok_and(|key| !foreign.contains(&&key.to_string()))
+        });
+        let is_scheduled = count_table_connections(&table, drained, services).is_scheduled;
+        Some(OpenConnections { is_scheduled, ..count })
     };
     let uncounted_directors = unknown_directors.update(&groups, Instant::now());
     if status.vips.is_empty() || lacks_needed_holder(&status, drained) {
@@ -167,6 +211,7 @@ async fn count_fleet_connections(
             .set_has_unsynced_connections(director, !sync && count.may_have_connections());
         counts.push(count);
     }
+    let mut is_scheduled = counts.iter().any(|it| it.is_scheduled);
     if sync {
         // With connection sync, each director has a copy of all connections.
         counts = counts
@@ -181,12 +226,14 @@ async fn count_fleet_connections(
     for holder in holders {
         counts.push(count_on_node(holder, false).await?);
     }
+    is_scheduled |= counts.iter().any(|it| it.is_scheduled);
     counts.retain(OpenConnections::may_have_connections);
     let directors: BTreeSet<&str> = counts.iter().map(|it| it.director_names.as_str()).collect();
     Some(OpenConnections {
         director_names: Vec::from_iter(directors).join(", "),
         connections: counts.iter().map(|it| it.connections).sum(),
         persistence_templates: counts.iter().map(|it| it.persistence_templates).sum(),
+        is_scheduled,
         includes_unsynced,
         uncounted_directors,
     })
@@ -272,6 +319,7 @@ fn count_table_connections(
                 let datagrams = if service.protocol == UDP { *inactive } else { 0 };
                 remaining.connections += u64::from(*active) + u64::from(datagrams);
                 remaining.persistence_templates += u64::from(*persistent);
+                remaining.is_scheduled |= destination.weight > 0;
             }
         }
     }
