@@ -150,7 +150,6 @@ impl Safeguards {
                     listed.len(),
                     text::duration(self.settings.hold_back)
                 ));
-                self.replacement = None;
             } else {
                 self.update_replacement(&listed, &mut kept, still_needed, now);
             }
@@ -229,7 +228,13 @@ impl Safeguards {
     ) {
         let since = self.replacement.as_ref().map_or(now, |it| it.since);
         let may_wait = !retiring.is_empty() && now.since(since) < REPLACEMENT_TIMEOUT;
-        let kept = if may_wait { still_needed(listed, retiring) } else { BTreeSet::new() };
+        let kept = if may_wait {
+            let mut damped = listed.to_vec();
+            self.damp_flapping(&mut damped, now);
+            still_needed(&damped, retiring)
+        } else {
+            BTreeSet::new()
+        };
         retiring.retain(|server| kept.contains(&server.socket_addr()));
         self.replacement =
             (!kept.is_empty()).then(|| Replacement { since, kept, listed: listed.to_vec() });

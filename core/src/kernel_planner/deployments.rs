@@ -45,9 +45,13 @@ pub fn servers_still_needed(
             // Waiting cannot provide more than the listed weight.
             let required = next.required_weight(pool).min(new.iter().map(weight).sum());
             if new.iter().filter(can_serve).map(weight).sum::<u64>() < required {
-                needed.extend(
-                    old.iter().filter(|it| it.is_up()).map(|it| it.real_server.socket_addr()),
-                );
+                // Without a check, nothing tells whether a removed server still runs. It only bridges a setup.
+                let awaits_setup = new
+                    .iter()
+                    .any(|it| it.inputs.obstacle.is_some() && it.inputs.health_failure.is_none());
+                let is_trusted =
+                    |it: &&Assessment<'_>| it.is_up() && (awaits_setup || !pool.checks.is_empty());
+                needed.extend(old.iter().filter(is_trusted).map(|it| it.real_server.socket_addr()));
             }
         }
     }

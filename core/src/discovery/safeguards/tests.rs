@@ -225,3 +225,29 @@ fn wait_for_replacements_ends_after_two_minutes_even_if_the_source_fails() {
         assert_eq!(pool.apply_result(131, later).0, "1:0 2:1");
     }
 }
+
+#[test]
+fn held_back_result_does_not_restart_the_wait_for_replacements() {
+    let mut pool = TestPool::new(Guard::default(), &[1]);
+    pool.can_listed_serve = false;
+    assert_eq!(pool.discover(10, &[2, 3, 4]), "1:1 2:1 3:1 4:1");
+    assert_eq!(pool.discover(120, &[2]), "1:1 2:1 3:1 4:1");
+    assert_eq!(pool.discover(130, &[2, 3, 4]), "1:0 2:1 3:1 4:1");
+}
+
+#[test]
+fn flapping_server_is_no_replacement() {
+    let mut pool = TestPool::new(Guard::default(), &[1]);
+    for second in [1, 3, 5] {
+        pool.discover(second, &[1, 2]);
+        pool.discover(second + 1, &[1]);
+    }
+    let (found, mut weights) = ([2, 3, 4].map(|it| real_server(it, 1)), Vec::new());
+    let still_needed = |listed: &[RealServer], _: &[RealServer]| {
+        weights.extend(listed.iter().map(|it| it.weight));
+        BTreeSet::new()
+    };
+    let (last, now) = (pool.last_discovered.as_ref(), Mono(7_000_000_000));
+    let _outcome = pool.safeguards.evaluate("web", Ok(found.into()), last, None, still_needed, now);
+    assert_eq!(weights, [0, 1, 1]);
+}

@@ -93,3 +93,14 @@ fn undrained_server_has_a_fault_only_if_it_should_serve_and_cannot() {
         );
     }
 }
+
+#[test]
+fn unchecked_server_waits_for_a_setup_but_not_for_a_server_that_its_source_reports_as_unhealthy() {
+    let fleet = fleet_with(&[21], |pool| pool.checks.clear());
+    assert_eq!(needed(&fleet, &[3], &[]), addresses(&[11, 12]));
+    let (listed, retiring) = (servers(&[21]), servers(&[11, 12]));
+    assert_eq!(
+        servers_still_needed(&fleet.state, "web", &listed, &retiring, &addresses(&[21]), |_| false),
+        addresses(&[])
+    );
+}
