@@ -1,5 +1,6 @@
 //! `lvsctl undrain --wait`.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -26,11 +27,12 @@ enum Progress<T> {
 pub(super) struct Waiter {
     started_at: Instant,
     timeout: Duration,
+    has_response: Cell<bool>,
 }
 
 impl Waiter {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { started_at: Instant::now(), timeout }
+        Self { started_at: Instant::now(), timeout, has_response: Cell::new(false) }
     }
 
     /// Repeats `request` until the real servers are healthy, and so are undrained.
@@ -64,14 +66,13 @@ impl Waiter {
     ) -> Result<(), Failure> {
         self.poll(target, "`lvsctl explain SERVICE` shows what decides its weight", async || {
             let mut explanations = Vec::new();
-            for candidate in fetch_status(client).await?.services {
-                if (service.is_empty() || candidate.name == service)
-                    && uses_target(&candidate, target)
-                {
-                    let request = v1::ExplainRequest {
-                        service: candidate.name,
-                        real_server: target.to_owned(),
-                    };
+            let status = fetch_status(client).await?;
+            for candidate in
+                status.services.iter().filter(|it| service.is_empty() || it.name == service)
+            {
+                for real_server in target_servers(&status.nodes, candidate, target) {
+                    let request =
+                        v1::ExplainRequest { service: candidate.name.clone(), real_server };
                     let call =
                         client.call(RetryPolicy::Idempotent, request, async |control, request| {
                             control.explain(request).await
@@ -105,10 +106,10 @@ impl Waiter {
     ) -> Result<T, Failure> {
         let mut last_reason = String::new();
         loop {
-            let reason = match attempt().await {
+            let reason = match attempt().await.inspect(|_| self.has_response.set(true)) {
                 Ok(Progress::Done(result)) => return Ok(result),
                 Ok(Progress::Waiting(reason)) => reason,
-                Err(failure) if !last_reason.is_empty() && is_transient(&failure) => {
+                Err(failure) if self.has_response.get() && is_transient(&failure) => {
                     failure.message
                 }
                 Err(failure) => return Err(failure),
@@ -138,14 +139,21 @@ async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
         .await
 }
 
-fn uses_target(service: &v1::ServiceStatus, target: &str) -> bool {
+/// Returns the addresses of the real servers of `service` that `target` names.
+fn target_servers(
+    nodes: &[v1::NodeStatus],
+    service: &v1::ServiceStatus,
+    target: &str,
+) -> Vec<String> {
+    let node = nodes.iter().find(|node| node.name == target);
+    let is_target = |address: SocketAddr| {
+        target.parse() == Ok(address)
+            || target.parse() == Ok(address.ip())
+            || node.is_some_and(|node| node.addresses.contains(&address.ip().to_string()))
+    };
     let sorry_servers = service.sorry.iter().flat_map(|pool| &pool.real_servers);
-    service.real_servers.iter().chain(sorry_servers).any(|server| {
-        let is_target = |address: SocketAddr| {
-            target.parse() == Ok(address) || target.parse() == Ok(address.ip())
-        };
-        server.node == target || server.address.parse().is_ok_and(is_target)
-    })
+    let addresses = service.real_servers.iter().chain(sorry_servers).map(|it| &it.address);
+    addresses.filter(|it| it.parse().is_ok_and(is_target)).cloned().collect()
 }
 
 /// Returns why the explained real servers get no new connections. One that a setting keeps idle counts only if all are.
@@ -180,17 +188,18 @@ fn kernel_obstacle(
     explanation: &v1::ExplainResponse,
     server: &v1::ExplainedRealServer,
 ) -> Option<String> {
-    let mut kernels = server
-        .kernels
-        .iter()
-        .filter(|it| explanation.routed.is_some() || it.director == explanation.holder);
-    let has_weight = |it: &v1::KernelWeight| it.weight.is_some_and(|weight| weight > 0);
     if explanation.holder.is_empty() {
-        Some("no director serves its VIP".to_owned())
-    } else {
-        (!kernels.any(has_weight))
-            .then(|| format!("it has no weight in the IPVS table of {} yet", explanation.holder))
+        return Some("no director serves its VIP".to_owned());
     }
+    let routes = explanation.routed.iter().flat_map(|it| &it.directors);
+    let announcing =
+        routes.filter(|it| it.state == Announcement::Ready.name()).map(|it| &it.director);
+    let forwards = |director: &String| {
+        let mut entries = server.kernels.iter().filter(|it| it.director == *director).peekable();
+        entries.peek().is_some() && entries.all(|it| it.weight.is_some_and(|weight| weight > 0))
+    };
+    let lagging = announcing.chain([&explanation.holder]).find(|it| !forwards(it))?;
+    Some(format!("it has no weight in the IPVS table of {lagging} yet"))
 }
 
 fn director_obstacle(status: &v1::StatusResponse, name: &str) -> Option<String> {
@@ -244,6 +253,36 @@ mod tests {
             (vec![serving(), explanation(Some("check"), 1)], false),
         ] {
             assert_eq!(serving_obstacle(&explanations).is_none(), is_serving, "{explanations:?}");
+        }
+    }
+
+    #[test]
+    fn routed_service_waits_for_every_director_with_a_ready_route() {
+        for (state, is_serving) in [("ready", false), ("withdrawn", true)] {
+            let directors = vec![v1::DirectorRoute {
+                director: "lvs-1".into(),
+                state: state.into(),
+                ..Default::default()
+            }];
+            let routed = Some(v1::RoutedStatus { directors, ..Default::default() });
+            let explanation =
+                v1::ExplainResponse { holder: "lvs-2".into(), routed, ..explanation(None, 0) };
+            assert_eq!(serving_obstacle(&[explanation]).is_none(), is_serving);
+        }
+    }
+
+    #[test]
+    fn target_is_an_address_or_a_node_of_any_role() {
+        let nodes = [v1::NodeStatus {
+            name: "lvs-2".into(),
+            addresses: vec!["192.0.2.2".into()],
+            ..Default::default()
+        }];
+        let servers = ["192.0.2.2:80", "192.0.2.20:80"]
+            .map(|it| v1::RealServerStatus { address: it.into(), ..Default::default() });
+        let service = v1::ServiceStatus { real_servers: servers.into(), ..Default::default() };
+        for target in ["lvs-2", "192.0.2.2", "192.0.2.2:80"] {
+            assert_eq!(target_servers(&nodes, &service, target), ["192.0.2.2:80"]);
         }
     }
 
