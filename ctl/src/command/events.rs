@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 
 use super::get::STALE_WARNING;
-use super::watch::{CONNECTION_LOST, StaleNotice, is_transient};
+use super::watch::{StaleNotice, is_transient};
 use crate::client::{Client, RetryPolicy};
 use crate::error::Failure;
 use crate::options::Options;
@@ -93,8 +93,14 @@ async fn follow_events(
             .open_stream(request, async |control, request| control.watch_events(request).await);
         match opened.await {
             Ok(mut stream) => {
-                notice.mark_current();
+                // An agent without a leader accepts the stream, and ends it only later.
+                if notice.is_stale() && has_leader(&client).await {
+                    notice.mark_current();
+                }
                 while let Some(Ok(v1::WatchEventsResponse { events })) = stream.next().await {
+                    if events.iter().any(|event| !event.uncommitted) {
+                        notice.mark_current();
+                    }
                     if !print_events(&cursor.advance(events), format)? {
                         return Ok(());
                     }
@@ -103,10 +109,18 @@ async fn follow_events(
             Err(failure) if is_transient(&failure) => {}
             Err(failure) => return Err(failure),
         }
-        notice.mark_stale(CONNECTION_LOST);
+        notice.mark_stale("the agent is unreachable or has no leader");
         client.rotate_endpoints();
         sleep(RECONNECT_DELAY).await;
     }
+}
+
+async fn has_leader(client: &Client) -> bool {
+    let request = v1::StatusRequest::default();
+    let status = client.call(RetryPolicy::Idempotent, request, async |control, request| {
+        control.status(request).await
+    });
+    status.await.is_ok_and(|status| status.quorum)
 }
 
 /// Prints events in a format that can be appended to. Returns `false` if standard output is closed.

@@ -4,6 +4,7 @@ use std::io::IsTerminal as _;
 use std::pin::pin;
 use std::time::Duration;
 
+use super::get::STALE_WARNING;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -56,8 +57,14 @@ impl WatchOption {
                     screen.mark_stale("the agent does not respond")?;
                     poll.await
                 };
+                if result.as_ref().is_ok_and(|it| it.stderr.contains(STALE_WARNING)) {
+                    client.rotate_endpoints();
+                }
                 match result {
-                    Ok(outcome) if outcome.stdout != last.stdout || screen.notice.is_stale => {
+                    Ok(outcome)
+                        if (&outcome.stdout, &outcome.stderr) != (&last.stdout, &last.stderr)
+                            || screen.notice.is_stale =>
+                    {
                         break outcome;
                     }
                     Ok(_) => {}
@@ -84,6 +91,10 @@ pub(super) struct StaleNotice {
 }
 
 impl StaleNotice {
+    pub(super) const fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
     pub(super) fn mark_stale(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.is_stale, true) {
             print_stderr(&format!("warning: the output is stale: {reason}; waiting to reconnect"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::document::{Document, LVS_1};
+use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::{Fleet, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,4 +42,20 @@ fn watches_report_stale_output_and_continue_on_another_agent() {
     eventually("the watch resumes", TIMEOUT, || {
         without_alternative.output().contains("reconnected").then_some(())
     });
+}
+
+#[test]
+fn watches_report_an_agent_that_has_lost_the_leader() {
+    let mut fleet = Fleet::start();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    let [get, events] = ["get", "events"].map(|it| fleet.ctl_via(LVS_2.0).start(&[it, "-w"]));
+    for watch in [&get, &events] {
+        eventually("the first output", TIMEOUT, || watch.output().contains(LVS_1.0).then_some(()));
+    }
+    fleet.kill(RS_1.0);
+    fleet.kill(LVS_1.0);
+    for (watch, notice) in [(get, "a newer revision may exist"), (events, "has no leader")] {
+        eventually(notice, TIMEOUT, || watch.output().contains(notice).then_some(()));
+    }
 }
