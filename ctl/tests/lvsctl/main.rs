@@ -386,7 +386,7 @@ async fn status_watch_prints_each_update_and_reconnects() {
         output.stdout.lines().filter(|line| line.starts_with("revision")).collect();
     assert_eq!(revisions, ["revision  1", "revision  2", "revision  3"]);
     assert!(
-        output.stderr.contains("the agent has stopped") && output.stderr.contains("withdrawn"),
+        output.stderr.contains("the output is stale") && output.stderr.contains("withdrawn"),
         "{}",
         output.stderr
     );
