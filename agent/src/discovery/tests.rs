@@ -74,6 +74,8 @@ impl Proposer for FakeLog {
 fn document_with_source(source: Discovery) -> Document {
     let mut document = reference_document();
     document.pools[0].source = PoolSource::Discovery(source);
+    // The tests tell results apart by port. No removal must wait for a server on another port than the service's.
+    document.services.clear();
     document
 }
 
@@ -472,7 +474,11 @@ async fn pool_tracks_dns_records() {
 #[test]
 fn only_a_server_that_its_agent_has_not_set_up_waits_for_the_log() {
     let found = [3, 77].map(|host| RealServer::new(crate::fixtures::ip(host), 80, 1));
-    let mut fleet = TestFleet::without_readiness(document_with_source(file_source("/a".as_ref())));
+    let services = reference_document().services;
+    let mut fleet = TestFleet::without_readiness(Document {
+        services,
+        ..document_with_source(file_source("/a".as_ref()))
+    });
     assert_eq!(
         servers_awaiting_setup(&fleet.state, "web", &found),
         [found[0].socket_addr()].into()
