@@ -322,7 +322,10 @@ fn collect_warnings(
                 let mut line = format!("node {name} ({address}) is unreachable: {reason}");
                 // Without a quorum, this node may be the one that is outside the fleet.
                 if status.quorum && PeerError::parse(&line) == Some(PeerError::UnknownCa) {
-                    line += &format!(", so it may belong to another fleet: {SECOND_INIT}");
+                    line += &format!(
+                        ", so one of the two is outside the fleet. Only if `lvsctl history` there shows another fleet: \
+                         {SECOND_INIT}"
+                    );
                 }
                 warnings.push_about(Topic::Unreachable(name.clone()), line);
                 if let Some(sign) = liveness_evidence(&impact.fleet_view, responses, member.id) {

@@ -395,8 +395,8 @@ impl Evidence<'_> {
             let error = self.responses.get(&member.id).and_then(|it| it.as_ref().err());
             let error = error.map(ToString::to_string).unwrap_or_default();
             let (problem, step) = match PeerError::parse(&error) {
-                // Without a quorum, this node cannot tell which of the two is outside the fleet.
-                Some(PeerError::UnknownCa) if !self.status.quorum => {
+                // This node cannot tell which of the two is outside the fleet. Removed voters can have a quorum too.
+                Some(PeerError::UnknownCa) => {
                     details
                         .push(format!("{own} may have been removed, or have missed a CA rotation"));
                     let step = format!(
@@ -417,7 +417,7 @@ impl Evidence<'_> {
                     details.push(error.clone());
                     ("this node's certificate has expired", renewal_step(own))
                 }
-                Some(PeerError::OtherFleet | PeerError::UnknownCa) => {
+                Some(PeerError::OtherFleet) => {
                     let detail = format!("{name} can join again only after {remove}");
                     details.extend(is_half_of_pair.then_some(detail));
                     let repair = "stop its agent, run lvs-agent leave, and join it";
