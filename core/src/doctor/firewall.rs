@@ -485,6 +485,22 @@ mod tests {
     }
 
     #[test]
+    fn handshake_is_not_certainly_dropped_if_all_replies_pass_the_director() {
+        for (forwarding, interface) in [(Forwarding::Nat, "eth1"), (Forwarding::Dr, "lo")] {
+            let (document, mut listeners) = site(Forwarding::Dr);
+            listeners[0].servers[0].forwarding = forwarding;
+            let report = check_firewall(
+                &[FIREWALLD.to_owned()],
+                true,
+                &document,
+                &listeners,
+                &ServersOn(interface),
+            );
+            assert_eq!(report.certain_drops, [""; 0]);
+        }
+    }
+
+    #[test]
     fn dropped_handshake_is_certain_only_if_no_earlier_rule_accepts_it() {
         let accepts_first = nft_chain("input", "tcp dport 80 accept\nct state invalid drop");
         for (listing, conntrack, count) in

@@ -85,6 +85,13 @@ impl<'a> ServicePackets<'a> {
     /// Returns the fate of a client's packets after its SYN, if IPVS keeps the connection tracked and the replies
     /// bypass the director.
     pub(super) fn one_way_request_fate(&self, listener: &Listener) -> Fate {
+        let bypasses = |server: &Server| {
+            server.forwarding != Forwarding::Nat
+                && self.routes.server_interfaces(server.address.ip()) != ["lo"]
+        };
+        if !listener.servers.iter().any(bypasses) {
+            return Fate::Unknown;
+        }
         let request = Packet {
             is_ipv6: listener.vip.is_ipv6(),
             protocol: protocol(&listener.service),
