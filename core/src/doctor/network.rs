@@ -82,7 +82,8 @@ impl Foreign {
             "{source}, which is not a fleet member, uses VRID {vrid} of vips/{group} on {interface}, with priority {priority}"
         );
         if let Some(hint) = former_member_hint {
-            return Finding::warning(Check::Vrid, problem, hint);
+            let settings = mismatch.as_ref().map(|it| format!(" and different settings: {it}"));
+            return Finding::warning(Check::Vrid, problem + &settings.unwrap_or_default(), hint);
         }
         match mismatch {
             Some(mismatch) => Finding::warning(
