@@ -120,16 +120,23 @@ pub(super) async fn renew_operator_certificate(
         lifetime_ms: current.end_ms.saturating_sub(unix_ms()),
         request: request.to_vec(),
     })?;
-    issue_operator_certificate(&pki.fleet, &issuer, Some(to), &certificate_request, context)
-        .await
-        .map(Some)
+    issue_operator_certificate(
+        &pki.fleet,
+        &issuer,
+        Some((to, current)),
+        &certificate_request,
+        context,
+    )
+    .await
+    .map(Some)
 }
 
-/// Signs an operator certificate and records it in the log. Runs on the leader.
+/// Signs an operator certificate and records it in the log. Runs on the leader. In a rotation, `renewal` has the new
+/// CA and the replaced certificate, whose start is kept so that the operator is still warned of the expiry.
 async fn issue_operator_certificate(
     fleet: &FleetHandle,
     issuer: &Issuer,
-    ahead_by: Option<ca_rotation::Pin>,
+    renewal: Option<(ca_rotation::Pin, &Operator)>,
     certificate_request: &CertificateRequest,
     context: &CallContext,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
@@ -145,15 +152,16 @@ async fn issue_operator_certificate(
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
     let unix_ms = unix_ms();
     let lifetime = u64::try_from(certificate_request.lifetime.as_millis()).unwrap_or(u64::MAX);
+    let start_ms = renewal.and_then(|(_, replaced)| replaced.start_ms).unwrap_or(unix_ms);
     let operator = Operator {
         name: certificate_request.name.clone(),
         role: certificate_request.role,
         key: certificate_request.signing_request.fingerprint(),
-        start_ms: fleet.applied_state().allows(Feature::OperatorLifetimes).then_some(unix_ms),
+        start_ms: fleet.applied_state().allows(Feature::OperatorLifetimes).then_some(start_ms),
         end_ms: unix_ms.saturating_add(lifetime),
         author: context.author.clone(),
         outgoing: false,
-        ahead_by,
+        ahead_by: renewal.map(|(ca, _)| ca),
     };
     let description = operator.audited_command();
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
