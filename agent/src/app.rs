@@ -260,6 +260,7 @@ impl Agent {
             identity: Arc::clone(&identity),
             incarnation,
             started_unix_ms,
+            membership: membership.clone(),
             hold_changed_unix_ms: watch::Sender::new(started_unix_ms),
             startup_config: Arc::new(config.clone()),
             current_config: current_config.subscribe(),

@@ -13,6 +13,7 @@ use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lvsmesh_core::model::{Member, NodeId};
@@ -22,7 +23,7 @@ use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use lvsmesh_proto::internal::v1::{GreetRequest, SelfRequest, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::identity::Identity;
@@ -35,6 +36,8 @@ use crate::transport::channels::Channels;
 /// learner in a large fleet (one second).
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Time after its start in which a node expects a leader, even if the whole fleet is booting.
+const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_QUERIED_DIRECTORS: usize = 9;
 
 /// Why a machine is not a member of the fleet.
@@ -119,6 +122,8 @@ impl fmt::Display for NonMember {
 #[derive(Clone, Debug)]
 pub struct MembershipState {
     non_member: Arc<watch::Sender<Option<NonMember>>>,
+    /// Whether [`FIRST_LEADER_TIMEOUT`] has passed without any leader.
+    is_unconfirmed: Arc<AtomicBool>,
     raft: RaftHandle,
 }
 
@@ -126,7 +131,20 @@ impl MembershipState {
     /// Creates the state of a machine that is assumed to be a member.
     #[must_use]
     pub fn new(raft: RaftHandle) -> Self {
-        Self { non_member: Arc::new(watch::Sender::new(None)), raft }
+        Self {
+            non_member: Arc::new(watch::Sender::new(None)),
+            is_unconfirmed: Arc::default(),
+            raft,
+        }
+    }
+
+    /// Returns a note if nobody has been able to tell this node whether it is still a member.
+    pub(crate) fn unconfirmed_note(&self) -> Option<String> {
+        (self.is_unconfirmed.load(Ordering::Relaxed) && self.non_member().is_none()).then(|| {
+            "it has had no leader since it started, and may have been removed while it was off; if the fleet runs \
+             elsewhere, check `lvsctl node list` there"
+                .to_owned()
+        })
     }
 
     /// Returns why this machine is not a member, or `None` while it is assumed to be one.
@@ -207,6 +225,7 @@ pub struct MembershipCheck {
 /// not to be a member.
 pub async fn run(check: MembershipCheck, shutdown: CancellationToken) {
     let mut previous_count = None;
+    let (started_at, mut has_had_leader) = (Instant::now(), false);
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while check.membership.non_member().is_none() {
@@ -219,6 +238,9 @@ pub async fn run(check: MembershipCheck, shutdown: CancellationToken) {
             _ = interval.tick() => {}
         }
         let leader_message_count = check.raft.leader_seen_at();
+        has_had_leader |= leader_message_count != 0 || is_leader_with_quorum(&check);
+        let is_unconfirmed = !has_had_leader && started_at.elapsed() >= FIRST_LEADER_TIMEOUT;
+        check.membership.is_unconfirmed.store(is_unconfirmed, Ordering::Relaxed);
         // A rejection arrives between two ticks, too early to decide whether the leader is silent.
         let is_leader_silent = !rejected_by_peer
             && previous_count

@@ -36,6 +36,7 @@ use crate::fleet::held_sets::own_sets;
 use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
+use crate::fleet::removal_detection::MembershipState;
 use crate::fleet::served_state;
 use crate::fleet::served_state::ServedState;
 use crate::health::standby_probing::is_probed_by_every_director;
@@ -66,6 +67,7 @@ pub(crate) struct LocalNode {
     /// Settings in `agent.toml` that differ from this node's registration in the fleet.
     pub(crate) config_differences: Arc<[String]>,
     pub(crate) raft: RaftHandle,
+    pub(crate) membership: MembershipState,
     pub(crate) served_state: ServedState,
     pub(crate) lease: LeaseHandle,
     pub(crate) node_report: watch::Receiver<NodeReport>,
@@ -231,7 +233,12 @@ impl LocalStatus for LocalNode {
             unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
             lease_remaining_ms: if holding { self.lease_remaining_ms() } else { 0 },
             promise_ms: millis(self.lease.counters.promise.get()),
-            notes: lease_status.lengthened_promise.into_iter().filter(|_| holding).collect(),
+            notes: lease_status
+                .lengthened_promise
+                .into_iter()
+                .filter(|_| holding)
+                .chain(self.membership.unconfirmed_note())
+                .collect(),
             gated: lease_status.gated.into_iter().collect(),
             ungated_reason: lease_status
                 .gate_faults

@@ -75,3 +75,15 @@ fn removed_director_that_missed_a_ca_rotation_is_named_on_both_sides() {
     cluster.stop(REMOVED);
     clients.wait_until_served_by(SURVIVOR);
 }
+
+#[test]
+fn director_that_reaches_nobody_says_that_it_may_have_been_removed() {
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
+    remove_second_director(&mut cluster);
+    shut_down(&mut cluster, SURVIVOR);
+    cluster.start(REMOVED);
+    eventually("it doubts its membership", Duration::from_secs(90), || {
+        std::thread::sleep(Duration::from_secs(5));
+        cluster.ctl(REMOVED).run(&["status"]).out.contains("may have been removed").then_some(())
+    });
+}
