@@ -51,7 +51,13 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     out.source_candidates
         .extend(node.and_then(|name| context.directors.get(name)).into_iter().flatten());
     // This copy has one VIP group for each `vrrp_instance`.
-    let instances = Document { vips: out.plan_instances(document, context), ..document.clone() };
+    let mut instances =
+        Document { vips: out.plan_instances(document, context), ..document.clone() };
+    if let Some(sync) = &mut instances.fleet.ipvs.sync
+        && let Some(local) = context.agent.interfaces.get(&sync.interface)
+    {
+        sync.interface.clone_from(local);
+    }
     out.write_global_defs(&instances, node);
     out.write_track_definitions(document);
     for vip in document.routed() {

@@ -342,6 +342,29 @@ fn setting_unsupported_by_keepalived_is_reported_in_a_note() {
     assert_eq!(destinations, [SocketAddr::from(([10, 0, 0, 1], 80))]);
 }
 
+#[test]
+fn sync_daemon_uses_the_directors_own_interface_name() {
+    use lvsmesh_core::model::Sync;
+
+    let mut document = Document::default();
+    document.fleet.ipvs.sync = Some(Sync {
+        interface: "eth0".into(),
+        id: 7,
+        group: Sync::GROUP,
+        port: Sync::PORT,
+        ttl: 1,
+        maxlen: None,
+    });
+    let agent = toml::from_str("interfaces.eth0 = 'ens18'").unwrap();
+    let text = keepalived::export(
+        &document,
+        None,
+        &keepalived::ExportContext { agent, ..Default::default() },
+    )
+    .text;
+    assert!(text.contains("lvs_sync_daemon ens18 "), "{text}");
+}
+
 fn export_groups(vips: &[Vip], agent: &str, numbered: &[&str]) -> Exported {
     let document = Document { vips: vips.to_vec(), ..Document::default() };
     let context = keepalived::ExportContext {
