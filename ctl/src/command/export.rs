@@ -53,7 +53,11 @@ impl Export {
         }
         let client = options.client()?;
         let DesiredState { document, stale_warning, .. } = fetch_latest_revision(&client).await?;
-        if document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast || vip.unnumbered) {
+        let is_node_unlisted = matches!(&self, Self::Keepalived { node: Some(node), .. }
+            if check_preferred_director(&document, node).is_err());
+        if is_node_unlisted
+            || document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast || vip.unnumbered)
+        {
             let request = v1::StatusRequest::default();
             let status = client
                 .call(RetryPolicy::Idempotent, request, async |control, request| {
@@ -109,7 +113,8 @@ fn render_export(
 ) -> Result<Outcome, Failure> {
     let Exported { text, notes } = match export {
         Export::Keepalived { node, .. } => {
-            if let Some(node) = node {
+            // A director of the running fleet that no group prefers ranks last.
+            if let Some(node) = node.as_ref().filter(|it| !known.directors.contains_key(*it)) {
                 check_preferred_director(document, node)?;
             }
             keepalived::export(document, node.as_deref(), known)
@@ -120,7 +125,7 @@ fn render_export(
     Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 
-/// Fails if VIP groups list preferred directors and `node` is not among them, because its priority would be undefined.
+/// Fails if VIP groups list preferred directors and `node` is not among them, which is probably a typing error.
 /// A director that a group's `directors` lists is accepted too.
 fn check_preferred_director(document: &Document, node: &str) -> Result<(), Failure> {
     let mut seen = BTreeSet::new();

@@ -336,3 +336,10 @@ async fn idle_server_is_not_drained_while_the_holder_still_gives_it_a_weight() {
         assert_eq!(output.code, code, "{}", output.stderr);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn director_that_no_group_prefers_can_be_exported() {
+    let fleet = Fleet::with_document(&DOCUMENT.replace("eth0", "eth0, preference: [lvs-2]")).await;
+    assert!(fleet.succeed("export keepalived --node lvs-1").await.contains("vrrp_instance"));
+    assert_eq!(fleet.run("export keepalived --node lvs-9").await.code, 4);
+}
