@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::writers::{self, is_sticky};
+use crate::internal::shell::quote;
 
 /// The `PATH` of started programs. They inherit nothing from the agent's environment, which contains systemd's sockets.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -41,7 +42,7 @@ pub fn check_protected(file: &Path, trusted: &[u32]) -> Result<(), Refusal> {
     let canonical = fs::canonicalize(file).map_err(unreadable)?;
     for path in canonical.ancestors().chain(file.ancestors()) {
         let metadata = fs::symlink_metadata(path).map_err(unreadable)?;
-        let display_path = path.display();
+        let display_path = quote(&path.to_string_lossy());
         if !trusted.contains(&metadata.uid()) {
             return Err(Refusal::Permissions(format!(
                 "{display_path} belongs to another user; run `chown -h root {display_path}`"

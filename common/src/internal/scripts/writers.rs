@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Group, User};
 
+use crate::internal::shell::quote;
+
 /// The kernel's limit on symbolic links in one path lookup.
 const MAX_LINKS: usize = 40;
 
@@ -59,7 +61,7 @@ pub(super) fn is_sticky(metadata: &Metadata) -> bool {
 }
 
 fn check_component(path: &Path, metadata: &Metadata, trusted: &[u32]) -> Result<(), String> {
-    let display_path = path.display();
+    let display_path = quote(&path.to_string_lossy());
     if !trusted.contains(&metadata.uid()) {
         return Err(format!(
             "{display_path} belongs to another user; run `chown -h root {display_path}`"
