@@ -3,7 +3,7 @@
 /// Returns `text` as one word of a POSIX shell.
 #[must_use]
 pub fn quote(text: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-".contains(it);
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./+:@%".contains(it);
     if !text.is_empty() && text.chars().all(is_plain) {
         text.to_owned()
     } else {

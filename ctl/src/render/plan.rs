@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use lvsmesh_common::internal::shell;
 use lvsmesh_core::document::{Change, Effect};
 use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation};
 
@@ -133,12 +134,7 @@ fn count_dropped_connections(nodes: &[PlannedNode]) -> u64 {
 
 /// Returns the shell-quoted command that applies `file` only if the fleet is still at `revision`.
 pub(crate) fn format_apply_command(file: &Path, revision: u64) -> String {
-    let file = file.display().to_string();
-    let is_shell_safe = |c: char| c.is_ascii_alphanumeric() || "-_./+:@%".contains(c);
-    let file = match !file.is_empty() && file.chars().all(is_shell_safe) {
-        true => file,
-        false => format!("'{}'", file.replace('\'', r"'\''")),
-    };
+    let file = shell::quote(&file.to_string_lossy());
     format!("lvsctl apply -f {file} --expected-revision {revision}")
 }
 
