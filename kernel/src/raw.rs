@@ -16,6 +16,7 @@ mod syn_probe;
 mod vrrp;
 mod vrrp_v6;
 
+use std::ffi::CStr;
 use std::fs::File;
 use std::num::NonZeroUsize;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -158,38 +159,64 @@ unsafe fn bpf(command: i32, attributes: &[u64; 16]) -> Result<i32, Errno> {
     i32::try_from(Errno::result(outcome)?).map_err(|_| Errno::EOVERFLOW)
 }
 
-/// Runs a `bpf(2)` command that returns a descriptor. `buffers` are the inputs that `attributes` points to, such as the
-/// code and the licence. The command may also write a log.
-fn bpf_open(command: i32, attributes: &[u64; 16], buffers: &[&[u8]]) -> Result<OwnedFd, Errno> {
-    let points_to_buffer = |word: &u64| buffers.iter().any(|bytes| bytes.as_ptr() as u64 == *word);
-    debug_assert_eq!(
-        attributes.iter().filter(|word| points_to_buffer(word)).count(),
-        buffers.len()
-    );
-    // SAFETY: `bpf.rs` builds the attributes from integers and from the addresses and lengths of `buffers`, which
-    // outlive the call.
+/// Runs a `bpf(2)` command that returns a new descriptor.
+///
+/// # Safety
+///
+/// `command` must be such a command, and `attributes` must be valid for [`bpf()`].
+unsafe fn bpf_open(command: i32, attributes: &[u64; 16]) -> Result<OwnedFd, Errno> {
+    // SAFETY: the caller guarantees that the attributes are valid.
     let fd = unsafe { bpf(command, attributes) }?;
     // SAFETY: the kernel has just opened this descriptor, with close-on-exec, and it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Repeats a `BPF_PROG_LOAD` that failed, and returns the verifier's log. The arguments are as for [`bpf_open`].
-fn bpf_verifier_log(command: i32, mut attributes: [u64; 16], buffers: &[&[u8]]) -> String {
-    const LOG_LEN: u32 = 1 << 20;
-    let mut log = vec![0_u8; LOG_LEN as usize];
-    // `log_level` and `log_size`, then `log_buf`, which the kernel writes and which lives across the call.
-    (attributes[3], attributes[4]) = (bpf::pack_pair(1, LOG_LEN), log.as_mut_ptr() as u64);
-    drop(bpf_open(command, &attributes, buffers));
-    String::from_utf8_lossy(log.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
+/// Runs `BPF_MAP_CREATE`. `fields` are the type, the key size, the value size, the maximum of entries and the flags.
+fn bpf_create_map(fields: [u32; 5], name: &str) -> Result<OwnedFd, Errno> {
+    const MAP_CREATE: i32 = 0;
+    let mut bytes = [0; 128];
+    bytes[..20].copy_from_slice(fields.map(u32::to_ne_bytes).as_flattened());
+    bytes[28..44].copy_from_slice(&bpf::object_name(name));
+    // SAFETY: the command returns a descriptor, and none of the fields that are set is a pointer.
+    unsafe { bpf_open(MAP_CREATE, &bpf::to_attribute_words(&bytes)) }
+}
+
+/// Runs `BPF_PROG_LOAD`. The verifier writes its messages to `log`.
+fn bpf_load_program(
+    kind: u32,
+    code: &[[u8; 8]],
+    name: &str,
+    log: Option<&mut [u8]>,
+) -> Result<OwnedFd, Errno> {
+    const PROG_LOAD: i32 = 5;
+    // The program calls no GPL-only helper.
+    const LICENSE: &CStr = c"Apache-2.0";
+    let to_u32 = |length: usize| u32::try_from(length).map_err(|_| Errno::E2BIG);
+    let mut bytes = [0; 128];
+    bytes[48..64].copy_from_slice(&bpf::object_name(name));
+    let mut attributes = bpf::to_attribute_words(&bytes);
+    attributes[0] = bpf::pack_pair(kind, to_u32(code.len())?);
+    attributes[1] = code.as_ptr() as u64;
+    attributes[2] = LICENSE.as_ptr() as u64;
+    if let Some(log) = log {
+        // `log_level` and `log_size`, then `log_buf`.
+        attributes[3] = bpf::pack_pair(1, to_u32(log.len())?);
+        attributes[4] = log.as_mut_ptr() as u64;
+    }
+    // SAFETY: the command returns a descriptor. It reads `code` and the licence, and writes `log`. They outlive the
+    // call, and each is passed with its own length or ends with a NUL.
+    unsafe { bpf_open(PROG_LOAD, &attributes) }
 }
 
 /// Runs `BPF_MAP_UPDATE_ELEM`, or `BPF_MAP_DELETE_ELEM` without a value, on a [`MapKind::Guarded`] map.
 fn bpf_modify_element(
-    command: i32,
     map: BorrowedFd<'_>,
     key: &[u8; KEY_LEN],
     value: Option<&[u8; 4]>,
 ) -> Result<(), Errno> {
+    const MAP_UPDATE_ELEM: i32 = 2;
+    const MAP_DELETE_ELEM: i32 = 3;
+    let command = if value.is_some() { MAP_UPDATE_ELEM } else { MAP_DELETE_ELEM };
     let mut attributes = [0; 16];
     attributes[0] = bpf::pack_single(map.as_raw_fd().cast_unsigned());
     attributes[1] = key.as_ptr() as u64;

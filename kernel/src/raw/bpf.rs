@@ -5,13 +5,9 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 
 use nix::errno::Errno;
 
-use super::{bpf_modify_element, bpf_open, bpf_verifier_log};
+use super::{bpf_create_map, bpf_load_program, bpf_modify_element};
 
-// `enum bpf_cmd`, `bpf_map_type`, `bpf_prog_type` and flags, <linux/bpf.h>.
-const MAP_CREATE: i32 = 0;
-const MAP_UPDATE_ELEM: i32 = 2;
-const MAP_DELETE_ELEM: i32 = 3;
-const PROG_LOAD: i32 = 5;
+// `enum bpf_map_type`, `bpf_prog_type` and flags, <linux/bpf.h>.
 const MAP_TYPE_HASH: u32 = 1;
 const MAP_TYPE_ARRAY: u32 = 2;
 const MMAPABLE: u32 = 1 << 10;
@@ -47,14 +43,14 @@ pub(super) fn pack_single(number: u32) -> u64 {
 }
 
 /// Encodes the object name that `bpftool` shows.
-fn object_name(name: &str) -> [u8; NAME_LEN] {
+pub(super) fn object_name(name: &str) -> [u8; NAME_LEN] {
     let mut bytes = [0; NAME_LEN];
     let length = name.len().min(NAME_LEN - 1);
     bytes[..length].copy_from_slice(&name.as_bytes()[..length]);
     bytes
 }
 
-fn to_attribute_words(bytes: &[u8; 128]) -> [u64; 16] {
+pub(super) fn to_attribute_words(bytes: &[u8; 128]) -> [u64; 16] {
     let (words, _) = bytes.as_chunks::<8>();
     std::array::from_fn(|index| u64::from_ne_bytes(words[index]))
 }
@@ -70,13 +66,7 @@ pub(crate) fn bpf_map_create(
         MapKind::Slots => (MAP_TYPE_ARRAY, size_of::<u32>(), SLOT_LEN, MMAPABLE),
     };
     let to_u32 = |bytes| u32::try_from(bytes).map_err(|_| Errno::EINVAL);
-    let (key, value) = (to_u32(key)?, to_u32(value)?);
-    let mut bytes = [0; 128];
-    for (index, number) in [kind, key, value, max_entries, flags].into_iter().enumerate() {
-        bytes[index * 4..index * 4 + 4].copy_from_slice(&number.to_ne_bytes());
-    }
-    bytes[28..28 + NAME_LEN].copy_from_slice(&object_name(name));
-    bpf_open(MAP_CREATE, &to_attribute_words(&bytes), &[])
+    bpf_create_map([kind, to_u32(key)?, to_u32(value)?, max_entries, flags], name)
 }
 
 /// Inserts or updates an entry in a [`MapKind::Guarded`] map.
@@ -85,7 +75,7 @@ pub(crate) fn bpf_map_update(
     key: &[u8; KEY_LEN],
     value: u32,
 ) -> Result<(), Errno> {
-    bpf_modify_element(MAP_UPDATE_ELEM, map, key, Some(&value.to_ne_bytes()))
+    bpf_modify_element(map, key, Some(&value.to_ne_bytes()))
 }
 
 /// Deletes an entry from a [`MapKind::Guarded`] map.
@@ -94,25 +84,17 @@ pub(crate) fn bpf_map_update(
 ///
 /// `ENOENT` if there is no such key.
 pub(crate) fn bpf_map_delete(map: BorrowedFd<'_>, key: &[u8; KEY_LEN]) -> Result<(), Errno> {
-    bpf_modify_element(MAP_DELETE_ELEM, map, key, None)
+    bpf_modify_element(map, key, None)
 }
 
 /// Loads a `BPF_PROG_TYPE_SCHED_CLS` program. An error includes the last lines of the verifier's log, if the verifier
 /// ran.
 pub(crate) fn bpf_program_load(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, (Errno, String)> {
-    // The program calls no GPL-only helper.
-    const LICENSE: &[u8] = b"Apache-2.0\0";
-    let count = u32::try_from(code.len()).map_err(|_| (Errno::E2BIG, String::new()))?;
-    let code = code.as_flattened();
-    let mut bytes = [0; 128];
-    let numbers =
-        [pack_pair(PROG_TYPE_SCHED_CLS, count), code.as_ptr() as u64, LICENSE.as_ptr() as u64];
-    for (index, number) in numbers.into_iter().enumerate() {
-        bytes[index * 8..index * 8 + 8].copy_from_slice(&number.to_ne_bytes());
-    }
-    bytes[48..48 + NAME_LEN].copy_from_slice(&object_name(name));
-    bpf_open(PROG_LOAD, &to_attribute_words(&bytes), &[code, LICENSE]).map_err(|errno| {
-        let log = bpf_verifier_log(PROG_LOAD, to_attribute_words(&bytes), &[code, LICENSE]);
+    const LOG_LEN: usize = 1 << 20;
+    bpf_load_program(PROG_TYPE_SCHED_CLS, code, name, None).map_err(|errno| {
+        let mut log = vec![0; LOG_LEN];
+        drop(bpf_load_program(PROG_TYPE_SCHED_CLS, code, name, Some(&mut log)));
+        let log = String::from_utf8_lossy(log.split(|byte| *byte == 0).next().unwrap_or_default());
         // The instruction and the reason come before the statistics.
         let lines: Vec<&str> = log
             .lines()
