@@ -101,6 +101,7 @@ impl Demotion {
 }
 
 #[cfg(test)]
+#[cfg(feature = "privileged")]
 mod tests {
     use super::*;
 

@@ -395,6 +395,7 @@ async fn run_without_identity_and_join_without_token_fail_with_hints() {
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Passes on any kernel: the target node returns its own result if it has IPVS, and its own error otherwise.
+#[cfg(feature = "privileged")]
 #[tokio::test(flavor = "multi_thread")]
 async fn ipvs_requests_are_forwarded_to_the_named_node() {
     let fleet = Fleet::new("ipvs").await;

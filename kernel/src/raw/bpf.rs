@@ -105,6 +105,7 @@ pub(crate) fn bpf_program_load(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, 
 }
 
 #[cfg(test)]
+#[cfg(feature = "privileged")]
 mod tests {
     #[test]
     fn rejected_program_error_includes_verifier_message() {

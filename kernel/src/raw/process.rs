@@ -162,6 +162,7 @@ mod tests {
         assert_eq!(ProcessHandle::open(1 << 22 | 1).unwrap_err(), Errno::ESRCH);
     }
 
+    #[cfg(feature = "privileged")]
     #[test]
     fn raising_priority_affects_only_the_calling_thread() {
         let read_nice = || {
