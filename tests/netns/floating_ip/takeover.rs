@@ -116,13 +116,14 @@ fn keepalived_with_priority_255_is_taken_over_only_when_it_is_stopped() {
 
 /// Returns the commands of a section of the guide.
 fn commands_of(heading: &str) -> String {
-    fenced_blocks(section(GUIDE, heading).unwrap(), Some("sh")).join("\n")
+    fenced_blocks(section(GUIDE, heading).expect("the guide has this section"), Some("sh"))
+        .join("\n")
 }
 
 /// Runs each line on the directors in its comment. Stops at the first that fails, and returns it with its error.
 fn follow(bench: &Testbed, commands: &str) -> Result<(), String> {
     for line in commands.lines().filter(|line| !line.is_empty()) {
-        let (command, names) = line.split_once("# on ").unwrap();
+        let (command, names) = line.split_once("# on ").expect("the guide has this section");
         for name in names.split(" and ") {
             let output = bench.machines[name].run(command);
             if !output.status.success() {
