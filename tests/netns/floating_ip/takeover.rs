@@ -123,7 +123,7 @@ fn commands_of(heading: &str) -> String {
 /// Runs each line on the directors in its comment. Stops at the first that fails, and returns it with its error.
 fn follow(bench: &Testbed, commands: &str) -> Result<(), String> {
     for line in commands.lines().filter(|line| !line.is_empty()) {
-        let (command, names) = line.split_once("# on ").expect("the guide has this section");
+        let (command, names) = line.split_once("# on ").expect("each line names its machines");
         for name in names.split(" and ") {
             let output = bench.machines[name].run(command);
             if !output.status.success() {
