@@ -17,7 +17,7 @@ use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::{Fleet, Lab, eventually};
 
-/// Log lengths at which the agent is restarted. At 10,000 entries, it takes a snapshot.
+/// Log lengths at which the agent is restarted. It takes a snapshot after 10,000 entries at the latest.
 const LOG_LENGTHS: [u64; 5] = [0, 2500, 5000, 7500, 9600];
 const CHECKS: &str = "new_servers: down, check: { kind: tcp, interval: 30s, retries: 0 }";
 
@@ -77,8 +77,7 @@ fn publish(file: &Path, round: u32) {
 }
 
 fn applied_index(fleet: &Fleet) -> Option<u64> {
-    fleet
-        .metrics(LVS_1.0)
-        .lines()
-        .find_map(|line| line.strip_prefix("lvsmesh_raft_applied ")?.parse().ok())
+    fleet.metrics(LVS_1.0).lines().find_map(|line| {
+        line.strip_prefix("lvsmesh_raft_applied ")?.trim_end_matches(".0").parse().ok()
+    })
 }
