@@ -51,6 +51,12 @@ pub struct Scenario {
     pub expected_difference: Option<&'static str>,
 }
 
+impl Scenario {
+    const fn compares_tables(&self) -> bool {
+        self.initial_real_server_count > 0 && self.expected_difference.is_none()
+    }
+}
+
 /// A note that an export must have, and the edit that it asks for.
 #[derive(Clone, Copy, Debug)]
 pub struct Correction {
@@ -267,6 +273,9 @@ impl Testbed {
                 Event::Returns(_) => dead = None,
                 Event::On(..) | Event::Switch(_) | Event::Call(..) => {}
             }
+            if expected.is_none() {
+                self.wait_for_every_checker(scenario, event, real_servers, dead);
+            }
             let (mut last, mut stable_since) = (None, Instant::now());
             let stable_state = poll_until(Duration::from_secs(40), || {
                 let mut state = self.observe_state(scenario, dead);
@@ -294,6 +303,24 @@ impl Testbed {
             self.run_on_all(": >/run/calls");
         }
         states
+    }
+
+    /// Waits until every running keepalived has noticed a real server's failure or return. Each director checks on its
+    /// own schedule, so a backup can run its scripts a whole `delay_loop` after the master.
+    fn wait_for_every_checker(
+        &self,
+        scenario: &Scenario,
+        event: Event,
+        real_servers: usize,
+        dead: Option<&str>,
+    ) {
+        let (Event::Dies(subject) | Event::Returns(subject)) = event else { return };
+        if !scenario.compares_tables() || self.machines.contains_key(subject) {
+            return;
+        }
+        for (_, machine) in self.machines.iter().filter(|(name, _)| Some(**name) != dead) {
+            machine.retry_until_ok(&format!("test $(ipvsadm -Sn | grep -c ^-a) = {real_servers}"));
+        }
     }
 
     fn apply_event(&self, event: Event, daemon: &str) {
@@ -331,7 +358,7 @@ impl Testbed {
     fn observe_state(&self, scenario: &Scenario, dead: Option<&str>) -> Option<ObservedState> {
         let holder = probe_once(self.lab.node(CLIENT.0), VIP)?;
         let mut table = Vec::new();
-        if scenario.initial_real_server_count > 0 && scenario.expected_difference.is_none() {
+        if scenario.compares_tables() {
             table.extend(
                 self.machines[holder.as_str()]
                     .run_ok("ipvsadm -Sn | sort")
