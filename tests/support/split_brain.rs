@@ -1,8 +1,8 @@
 //! Reports a split brain, in which two machines answer for one address.
 //!
 //! [`Capture`](crate::capture::Capture) and [`Prober`](crate::probe::Prober) check every answer as it arrives, so a
-//! test needs no assertion of its own, and no other failure or timeout can come first. `tests/verdict` fails every run
-//! whose output contains [`MARKER`].
+//! test needs no assertion of its own, and no other failure or timeout can come first. `tests/runner/verdict` fails
+//! every run whose output contains [`MARKER`].
 
 use std::io::Write as _;
 use std::sync::OnceLock;

@@ -1,4 +1,4 @@
-//! How `tests/plan` selects tests, and how `.ci/run` chooses a shard.
+//! How `tests/runner/plan` selects tests, and how `.ci/run` chooses a shard.
 
 use std::process::Command;
 
@@ -22,7 +22,7 @@ pub(super) fn run_script(files: &[(&str, &str)], script: &str) -> (Option<i32>, 
 
 fn run_plan(tiers: &str, needs: &str, selectors: &str) -> (Option<i32>, String) {
     let files = [("tiers", tiers), ("needs", needs), ("tests", TESTS)];
-    run_script(&files, &format!(r#""$0/tests/plan" tiers needs {selectors} <tests"#))
+    run_script(&files, &format!(r#""$0/tests/runner/plan" tiers needs {selectors} <tests"#))
 }
 
 #[test]
@@ -74,7 +74,8 @@ const SHARDS: &str = "[default]\ntidy:: netns::vrrp::fast ./docs/\n[shard1]\nnet
 
 /// Returns the shards that `.ci/run` runs for three consecutive commits, each of which changes the `paths`.
 fn shards_for_change(paths: &str) -> String {
-    let script = r#"mkdir .ci tests; cp "$0"/.ci/* .ci; cp tiers tests; install run tests; install fake git
+    let script = r#"mkdir -p .ci tests/runner; cp "$0"/.ci/* .ci; cp tiers tests/runner
+        install run tests; install fake git
         for commit in 0000003 0000004 0000005; do COMMIT=$commit PATH=$PWD:$PATH .ci/run | tail -n 1; done"#;
     let git =
         format!("if [ $1 = diff ]; then printf '%s\\n' {paths} | grep .; else echo $COMMIT; fi");
@@ -111,7 +112,7 @@ fn ci_rotates_through_all_shards_for_other_changes() {
 #[test]
 fn paths_in_the_tiers_exist() {
     let root = super::workspace_root();
-    let tiers = std::fs::read_to_string(root.join("tests/tiers")).expect("it is readable");
+    let tiers = std::fs::read_to_string(root.join("tests/runner/tiers")).expect("it is readable");
     let entries =
         tiers.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
     for path in entries.filter(|entry| entry.starts_with("./")) {

@@ -22,12 +22,13 @@ const TEST_PROGRAM: &str = r#"#!/bin/bash
 const CARGO: &str = r#"echo "{\"manifest_path\":\"$PWD/Cargo.toml\",\"test\":true},\"features\":[],\
 \"executable\":\"$PWD/netns-1a\"}""#;
 
-const SET_UP: &str = r#"mkdir -p bin tree/tests; install cargo bin; PATH=$PWD/bin:$PATH; touch events provide
-    cp "$0"/tests/{run,jobs,plan,results,select,steps,turn,verdict} tiers needs tree/tests
-    install program tree/netns-1a; install program tree/tests/checks
-    { echo '[ $1 = previous ] || exit 0'; cat provide; } | install /dev/stdin tree/tests/provide
+const SET_UP: &str = r#"mkdir -p bin tree/tests/runner; install cargo bin; PATH=$PWD/bin:$PATH; touch events provide
+    cp "$0"/tests/{run,steps} tree/tests
+    cp "$0"/tests/runner/{jobs,plan,results,select,turn,verdict} tiers needs tree/tests/runner
+    install program tree/netns-1a; install program tree/tests/runner/checks
+    { echo '[ $1 = previous ] || exit 0'; cat provide; } | install /dev/stdin tree/tests/runner/provide
     install /dev/null tree/tests/install
-    cd tree; echo 'netns timed # a reason' >tests/retry; echo /target >.gitignore
+    cd tree; echo 'netns timed # a reason' >tests/runner/retry; echo /target >.gitignore
     commit() { git add .; git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m change; }
     git init -q; commit
 "#;
@@ -68,7 +69,7 @@ fn run_reports_its_slowest_tests_and_its_budget() {
 fn unavailable_need_skips_its_tests_and_a_failed_one_also_fails_the_run() {
     for (provide, end) in [
         ("echo no history; exit 3", "no history\n0 retried\n3 passed, 0 failed, 1 skipped\n0\n"),
-        ("exit 1", "failed: tests/provide previous\n0 retried\n3 passed, 1 failed, 1 skipped\n1\n"),
+        ("exit 1", "failed: tests/runner/provide previous\n0 retried\n3 passed, 1 failed, 1 skipped\n1\n"),
     ] {
         let output = run_in_repository(&[("provide", provide)], "tests/run && echo 0 || echo $?");
         assert!(output.ends_with(end), "{output}");
@@ -106,7 +107,7 @@ fn resumed_run_keeps_failures_and_split_brains() {
 
 #[test]
 fn all_starts_again_after_any_change() {
-    for change in ["commit", "echo >>tests/tiers", "touch new"] {
+    for change in ["commit", "echo >>tests/runner/tiers", "touch new"] {
         let expected = "4 passed, 0 failed\nclippy early timed upgrade\n";
         assert_eq!(resume_after("exit 1", change), expected, "{change}");
     }

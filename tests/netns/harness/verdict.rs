@@ -1,4 +1,4 @@
-//! Retries and verdicts of the test runner. `tests/turn` and `tests/verdict` run one test of this binary, with injected
+//! Retries and verdicts of the test runner. Its scripts `turn` and `verdict` run one test of this binary, with injected
 //! faults.
 
 use std::fs::{read_to_string, write};
@@ -80,7 +80,7 @@ impl RunOutcome {
         write_file("faults", &(faults.join("\n") + "\n"));
 
         let steps =
-            r#""$0/turn" 1 "$1/lane" >"$1/lane.log" 2>&1; "$0/verdict" "$1/retry" "$1" lane 2>&1"#;
+            r#"cd "$0/runner"; ./turn 1 "$1/lane" >"$1/lane.log" 2>&1; ./verdict "$1/retry" "$1" lane 2>&1"#;
         let mut command = Command::new("bash");
         command
             .args(["-c", steps])
