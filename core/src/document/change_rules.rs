@@ -1,18 +1,23 @@
-//! Rules for every key: a list has a limit, and a string is not empty. Released versions stored documents that break
-//! them, so they apply only to what a change adds, and never to the log.
+//! Rules for every key: a list has a limit, a string is not empty, and a number or duration is in its declared range.
+//! Released versions stored documents that break them, so they apply only to what a change adds, and never to the log.
 
 use std::collections::BTreeMap;
 
-use super::{DOCUMENT, Fault, Key, Object, Value, encode};
-use crate::model::Document;
+use super::grammar::out_of_range_message;
+use super::{DOCUMENT, Fault, Key, Kind, Object, Value, encode};
+use crate::model::{Document, text};
 
 /// The keys for which an empty string is a value.
 const MAY_BE_EMPTY: [&str; 2] = ["Header.value", "Check.reply"];
 
+/// The keys that accept zero although their range starts above it. It disables `Garp.refresh`, and released versions
+/// accept it for the others.
+const MAY_BE_ZERO: [&str; 3] = ["Garp.refresh", "Tunnel.port", "VipRule.fwmark"];
+
 /// By map and key: each fault, and by how many items the document breaks the rule there.
 type Violations = BTreeMap<(&'static str, &'static str), Vec<(Fault, usize)>>;
 
-/// Returns the oversized lists and empty strings of `document`, for each key where `current` has less of that.
+/// Returns the violations of `document`, for each key where `current` has fewer.
 #[must_use]
 pub fn added_violations(document: &Document, current: &Document) -> Vec<Fault> {
     let mut found = violations(document);
@@ -65,5 +70,30 @@ fn check_value(
     } else if *value == Value::from("") && !MAY_BE_EMPTY.contains(&&*format!("{map}.{}", key.name))
     {
         report("must not be empty".to_owned(), 1);
+    } else if let Some(message) = range_violation(key.kind, value)
+        && !(is_zero(value) && MAY_BE_ZERO.contains(&&*format!("{map}.{}", key.name)))
+    {
+        report(message, 1);
     }
+}
+
+/// Returns the error message if `value`, which may be an item of a list, is outside the range of `kind`.
+fn range_violation(kind: Kind, value: &Value) -> Option<String> {
+    match (kind, value) {
+        (Kind::List(item) | Kind::OneOrList(item), _) => range_violation(*item, value),
+        (Kind::Number(range), Value::Integer(number)) => {
+            let is_in_range = u64::try_from(*number).is_ok_and(|it| range.contains(&it));
+            (!is_in_range).then(|| out_of_range_message(number, range.start(), range.end()))
+        }
+        (Kind::Duration(range), Value::Text(written)) => {
+            let duration = text::parse_duration(written).filter(|it| !range.contains(it))?;
+            let [duration, min, max] = [duration, *range.start(), *range.end()].map(text::duration);
+            Some(out_of_range_message(duration, min, max))
+        }
+        _ => None,
+    }
+}
+
+fn is_zero(value: &Value) -> bool {
+    *value == Value::Integer(0) || *value == Value::from("0s")
 }

@@ -172,7 +172,8 @@ impl<T> Settings<T> {
         Value::Map(entries.collect())
     }
 
-    /// Checks the ranges of numbers and durations.
+    /// Checks the ranges of numbers and durations, so that decoding reports them together with the other faults. A map
+    /// need not call this: `change_rules` enforces every declared range.
     pub(crate) fn validate(&self, path: &str, model: &T, findings: &mut Findings) {
         for Setting { key, get, .. } in self.bound {
             get(model).validate(&format!("{path}.{}", key.name), key.kind, findings);
