@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::{At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value};
-use super::vip::format_directors;
+use super::vip::{VIP, format_directors};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::model::{
@@ -37,8 +37,11 @@ const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3
 /// Valid numbers of addresses in a routed group. Each address is renewed once a second.
 pub(super) const ADDRESS_COUNT: RangeInclusive<usize> = 1..=200;
 
-/// VIP group keys that are invalid in a routed group because it has no holder, each with the reason.
-pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 12] = [
+/// The VIP group keys that a routed group reads. It refuses all others.
+const ROUTED_GROUP_KEYS: [&str; 5] = ["name", "addresses", "attach", "routed", "directors"];
+
+/// Why a routed group refuses a key, for the keys with a more specific reason than that it has no holder.
+const REFUSAL_REASONS: [(&str, &str); 12] = [
     ("probe", "it does not use ARP or NDP"),
     ("excluded", "it sends no VRRP adverts, so list every address in `addresses`"),
     ("interface", "its addresses are on the devices lvs-quiet, lvs-spare and lvs-ready"),
@@ -52,6 +55,19 @@ pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 12] = [
     ("routes", "it has no holder; put routes in the routing daemon's configuration"),
     ("rules", "it has no holder; put rules in the network configuration"),
 ];
+
+/// Reports each key in the map of a routed group that only a group with a holder reads.
+pub(super) fn reject_holder_keys(group: &mut Map<'_, '_>) {
+    let has_reason = |key: &str| REFUSAL_REASONS.iter().any(|(other, _)| *other == key);
+    let other_keys = VIP.names().filter(|key| !ROUTED_GROUP_KEYS.contains(key) && !has_reason(key));
+    let other_reasons = other_keys.map(|key| (key, "it has no holder"));
+    for (key, reason) in REFUSAL_REASONS.into_iter().chain(other_reasons) {
+        if group.contains_key(key) {
+            let message = format!("does not apply to a routed group: {reason}");
+            group.reject_key(key, &message, "remove it");
+        }
+    }
+}
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Routed {
     let mut map = Map::open(at, &ROUTED, faults);

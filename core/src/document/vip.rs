@@ -115,15 +115,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let prefixes = networks.iter().filter(|it| it.prefix_len() < it.max_prefix_len());
     let prefixes = prefixes.map(|it| (it.addr(), it.prefix_len())).collect();
     if attach == Attach::Routed {
-        for (key, reason) in routed_vips::HOLDER_ONLY_KEYS {
-            if map.contains_key(key) {
-                map.reject_key(
-                    key,
-                    &format!("does not apply to a routed group: {reason}"),
-                    "remove it",
-                );
-            }
-        }
+        routed_vips::reject_holder_keys(&mut map);
         let mut routed = map.optional("routed", routed_vips::read).unwrap_or_default();
         let directors = map.list("directors", string);
         if routed.directors.is_empty() {
