@@ -17,7 +17,7 @@ use super::grammar::{
     write_object,
 };
 use crate::document::grammar::keys;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
 use common::DEFAULT_POLL_INTERVAL;
@@ -35,16 +35,19 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
     Key::new("push", Kind::Map(&PUSH_SOURCE), "Set to `{}` to let a gRPC client supply the real servers through `SyncPool`"),
     Key::new("kubernetes", Kind::Map(&kubernetes::KUBERNETES_SOURCE), "EndpointSlices of a Kubernetes service"),
     Key::new("nacos", Kind::Map(&nacos::NACOS_SOURCE), "Enabled instances of a Nacos service"),
-    Key::new("hold_back", Kind::Duration(&HOLD_BACK_DELAY), "Delay of the removals if a result shrinks the pool by more than half").default("`30s`"),
+    Key::new("hold_back", Kind::Duration(&HOLD_BACK_DELAY),
+        "Delay of the removals if a result shrinks the pool by more than half")
+        .defaults_to(literal!("30s")),
     Key::new("drain", Kind::Duration(&DRAIN_TIMEOUT),
         "How long a removed real server keeps its established connections. By default, a persistent service does not \
-        wait").default("`5m`"),
+        wait").defaults_to(literal!("5m")),
 ] };
 
 #[rustfmt::skip]
 pub(crate) const FILE_SOURCE: Object = Object { name: "FileSource", planned: &[], keys: &[
     Key::new("path", Kind::Text("absolute path"), "File on the directors that lists the real servers. The leader watches it").required(),
-    Key::new("interval", Kind::Duration(&INTERVAL), "Maximum time between reads of the file").default("`5s`"),
+    Key::new("interval", Kind::Duration(&INTERVAL), "Maximum time between reads of the file")
+        .defaults_to(literal!("5s")),
 ] };
 
 #[rustfmt::skip]

@@ -9,20 +9,20 @@ use super::grammar::{
 use super::{ipvs, notifications, service_registration};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{Failback, Fleet, Ipvs, NoQuorum, Notifications, text};
 
 settings! {
     FLEET, SETTINGS: Fleet { failback, ipvs, notifications, publish }
     Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required() => name;
-    Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost").default("`strict`")
-        => no_quorum;
+    Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost")
+        .defaults_to(literal!("strict")) => no_quorum;
     Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director")
-        .default("`never`");
+        .defaults_to(literal!("never"));
     Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors");
     Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY),
         "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back")
-        .default("`60s`");
+        .defaults_to(literal!("60s"));
     Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Mail and webhook notifications of events");
     Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)),
         "Up to 16 registries in which services are published").up_to(16);

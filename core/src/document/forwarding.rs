@@ -2,14 +2,17 @@
 
 use super::grammar::limits::PORT;
 use super::grammar::{At, Faults, Keywords, Map, Object, Value, number, write_object};
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{Encapsulation, Forwarding, TunnelChecksum};
 
 #[rustfmt::skip]
 pub(crate) const TUNNEL: Object = Object { name: "Tunnel", planned: &[], keys: &[
-    Key::new("kind", Kind::Word(&TUNNEL_KIND), "Encapsulation").default("`ipip`"),
+    Key::new("kind", Kind::Word(&TUNNEL_KIND), "Encapsulation").defaults_to(literal!("ipip")),
     Key::new("port", Kind::Number(&PORT), "UDP port on the real servers").default("required with `gue`"),
-    Key::new("checksum", Kind::Word(&TUNNEL_CHECKSUM), "Tunnel checksum mode for `gue` and `gre`; `remcsum` is only for `gue`. GUE to IPv6 real servers needs `csum`").default("`none`"),
+    Key::new("checksum", Kind::Word(&TUNNEL_CHECKSUM),
+        "Tunnel checksum mode for `gue` and `gre`; `remcsum` is only for `gue`. GUE to IPv6 real servers needs \
+        `csum`")
+        .defaults_to(literal!("none")),
 ] };
 
 pub(crate) const FORWARDING: Keywords<Forwarding> = Keywords {

@@ -2,6 +2,7 @@
 
 mod change_summary_line;
 mod compare;
+mod default_values;
 pub(super) mod keys;
 pub(super) mod limits;
 mod object_declarations;
@@ -16,6 +17,7 @@ mod write;
 pub(super) use change_summary_line::REAL_SERVER_PREFIX;
 pub use change_summary_line::{Change, Detail, Effect};
 pub(super) use compare::{Difference, diff_named_objects, format_list};
+pub(super) use default_values::{Literal, literal};
 pub use object_declarations::{Enumeration, Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{

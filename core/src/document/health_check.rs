@@ -17,7 +17,7 @@ use super::grammar::{
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{By, Check, CheckKind, Through};
 
 settings! {
@@ -30,32 +30,33 @@ settings! {
         .default("all");
     Key::new("through", Kind::Word(&THROUGH),
         "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; \
-        not with `forwarding: nat`").default("`address`") => through.since(3);
-    Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`") => by.since(3);
+        not with `forwarding: nat`").defaults_to(literal!("address")) => through.since(3);
+    Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`")
+        .defaults_to(literal!("director")) => by.since(3);
     Key::new("source", Kind::Text("network or address"),
         "Network that selects the probes' source address from `checks.source_addresses` or `addresses` in the \
         director's `agent.toml`; not for `command`, `file` and `ping`").default("as routed");
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`")
         => fwmark.since(3);
-    Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`")
-        => interval;
-    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`") => timeout;
+    Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`")
+        .defaults_to(literal!("6s")) => interval;
+    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").defaults_to(literal!("3s")) => timeout;
     Key::new("retries", Kind::Number(&RETRIES),
-        "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`")
+        "Failed retries before a real server is down. `fall: N` means `retries: N-1`").defaults_to(literal!(3))
         .with_alternative(&Key::new("fall", Kind::Number(&FALL),
         "Consecutive failures before a real server is down; replaces `retries`")) => retries;
     Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry")
-        .default("`3s`") => delay_before_retry;
-    Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again").default("`1`")
-        => rise.since(3);
+        .defaults_to(literal!("3s")) => delay_before_retry;
+    Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again")
+        .defaults_to(literal!(1)) => rise.since(3);
     Key::new("host", Kind::Text("host name or address"),
         "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address") => host;
     Key::new("verify", Kind::Boolean,
-        "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs").default("`true`")
-        => verify.write_if(|it| it.kind.is_encrypted());
-    Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").default("`/`");
-    Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").default("`get`");
-    Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").default("`false`");
+        "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs")
+        .defaults_to(literal!(true)) => verify.write_if(|it| it.kind.is_encrypted());
+    Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").defaults_to(literal!("/"));
+    Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").defaults_to(literal!("get"));
+    Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").defaults_to(literal!(false));
     Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers")
         .up_to(16);
     Key::new("status", Kind::List(&Kind::Range), "`http`, `https`: healthy status codes. Redirects are not followed")
@@ -69,12 +70,12 @@ settings! {
         .default("required with `command`");
     Key::new("dynamic", Kind::Boolean,
         "`command`: the exit status sets the weight. At most one such check per pool; not with `by: both`")
-        .default("`false`") => dynamic.omit_default();
+        .defaults_to(literal!(false)) => dynamic.omit_default();
     Key::new("file", Kind::Text("absolute path"),
         "`file`: file to read. The check passes if the file is missing or contains 0").default("required with `file`");
     Key::new("name", Kind::Text("DNS name"),
-        "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").default("`.`");
-    Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").default("`soa`");
+        "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").defaults_to(literal!("."));
+    Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").defaults_to(literal!("soa"));
     Key::new("helo", Kind::Text("host name"), "`smtp`: name in `HELO`").default("the director's address") => helo;
     Key::new("payload", Kind::Text("text, or hex such as `'0x0a1b'`"), "`udp`: datagram to send")
         .default("a line feed");

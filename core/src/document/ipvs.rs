@@ -13,7 +13,7 @@ use super::grammar::{
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::ipvs::internal::all_settings;
 use crate::model::ipvs::setting_named;
 use crate::model::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
@@ -24,10 +24,10 @@ settings! {
     Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys");
     Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`");
     Key::new("connections", Kind::Word(&CONNECTIONS),
-        "Whether established connections survive a failover").default("`drop`") => connections;
+        "Whether established connections survive a failover").defaults_to(literal!("drop")) => connections;
     Key::new("notrack", Kind::Boolean,
         "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
-         by `source_nat`").default("`false`") => notrack.since(6);
+         by `source_nat`").defaults_to(literal!(false)) => notrack.since(6);
 }
 
 settings! {
@@ -43,10 +43,10 @@ settings! {
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Interface of the sync daemon").required() => interface;
     Key::new("id", Kind::Number(&SYNC_ID),
         "Sync ID, which separates fleets on the same network segment. A receiver with ID 0 accepts any sender")
-        .default("`0`") => id;
-    Key::new("group", Kind::Text("multicast address"), "Destination address").default("`224.0.0.81`");
-    Key::new("port", Kind::Number(&PORT), "UDP port").default("`8848`") => port;
-    Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").default("`1`") => ttl;
+        .defaults_to(literal!(0)) => id;
+    Key::new("group", Kind::Text("multicast address"), "Destination address").defaults_to(literal!("224.0.0.81"));
+    Key::new("port", Kind::Number(&PORT), "UDP port").defaults_to(literal!(8848)) => port;
+    Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").defaults_to(literal!(1)) => ttl;
     Key::new("maxlen", Kind::Number(&SYNC_MAXLEN), "Maximum message size in bytes").default("as the MTU allows")
         => maxlen;
 }

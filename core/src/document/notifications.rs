@@ -13,7 +13,7 @@ use super::grammar::{
 use crate::document::grammar::keys;
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl};
 
@@ -30,12 +30,14 @@ settings! {
     Key::new("from", Kind::Text("mail address"), "Sender").required() => from;
     Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"),
         "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required();
-    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text").default("`none`") => tls;
+    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text")
+        .defaults_to(literal!("none")) => tls;
     keys::VERIFY => verify.write_if(|it| it.tls != MailTls::None);
     Key::new("user", Kind::Text("1 to 255 bytes"), "SMTP user name. Requires TLS") => user;
     keys::PASSWORD_FILE => password_file;
     Key::new("helo", Kind::Text("host name"), "Name in the EHLO command").default("the machine's") => helo;
-    Key::new("timeout", Kind::Duration(&SMTP_TIMEOUT), "Timeout of one delivery").default("`30s`") => timeout;
+    Key::new("timeout", Kind::Duration(&SMTP_TIMEOUT), "Timeout of one delivery")
+        .defaults_to(literal!("30s")) => timeout;
 }
 
 enum_fields!(MailTls: TLS);
@@ -46,7 +48,7 @@ pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys:
     keys::TOKEN_FILE,
     keys::VERIFY,
     Key::new("url_file", Kind::SecretFile, "File containing the webhook URL, read before each request. Use it instead of `url` if the URL contains a secret"),
-    Key::new("format", Kind::Word(&FORMATS), "Payload format").default("`json`"),
+    Key::new("format", Kind::Word(&FORMATS), "Payload format").defaults_to(literal!("json")),
     keys::CA_FILE,
     keys::CERT_FILE,
     keys::KEY_FILE,

@@ -12,7 +12,7 @@ use super::grammar::{
     write_list,
 };
 use super::health_check;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 pub use health_check_list::CHECKS;
 pub(super) use health_check_list::check_path;
 
@@ -29,24 +29,24 @@ settings! {
         "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without \
         one counts as up").up_to(1024);
     Key::new("min_healthy", Kind::Number(&MIN_HEALTHY),
-        "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy;
+        "Health checks never reduce the pool below this many real servers").defaults_to(literal!(0)) => min_healthy;
     Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");
     Key::new("quorum", Kind::Number(&sorry_pool::QUORUM),
-        "Minimum total weight of healthy real servers for the pool to count as up").default("`1`");
+        "Minimum total weight of healthy real servers for the pool to count as up").defaults_to(literal!(1));
     Key::new("hysteresis", Kind::Integer,
         "Margin around `quorum`: the pool goes down below `quorum` minus this, and recovers at `quorum` plus this. \
-        Must be less than `quorum`").default("`0`");
+        Must be less than `quorum`").defaults_to(literal!(0));
     Key::new("on_failure", Kind::Word(&ON_FAILURE),
         "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, \
-        with weight 0").default("`remove`") => on_failure.since(3);
+        with weight 0").defaults_to(literal!("remove")) => on_failure.since(3);
     Key::new("new_servers", Kind::Word(&NEW_SERVERS),
         "State of a new real server until its first check result. A real server that is already up in another pool \
-        starts as up").default("`up`") => new_servers.since(3);
+        starts as up").defaults_to(literal!("up")) => new_servers.since(3);
     Key::new("slow_start", Kind::Duration(&SLOW_START),
         "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.since(3);
     Key::new("suspect", Kind::Boolean,
         "When a real server's agent reports a closed listener or goes silent, runs the checks at once. If one fails, \
-        the server gets no new connections during the retries").default("`true`") => suspect.since(7);
+        the server gets no new connections during the retries").defaults_to(literal!(true)) => suspect.since(7);
 }
 
 pub(crate) const ON_FAILURE: Keywords<OnFailure> =

@@ -10,7 +10,7 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, PLACEHOLDER_ADDRESS, REAL_SERVER_PREFIX, Value,
     address, is_link_local, number, write_object,
 };
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::RealServer;
 
 #[rustfmt::skip]
@@ -19,9 +19,13 @@ pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[]
         "IP address of the real server. If a fleet node has this address, it gets traffic once its agent has \
         configured the VIP. `127.0.0.1` and `::1` are the director itself; not with `nat`").required(),
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port of the real server. Must equal the service's port, except with `nat`. Use 0 for a service on all ports").required(),
-    Key::new("weight", Kind::Number(&WEIGHT), "Scheduling weight. A real server with weight 0 gets no new connections").default("`1`"),
-    Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited").default("`0`"),
-    Key::new("lower_threshold", Kind::Number(&THRESHOLD), "New connections resume below this number. With 0, IPVS uses three quarters of `upper_threshold`").default("`0`"),
+    Key::new("weight", Kind::Number(&WEIGHT), "Scheduling weight. A real server with weight 0 gets no new connections")
+        .defaults_to(literal!(1)),
+    Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited")
+        .defaults_to(literal!(0)),
+    Key::new("lower_threshold", Kind::Number(&THRESHOLD),
+        "New connections resume below this number. With 0, IPVS uses three quarters of `upper_threshold`")
+        .defaults_to(literal!(0)),
     Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Forwarding method for this real server").default("the service's"),
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "Tunnel settings. Requires `forwarding: tunnel` on this real server"),
 ] };

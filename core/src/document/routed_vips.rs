@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::grammar::{At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value};
+use super::grammar::{
+    At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value, literal,
+};
 use super::vip::{VIP, format_directors};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -21,7 +23,7 @@ settings! {
         .default("all") => directors.omit_default();
     Key::new("unserved", Kind::Word(&UNSERVED),
         "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the \
-        VIP").default("`announce`") => unserved;
+        VIP").defaults_to(literal!("announce")) => unserved;
     Key::new("warm_up", Kind::Duration(&WARM_UP),
         "How long a starting director announces only a spare (backup) route, while connection sync catches up")
         .default("30s with `sync`, else 0s") => warm_up;

@@ -10,7 +10,7 @@ use super::grammar::{
     At, Faults, Findings, Map, Value, network, non_empty, number, validate_interface_name,
 };
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{Vip, VipRoute, VipRule};
 
 settings! {
@@ -20,10 +20,10 @@ settings! {
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Outgoing interface").default("the gateway's") => interface;
     Key::new("source", Kind::Text("address"), "Preferred source address, such as a VIP") => source;
     Key::new("metric", Kind::Number(&METRIC), "Route metric").default("the kernel's");
-    Key::new("table", Kind::Number(&TABLE), "Routing table; 254 is `main`. 7400 to 8399 are reserved").default("`254`")
-        => table.omit_default();
+    Key::new("table", Kind::Number(&TABLE), "Routing table; 254 is `main`. 7400 to 8399 are reserved")
+        .defaults_to(literal!(254)) => table.omit_default();
     Key::new("blackhole", Kind::Boolean,
-        "Drop packets to this destination. Cannot be combined with `via` or `interface`").default("`false`")
+        "Drop packets to this destination. Cannot be combined with `via` or `interface`").defaults_to(literal!(false))
         => blackhole.omit_default();
 }
 

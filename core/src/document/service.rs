@@ -16,7 +16,7 @@ use super::grammar::{
 use super::pool::check_path;
 use super::{discovery, forwarding, grammar};
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{
     Connections, Document, Encapsulation, Forwarding, Listen, Persistence, Pool, PoolSource,
     Protocol, Scheduler, SchedulerFlag, Service, Through, TunnelChecksum, tiers,
@@ -34,37 +34,39 @@ settings! {
         addresses").up_to(220).default("all");
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`")
         .default("required, or `fwmark`");
-    Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`");
+    Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").defaults_to(literal!("tcp"));
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port");
     Key::new("ports", Kind::List(&Kind::Range),
         "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set \
         the mark").up_to(64);
     Key::new("scheduler", Kind::Word(&SCHEDULER),
         "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not")
-        .default("`wlc`");
+        .defaults_to(literal!("wlc"));
     Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags").up_to(7);
-    Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`")
+    Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").defaults_to(literal!(false))
         => one_packet.omit_default();
-    Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`");
+    Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling")
+        .defaults_to(literal!("dr"));
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`");
     Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through. It \
         must be in the same failover set as `vip`")
         => gateway;
     Key::new("source_nat", Kind::Boolean, "With `nat`: real servers see the director's address instead of the \
-        client's, and need no route through it").default("`false`") => source_nat.since(6);
+        client's, and need no route through it").defaults_to(literal!(false)) => source_nat.since(6);
     Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE),
-        "How long a client stays on its real server, in whole seconds").default("`0s`");
+        "How long a client stays on its real server, in whole seconds").defaults_to(literal!("0s"));
     Key::new("persistence_netmask", Kind::Text("IPv4 netmask"),
         "With `persistence`: IPv4 clients in the same network under this netmask share a real server")
-        .default("`255.255.255.255`");
+        .defaults_to(literal!("255.255.255.255"));
     Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX),
-        "With `persistence`: IPv6 clients with the same prefix of this length share a real server").default("`128`");
+        "With `persistence`: IPv6 clients with the same prefix of this length share a real server")
+        .defaults_to(literal!(128));
     Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only");
     Key::new("pool", Kind::Name, "Its pool").required() => pool;
     Key::new("probe", Kind::Boolean, "Another director sends a TCP SYN through IPVS every 15 s. A failure is only \
-        reported").default("`true`") => probe.since(5);
+        reported").defaults_to(literal!(true)) => probe.since(5);
     Key::new("passive_check", Kind::Boolean, "Reports real servers whose new TCP connections do not complete, or \
-        whose agent finds no listening socket").default("`true`") => passive_check.since(5);
+        whose agent finds no listening socket").defaults_to(literal!(true)) => passive_check.since(5);
 }
 
 pub(crate) const SCHEDULER: Keywords<Scheduler> =

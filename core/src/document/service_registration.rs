@@ -14,7 +14,7 @@ use super::grammar::{
     format_list, string, write_duration, write_list, write_object,
 };
 use crate::document::grammar::keys;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::{
     ConsulAgent, ConsulSource, DnsZone, Document, EtcdSource, Publication, Registry, text,
@@ -26,12 +26,15 @@ pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[
     Key::new("dns", Kind::Map(&DNS_ZONE), "Publish with dynamic DNS updates"),
     Key::new("etcd", Kind::Map(&etcd::ETCD_SOURCE), "Publish as etcd keys below `prefix`"),
     Key::new("services", Kind::List(&Kind::Name), "Services to publish").up_to(100_000).default("all"),
-    Key::new("ttl", Kind::Duration(&TTL), "Time after which published entries expire if the fleet stops renewing them. In DNS, the record TTL").default("`30s`"),
+    Key::new("ttl", Kind::Duration(&TTL),
+        "Time after which published entries expire if the fleet stops renewing them. In DNS, the record TTL")
+        .defaults_to(literal!("30s")),
 ] };
 
 #[rustfmt::skip]
 pub(crate) const CONSUL_AGENT: Object = Object { name: "ConsulAgent", planned: &[], keys: &[
-    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`"),
+    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it")
+        .defaults_to(literal!("http://127.0.0.1:8500")),
     Key::new("tags", Kind::List(&Kind::Text("tag")), "Tags for each service").up_to(1000),
     Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:write`"),
     keys::VERIFY,

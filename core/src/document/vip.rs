@@ -13,7 +13,7 @@ use super::grammar::{
 };
 use super::{address_labels, routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{Attach, Document, Garp, Member, NoQuorum, Vip, Vrrp};
 
 settings! {
@@ -31,7 +31,7 @@ settings! {
         "Network interface for the VIPs on each director").default("required, unless routed");
     Key::new("attach", Kind::Word(&ATTACH),
         "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors \
-         announce them by BGP").default("`responder`");
+         announce them by BGP").defaults_to(literal!("responder"));
     Key::new("preference", Kind::List(&Kind::Name),
         "Preferred directors, best first. Others follow by node ID").up_to(1000)
         => preference.write_if(|vip| !vip.is_routed());
@@ -43,7 +43,7 @@ settings! {
         .up_to(*ARBITERS.end()).default("default gateways") => arbiters.omit_default();
     Key::new("unnumbered", Kind::Boolean,
         "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with \
-         `attach: address` and a prefix length").default("`false`") => unnumbered.since(4);
+         `attach: address` and a prefix length").defaults_to(literal!(false)) => unnumbered.since(4);
     Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)),
         "Up to 1000 routes that the holder adds").up_to(1000) => routes.since(4);
     Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)),
@@ -53,13 +53,13 @@ settings! {
          `directors`");
     Key::new("probe", Kind::Boolean,
         "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
-         every request. That needs `no_quorum: strict` or `sticky`").default("`true`") => probe.since(5);
+         every request. That needs `no_quorum: strict` or `sticky`").defaults_to(literal!(true)) => probe.since(5);
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
         "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`").up_to(220)
         => labels.since(6);
     Key::new("failover_set", Kind::Name,
         "Groups with the same name move together, independently of other groups. A named set has no lease, and needs \
-         `no_quorum: auto` or `vrrp-fallback`").default("`default`") => failover_set.since(6);
+         `no_quorum: auto` or `vrrp-fallback`").defaults_to(literal!("default")) => failover_set.since(6);
     Key::new("directors", Kind::List(&Kind::Name),
         "The only directors that may hold the group, and so its failover set. In a routed group, the same as \
          `routed.directors`").up_to(1000).default("all") => directors.since(6);
@@ -68,12 +68,12 @@ settings! {
 settings! {
     GARP, GARP_SETTINGS: Garp {}
     Key::new("repeat", Kind::Number(&GARP_REPEAT), "Number of announcements for each address after a failover")
-        .default("`9`") => repeat;
+        .defaults_to(literal!(9)) => repeat;
     Key::new("refresh", Kind::Duration(&GARP_REFRESH),
-        "Interval between periodic announcements after the initial burst. `0s` disables them").default("`30s`")
-        => refresh;
+        "Interval between periodic announcements after the initial burst. `0s` disables them")
+        .defaults_to(literal!("30s")) => refresh;
     Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface")
-        .default("`0s`") => interval;
+        .defaults_to(literal!("0s")) => interval;
 }
 
 pub(crate) const ATTACH: Keywords<Attach> =

@@ -11,7 +11,7 @@ use super::grammar::{
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{
     Auth, Checksum, Coexist, Document, NoQuorum, Peers, Vip, Vrrp, VrrpVersion, text,
 };
@@ -20,25 +20,26 @@ settings! {
     VRRP, SETTINGS: Vrrp { version, auth, peers }
     Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required() => vrid;
     Key::new("version", Kind::Number(&VRRP_VERSION),
-        "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`");
+        "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4")
+        .defaults_to(literal!(2));
     Key::new("advert_interval", Kind::Text("duration"),
         "Time between VRRP adverts. Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of \
-        10ms").default("`1s`") => advert_interval;
+        10ms").defaults_to(literal!("1s")) => advert_interval;
     Key::new("priority", Kind::Number(&PRIORITY),
         "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change \
-        at a failover with a lease. At least 2 unless `no_quorum` is `strict`").default("`200`") => priority;
+        at a failover with a lease. At least 2 unless `no_quorum` is `strict`").defaults_to(literal!(200)) => priority;
     Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2");
     Key::new("checksum", Kind::Word(&CHECKSUM),
         "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`")
-        .default("`pseudo`") => checksum;
+        .defaults_to(literal!("pseudo")) => checksum;
     Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master")
-        .default("`yield`") => coexist;
+        .defaults_to(literal!("yield")) => coexist;
     Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`")
-        .default("`multicast`");
+        .defaults_to(literal!("multicast"));
     Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet")
         .up_to(*UNICAST_PEERS.end());
     Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`")
-        .default("`false`") => virtual_mac.since(4);
+        .defaults_to(literal!(false)) => virtual_mac.since(4);
     Key::new("sources", Kind::List(&Kind::Text("address")),
         "Up to 32 source addresses for adverts, one for each director. A director uses the first one that it has")
         .up_to(*SOURCES.end())

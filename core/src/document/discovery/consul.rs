@@ -7,15 +7,15 @@ use super::common::{validate_http_endpoint, validate_identifier};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list};
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::ConsulSource;
 
 settings! {
     CONSUL_SOURCE, SETTINGS: ConsulSource { tls }
     Key::new("service", Kind::Text("name"), "Service name").required() => service;
-    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`")
-        => url;
+    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it")
+        .defaults_to(literal!("http://127.0.0.1:8500")) => url;
     Key::new("datacenter", Kind::Text("name"), "Datacenter").default("the Consul agent's") => datacenter;
     Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags").up_to(1000) => tags;
     Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:read` and `node:read`")

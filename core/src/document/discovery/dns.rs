@@ -12,7 +12,7 @@ use crate::document::grammar::{
     At, Faults, Findings, Keywords, Map, PLACEHOLDER_ADDRESS, Value, format_list, read_keyword,
     report_wrong_type, write_list,
 };
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{DnsRecord, DnsSource, text};
 
 settings! {
@@ -20,8 +20,8 @@ settings! {
     Key::new("name", Kind::Text("DNS name"), "Name to look up").required() => name;
     Key::new("record", Kind::Word(&DNS_RECORD), "Record type").required();
     Key::new("port", Kind::Number(&PORT), "Port of the real servers").default("required, except with `srv`") => port;
-    Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`").default("`1`")
-        => weight.write_if(|it| it.record != DnsRecord::Srv);
+    Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`")
+        .defaults_to(literal!(1)) => weight.write_if(|it| it.record != DnsRecord::Srv);
     Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")),
         "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails").up_to(100)
         .default("from `/etc/resolv.conf`");

@@ -8,7 +8,7 @@ use super::common::{validate_credentials, validate_identifier, validate_url};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list, string, write_list};
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::EtcdSource;
 
@@ -17,7 +17,7 @@ settings! {
     Key::new("prefix", Kind::Text("1 to 255 bytes"), "Key prefix").required() => prefix;
     Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 etcd client URLs, tried in order")
         .up_to(*ENDPOINT_COUNT.end())
-        .default("`[\"http://127.0.0.1:2379\"]`");
+        .defaults_to(literal!(["http://127.0.0.1:2379"]));
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;
     keys::VERIFY => verify.write_if(has_https_endpoint);

@@ -6,7 +6,7 @@ use super::common::{validate_credentials, validate_identifier, validate_url};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list};
-use crate::document::grammar::{Key, Kind};
+use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::{NacosSource, text};
 
@@ -14,8 +14,8 @@ settings! {
     NACOS_SOURCE, SETTINGS: NacosSource { tls }
     Key::new("service", Kind::Text("name"), "Service name").required() => service;
     Key::new("url", Kind::Text("URL"), "Base URL of the Nacos HTTP API, including the context path")
-        .default("`http://127.0.0.1:8848/nacos`") => url;
-    Key::new("group", Kind::Text("name"), "Service group").default("`DEFAULT_GROUP`") => group;
+        .defaults_to(literal!("http://127.0.0.1:8848/nacos")) => url;
+    Key::new("group", Kind::Text("name"), "Service group").defaults_to(literal!("DEFAULT_GROUP")) => group;
     Key::new("namespace", Kind::Text("ID"), "Namespace ID").default("public") => namespace;
     Key::new("clusters", Kind::List(&Kind::Text("name")), "Use only service instances of these Nacos clusters")
         .up_to(1000)

@@ -1,10 +1,11 @@
 //! Keys that several maps share.
 
+use super::default_values::literal;
 use super::limits::INTERVAL;
 use super::object_declarations::{Key, Kind};
 
-pub(crate) const VERIFY: Key =
-    Key::new("verify", Kind::Boolean, "Verify the server's certificate").default("`true`");
+pub(crate) const VERIFY: Key = Key::new("verify", Kind::Boolean, "Verify the server's certificate")
+    .defaults_to(literal!(true));
 pub(crate) const CA_FILE: Key =
     Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the system's");
 pub(crate) const CERT_FILE: Key =
@@ -16,4 +17,4 @@ pub(crate) const USER_NAME: Key = Key::new("user", Kind::Text("name"), "User nam
 pub(crate) const PASSWORD_FILE: Key =
     Key::new("password_file", Kind::SecretFile, "Password of `user`");
 pub(crate) const POLL_INTERVAL: Key =
-    Key::new("interval", Kind::Duration(&INTERVAL), "Polling interval").default("`5s`");
+    Key::new("interval", Kind::Duration(&INTERVAL), "Polling interval").defaults_to(literal!("5s"));

@@ -4,6 +4,9 @@ use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::default_values::Literal;
+use super::value::Value;
+
 /// The schema of one kind of map in a document.
 #[derive(Debug)]
 pub struct Object {
@@ -33,8 +36,10 @@ pub struct Key {
     /// Help text for the reference and for editors.
     pub description: &'static str,
     pub required: bool,
-    /// The default: a value in backticks, or a description. May be empty.
+    /// The default as the manual shows it: a value in backticks, or a description. May be empty.
     pub default: &'static str,
+    /// The value that the key has if it is omitted, if that is a constant.
+    default_value: Option<fn() -> Value>,
     /// A key that may be written instead of this one.
     pub alternative: Option<&'static Self>,
     /// The longest list that a change may give the key; 0 if it is no list.
@@ -51,6 +56,7 @@ impl Key {
             description,
             required: false,
             default: "",
+            default_value: None,
             alternative: None,
             max_items: 0,
         }
@@ -68,8 +74,19 @@ impl Key {
         Self { alternative: Some(alternative), ..self }
     }
 
-    pub(crate) const fn default(self, default: &'static str) -> Self {
-        Self { default, ..self }
+    /// Sets the value that the key has if it is omitted.
+    pub(crate) const fn defaults_to(self, literal: Literal) -> Self {
+        Self { default: literal.markdown, default_value: Some(literal.value), ..self }
+    }
+
+    /// Describes, for the manual alone, what applies if the key is omitted. A bound field is then `None` or empty.
+    pub(crate) const fn default(self, description: &'static str) -> Self {
+        assert!(!matches!(description.as_bytes(), [b'`', ..]), "use `defaults_to` for a value");
+        Self { default: description, ..self }
+    }
+
+    pub(crate) fn default_value(&self) -> Option<Value> {
+        self.default_value.map(|value| value())
     }
 }
 

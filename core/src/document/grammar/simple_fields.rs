@@ -73,19 +73,8 @@ impl<T> Setting<T> {
         Self { should_write, ..self }
     }
 
-    /// Returns the key's documented default, if that is a literal.
-    fn default_value(&self) -> Option<Value> {
-        let text = self.key.default.strip_prefix('`')?.strip_suffix('`')?;
-        Some(
-            text.parse()
-                .map(Value::Bool)
-                .or_else(|_| text.parse().map(Value::Integer))
-                .unwrap_or_else(|_| text.into()),
-        )
-    }
-
     pub(crate) fn is_default(&self, model: &T) -> bool {
-        (self.get)(model).write() == self.default_value()
+        (self.get)(model).write() == self.key.default_value()
     }
 
     pub(crate) fn display_value(&self, model: &T) -> String {
@@ -97,7 +86,7 @@ impl<T> Setting<T> {
     }
 
     pub(crate) fn reset_to_default(&self, model: &mut T) {
-        self.set_field(model, self.default_value());
+        self.set_field(model, self.key.default_value());
     }
 
     pub(crate) fn copy_field(&self, from: &T, to: &mut T) {
