@@ -22,6 +22,7 @@ macro_rules! tree {
 }
 
 // Declared after `tree!` so that they can use the macro.
+mod declarations;
 mod every_key;
 mod service;
 mod vrrp;

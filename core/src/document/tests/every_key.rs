@@ -9,7 +9,11 @@ use super::*;
 use crate::document::internal::added_violations;
 
 /// Returns the first value of the key `MAP.KEY` in a tree.
-fn find<'a>(object: &Object, value: &'a mut Value, wanted: &str) -> Option<&'a mut Value> {
+pub(super) fn find<'a>(
+    object: &Object,
+    value: &'a mut Value,
+    wanted: &str,
+) -> Option<&'a mut Value> {
     if let Value::List(items) = value {
         return items.iter_mut().find_map(|item| find(object, item, wanted));
     }
@@ -59,7 +63,10 @@ fn tree_with_rare_keys() -> Value {
             { name: "d", discovery: { nacos: { service: "a", url: "https://a" } } },
         ],
         services: [
-            { name: "a", vip: "web", port: 80, pool: "web", forwarding: "tunnel", tunnel: { kind: "gre" } },
+            {
+                name: "a", vip: "web", port: 80, protocol: "tcp", scheduler: "rr", pool: "web", forwarding: "tunnel",
+                tunnel: { kind: "gre" },
+            },
             { name: "b", vip: "web", port: 81, pool: "a", forwarding: "nat", gateway: "inside", probe: false },
             { name: "c", vip: "web", port: 82, pool: "b", forwarding: "nat", source_nat: true, passive_check: false },
         ],
@@ -79,12 +86,12 @@ fn tree_with_rare_keys() -> Value {
     tree
 }
 
-fn first_item(value: &mut Value) -> &mut Value {
+pub(super) fn first_item(value: &mut Value) -> &mut Value {
     if let Value::List(items) = value { &mut items[0] } else { value }
 }
 
 /// Returns each key, with a valid tree that has it.
-fn tree_for_each_key() -> BTreeMap<String, (Key, Value)> {
+pub(super) fn tree_for_each_key() -> BTreeMap<String, (Key, Value)> {
     let keys = objects()
         .flat_map(|it| it.keys.iter().map(|key| (format!("{}.{}", it.name, key.name), *key)));
     let (mut missing, mut found): (BTreeMap<_, _>, _) = (keys.collect(), BTreeMap::new());
