@@ -214,15 +214,14 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
     // One-shot commands keep their log lines in order with their output.
     let queued = matches!(command, Command::Run { .. }).then(stderr::queued);
     let outcome = runtime.block_on(async {
-        let telemetry = match &queued {
-            Some((writer, _)) => Telemetry::start_in_fleet(
-                &config.telemetry,
+        let (fleet, writer) = match &queued {
+            Some((writer, _)) => (
                 Identity::load(&config.data_dir, &config.name).ok().map(|it| it.fleet),
-                &config.name,
                 BoxMakeWriter::new(writer.clone()),
             ),
-            None => Telemetry::start(&config.telemetry, &config.name),
+            None => (None, BoxMakeWriter::new(io::stderr)),
         };
+        let telemetry = Telemetry::start_in_fleet(&config.telemetry, fleet, &config.name, writer);
         let telemetry = telemetry.map_err(map_error_with_hint(|_| None))?;
         let outcome = execute(command, &mut machine, edit, insecure, &telemetry).await;
         telemetry.shut_down().await;

@@ -39,7 +39,7 @@ pub use status::{Applied, RaftStatus};
 /// Startup configuration of the Raft thread.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// Path of the log, created by [`initial_log::bootstrap`] or [`initial_log::join`].
+    /// Path of the log, created by `initial_log::bootstrap_with_document` or [`initial_log::join`].
     pub log: PathBuf,
     /// Election priority. A voter with a higher priority rejects this node unless this node's log is newer.
     pub priority: i64,

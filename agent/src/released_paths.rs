@@ -4,6 +4,7 @@ pub(crate) mod aliases;
 mod methods;
 pub(crate) mod tasks;
 pub(crate) mod tracking;
+mod wrappers;
 
 pub use {
     crate::controllers::election_priority as standing,

@@ -104,34 +104,12 @@ impl LogFilter {
 }
 
 impl Telemetry {
-    /// Starts logging, and exporting if a receiver is configured. Call this once, inside the Tokio runtime that the
-    /// exporters will use.
+    /// Starts logging to `writer`, and exporting if a receiver is configured. All exported data names the node's
+    /// `fleet`. Call this once, inside the Tokio runtime that the exporters will use.
     ///
     /// # Errors
     ///
     /// If the configuration cannot be used, or logging was started before.
-    pub fn start(config: &Config, node: &str) -> Result<Self, TelemetryError> {
-        Self::start_with(config, node, BoxMakeWriter::new(io::stderr))
-    }
-
-    /// Like [`Self::start`], but writes log lines to `writer`.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::start`].
-    pub fn start_with(
-        config: &Config,
-        node: &str,
-        writer: BoxMakeWriter,
-    ) -> Result<Self, TelemetryError> {
-        Self::start_in_fleet(config, None, node, writer)
-    }
-
-    /// Like [`Self::start_with`], and names the node's `fleet` in all exported data.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::start`].
     pub fn start_in_fleet(
         config: &Config,
         fleet: Option<String>,

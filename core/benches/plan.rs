@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::document::changes;
+use lvsmesh_core::kernel_planner::internal::Holdings;
 use lvsmesh_core::kernel_planner::{IncrementalPlanner, explain, plan_node};
 use lvsmesh_core::model::{
     Attach, Document, Fleet, NodeId, Pool, PoolSource, RealServer, Role, Service, Vip,
@@ -74,14 +75,14 @@ fn bench_planner(has_agents: bool) {
     apply_document(&mut state, changed);
     let after = Arc::new(state);
     let mut placer = IncrementalPlanner::new(director);
-    placer.update(&before, false);
+    placer.update_holding(&before, &Holdings::default());
     // Each run applies two changes: the weight change and its reversal.
     let mut extent = Extent::NONE;
     report_median_time("place two changes of one weight, one by one", || {
-        extent = placer.update(&after, false).services;
-        placer.update(&before, false)
+        extent = placer.update_holding(&after, &Holdings::default()).services;
+        placer.update_holding(&before, &Holdings::default())
     });
-    placer.update(&after, false);
+    placer.update_holding(&after, &Holdings::default());
     let plan = placer.plan();
     report_median_time("compare what one weight touches", || {
         diff_within(&extent, &full, &plan, &owned).ops.len()

@@ -37,8 +37,9 @@ pub use explain::{
     Quorum, RealServerAvailability, RealServerView, ServiceView, SorryView, explain, quorums,
     real_server_availability, service_keys, sorry_pool_activity,
 };
-pub use full_plan::{needs_table, plan_node};
-pub use holder_preference::{election_rank, preferred_directors};
+pub(crate) use full_plan::has_service_in;
+pub use full_plan::plan_node;
+pub use holder_preference::election_rank;
 pub use incremental::{Change, IncrementalPlanner};
 pub use interfaces::Interfaces;
 pub use listen_addresses::{

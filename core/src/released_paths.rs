@@ -3,6 +3,7 @@
 pub(crate) mod aliases;
 pub mod fault_tolerance;
 mod methods;
+mod wrappers;
 
 pub const UNPROBED: &str = "no check has passed yet";
 pub const ITS_AGENT: &str = "its agent";

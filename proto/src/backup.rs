@@ -16,7 +16,7 @@
 //! If the client is too old to decode the state, the body is an excerpt and the header contains the complete state.
 
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::{LEVEL, OLDEST, UNDECLARED};
+use lvsmesh_core::version::{OLDEST, UNDECLARED};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
@@ -85,13 +85,8 @@ impl BackupError {
 }
 
 /// Encodes a snapshot file. The header's `fleet`, `index` and `revision` are overwritten with the values from `state`.
-#[must_use]
-pub fn encode(header: SnapshotHeader, state: &State) -> Vec<u8> {
-    encode_for(LEVEL, header, state)
-}
-
-/// Like [`encode`], but produces a file that a client of feature level `client_level` accepts. [`decode`] still
-/// recovers the complete state from it.
+///
+/// A client of feature level `client_level` accepts the file. [`decode`] still recovers the complete state from it.
 #[must_use]
 pub fn encode_for(client_level: u32, header: SnapshotHeader, state: &State) -> Vec<u8> {
     let readable_level = if client_level > UNDECLARED { client_level } else { OLDEST };
@@ -187,10 +182,13 @@ fn parse_preamble(preamble: &[u8; PREAMBLE_LEN]) -> (u32, u32, u64) {
     (read_u32(16), read_u32(20), read_be(&preamble[24..32]))
 }
 
+pub use crate::released_paths::aliases::backup::*;
+
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::{Apply, Candidate, Command};
     use lvsmesh_core::model::{Document, Fleet, Role, Vip};
+    use lvsmesh_core::version::LEVEL;
 
     use super::*;
     use crate::internal::v1::Snapshot;
@@ -228,7 +226,7 @@ mod tests {
             taken_by: "lvs-1".into(),
             ..SnapshotHeader::default()
         };
-        encode(header, &sample_state())
+        encode_for(LEVEL, header, &sample_state())
     }
 
     #[test]
@@ -286,7 +284,7 @@ mod tests {
     fn file_is_readable_when_saved_at_newer_cluster_version() {
         let mut newer = sample_state().parts();
         newer.version = LEVEL + 1;
-        let file = encode(SnapshotHeader::default(), &State::from_parts(newer).unwrap());
+        let file = encode_for(LEVEL, SnapshotHeader::default(), &State::from_parts(newer).unwrap());
         assert_eq!(decode(&file).unwrap().state, sample_state());
     }
 

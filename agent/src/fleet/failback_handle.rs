@@ -17,11 +17,6 @@ pub struct FailbackHandle {
 }
 
 impl FailbackHandle {
-    /// Records that an operator wants this node to hold the default failover set.
-    pub fn record_manual_failover(&self) {
-        self.record_manual_move(&SetName::DEFAULT);
-    }
-
     /// Records that an operator wants this node to hold `set`.
     pub(crate) fn record_manual_move(&self, set: &SetName) {
         self.manual_moves.send_modify(|moves| {
@@ -65,7 +60,7 @@ mod tests {
     fn manual_failover_notifies_subscriber() {
         let handle = FailbackHandle::default();
         let mut manual_moves = handle.subscribe_manual_moves();
-        handle.clone().record_manual_failover();
+        handle.clone().record_manual_move(&SetName::DEFAULT);
         assert!(manual_moves.has_changed().unwrap());
         assert!(manual_moves.borrow_and_update().keys().eq([&SetName::DEFAULT]));
     }

@@ -130,7 +130,7 @@ mod tests {
         let request = Request::write(&KeyPair::generate().unwrap()).unwrap();
         let subject = Subject { fleet: "web", name: "lvs-1" };
         let pem = issuer
-            .sign(&Request::read(&request).unwrap(), subject, Duration::from_secs(60))
+            .sign_node(&Request::read(&request).unwrap(), subject, None, Duration::from_secs(60))
             .unwrap();
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().unwrap()
     }

@@ -139,20 +139,7 @@ impl Issuer {
     /// Issues a node certificate for the CSR's key, valid for server and client authentication. The CA certificate is
     /// appended, so that a joining machine can compare it with the pin in its token.
     ///
-    /// # Errors
-    ///
-    /// If signing fails.
-    pub fn sign(
-        &self,
-        request: &Request,
-        subject: Subject<'_>,
-        lifetime: Duration,
-    ) -> Result<String, IssueError> {
-        self.sign_node(request, subject, None, lifetime)
-    }
-
-    /// Like [`Self::sign`], but embeds the node ID, so that a removed node cannot reuse the certificate under another
-    /// ID.
+    /// The certificate embeds the node's `id`, so that a removed node cannot reuse it under another ID.
     pub(crate) fn sign_node(
         &self,
         request: &Request,
@@ -177,7 +164,7 @@ impl Issuer {
     ///
     /// # Errors
     ///
-    /// As [`Self::sign`].
+    /// If signing fails.
     pub fn sign_operator(
         &self,
         request: &Request,
@@ -295,7 +282,7 @@ mod tests {
         csr.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let csr = csr.serialize_request(&key).unwrap();
         let request = Request::read(csr.der()).unwrap();
-        let chain = authority.sign(&request, SUBJECT, Duration::from_secs(60)).unwrap();
+        let chain = authority.sign_node(&request, SUBJECT, None, Duration::from_secs(60)).unwrap();
         let chain: Vec<_> =
             CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().unwrap();
         assert_eq!(Peer::from_der(&chain[0]).unwrap().to_string(), "node/lvs-1");

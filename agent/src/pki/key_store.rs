@@ -295,7 +295,8 @@ mod tests {
         let (issuer, key) = (Issuer::generate("web").unwrap(), KeyPair::generate().unwrap());
         let request = Request::read(&Request::write(&key).unwrap()).unwrap();
         let subject = Subject { fleet: "web", name: "lvs-1" };
-        let certificate = issuer.sign(&request, subject, Duration::from_secs(60)).unwrap();
+        let certificate =
+            issuer.sign_node(&request, subject, None, Duration::from_secs(60)).unwrap();
         let bundle = CertificateBundle { certificate, authority: issuer.certificate().to_owned() };
         keys.store(&key, &bundle).unwrap();
         assert!(KeyStore::exists_in(dir.path()) && keys.issuer().is_none());

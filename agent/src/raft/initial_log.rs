@@ -16,21 +16,11 @@ use crate::node::identity::random_bits;
 pub const FIRST_NODE: NodeId = NodeId(1);
 
 /// Creates the log of a new fleet, with [`FIRST_NODE`] as its only member and voter. `join_tokens` is empty unless the
-/// fleet issues its own certificates.
+/// fleet issues its own certificates. `document` becomes the first revision.
 ///
 /// # Errors
 ///
 /// If the log already belongs to a node, or cannot be written.
-pub fn bootstrap(
-    log: &Path,
-    fleet: &str,
-    first: Candidate,
-    join_tokens: JoinTokens,
-) -> Result<(), StoreError> {
-    bootstrap_with_document(log, fleet, first, join_tokens, None)
-}
-
-/// Like [`bootstrap`], and makes `document` the first revision.
 pub(crate) fn bootstrap_with_document(
     log: &Path,
     fleet: &str,
@@ -85,7 +75,7 @@ pub fn join_in<S: LogStore>(store: &mut S, id: NodeId, seed: &State) -> Result<(
 ///
 /// # Errors
 ///
-/// As [`bootstrap`].
+/// As [`join`].
 pub fn bootstrap_store<S: LogStore>(
     store: &mut S,
     fleet: &str,

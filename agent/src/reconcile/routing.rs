@@ -63,12 +63,7 @@ struct Installed {
 
 impl Routing {
     /// Maintains the VIP groups' routes, rules and devices until `shutdown` is cancelled, and then removes them.
-    pub async fn run(self, shutdown: CancellationToken) {
-        self.run_with_progress(watch::Sender::default(), shutdown).await;
-    }
-
-    /// Like [`Self::run`], and publishes the names of the claimed VIP groups on `installed_groups` after each update of
-    /// their routes.
+    /// Publishes the names of the claimed VIP groups on `installed_groups` after each update of their routes.
     pub(crate) async fn run_with_progress(
         mut self,
         installed_groups: watch::Sender<BTreeSet<String>>,

@@ -222,7 +222,9 @@ pub(crate) mod raft_applied_index {
 
 pub(crate) mod raft_initial_log {
     #[doc(hidden)]
-    pub use crate::raft::initial_log::{bootstrap as found, bootstrap_store as found_in};
+    pub use crate::raft::initial_log::bootstrap_store as found_in;
+    #[doc(hidden)]
+    pub use crate::released_paths::wrappers::{bootstrap, bootstrap as found};
 }
 
 pub(crate) mod raft_storage {

@@ -124,7 +124,7 @@ mod tests {
             // Reload the CA, as after a restart.
             let issuer = Issuer::from_pem(issuer.certificate(), &issuer.key()).unwrap();
             let subject = Subject { fleet: "web", name: "lvs-1" };
-            let chain = issuer.sign(&request, subject, Duration::from_secs(60)).unwrap();
+            let chain = issuer.sign_node(&request, subject, None, Duration::from_secs(60)).unwrap();
             let info = CertificateInfo::from_der(&der(&chain), &both);
             assert_eq!(info.authority, Some(issuer.pin()));
             assert!(info.trusts(old.pin()) && info.trusts(new.pin()));

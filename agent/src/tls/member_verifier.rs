@@ -135,7 +135,7 @@ mod tests {
         let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let sign = |issuer: &Issuer| {
             let subject = Subject { fleet: "web", name: "lvs-1" };
-            der(&issuer.sign(&request, subject, Duration::from_secs(3600)).unwrap())
+            der(&issuer.sign_node(&request, subject, None, Duration::from_secs(3600)).unwrap())
         };
         let mut roots = RootCertStore::empty();
         roots.add(der(own.certificate())).unwrap();

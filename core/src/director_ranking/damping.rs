@@ -89,12 +89,8 @@ impl Damping {
 
     /// Returns whether the holder should move the VIPs to the `better` director now. A `true` result counts as an
     /// attempt, whatever its outcome.
-    pub fn should_move(&mut self, now: Mono, better: Option<(NodeId, Criterion)>) -> bool {
-        self.should_move_with(now, better, false)
-    }
-
-    /// Like [`Self::should_move`]. If the better director has confirmed that it does not share the fault, only flap
-    /// damping delays the move.
+    ///
+    /// If the better director has confirmed that it does not share the fault, only flap damping delays the move.
     pub(crate) fn should_move_with(
         &mut self,
         now: Mono,

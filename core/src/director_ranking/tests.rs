@@ -95,8 +95,10 @@ proptest! {
 fn ms_until_move(damping: &mut Damping, from: u64, criterion: Criterion) -> u64 {
     let better = Some((NodeId(2), criterion));
     let at = |ms: u64| Mono((from + ms) * 1_000_000);
-    let delay =
-        (0..4000).map(|step| step * 100).find(|ms| damping.should_move(at(*ms), better)).unwrap();
+    let delay = (0..4000)
+        .map(|step| step * 100)
+        .find(|ms| damping.should_move_with(at(*ms), better, false))
+        .unwrap();
     damping.released();
     delay
 }
@@ -117,7 +119,7 @@ fn transient_difference_does_not_trigger_a_move() {
     let mut damping = Damping::new(Duration::ZERO);
     for step in 0..100 {
         let better = (step % 7 != 0).then_some((NodeId(2), Criterion::Groups));
-        assert!(!damping.should_move(Mono(step * 100_000_000), better), "{step}");
+        assert!(!damping.should_move_with(Mono(step * 100_000_000), better, false), "{step}");
     }
 }
 

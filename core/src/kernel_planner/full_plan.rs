@@ -57,13 +57,8 @@ pub(super) fn plan_from_scratch(
     NodePlan { revision, table, real_server, director, vips }
 }
 
-/// Whether directors need IPVS, which is the case if any service has an address.
-#[must_use]
-pub fn needs_table(state: &State) -> bool {
-    has_service_in(state.document(), |_| true)
-}
-
-/// Like [`needs_table`], for the director with this `plan`. Ignores the groups that it may not hold.
+/// Whether the director with this `plan` needs IPVS, which is the case if any service has an address. Ignores the
+/// groups that it may not hold.
 #[must_use]
 pub fn node_needs_table(state: &State, plan: &NodePlan) -> bool {
     has_service_in(state.document(), |vip| {
@@ -71,7 +66,7 @@ pub fn node_needs_table(state: &State, plan: &NodePlan) -> bool {
     })
 }
 
-fn has_service_in(document: &Document, is_included: impl Fn(&Vip) -> bool) -> bool {
+pub(crate) fn has_service_in(document: &Document, is_included: impl Fn(&Vip) -> bool) -> bool {
     let mut groups = document.services.iter().filter_map(|service| document.vip(&service.vip));
     groups.any(|vip| vip.served().next().is_some() && is_included(vip))
 }

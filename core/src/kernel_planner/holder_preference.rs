@@ -53,12 +53,6 @@ pub fn election_rank(state: &State, node: NodeId) -> (u8, bool) {
     )
 }
 
-/// Returns the directors that are preferred over the `holder` of the default failover set, most preferred first.
-#[must_use]
-pub fn preferred_directors(state: &State, holder: NodeId) -> Vec<&Member> {
-    preferred_directors_in(state, &SetName::DEFAULT, holder)
-}
-
 /// Returns the directors that are preferred over the `holder` of `set`, most preferred first. A director is preferred
 /// if every VIP group with a `preference` list ranks it before the holder. The result is empty if no group has a list.
 #[must_use]

@@ -28,7 +28,7 @@ impl Holdings {
     }
 
     /// Returns every VIP group, whatever its `directors`, or nothing.
-    pub(super) fn all_or_nothing(document: &Document, is_holder: bool) -> Self {
+    pub(crate) fn all_or_nothing(document: &Document, is_holder: bool) -> Self {
         if !is_holder {
             return Self::default();
         }

@@ -90,19 +90,14 @@ impl IncrementalPlanner {
         Self { interfaces, cached: None, ..self }
     }
 
-    /// Returns the plan from the last [`Self::update`], or an empty plan before the first. Holding on to the `Arc`
-    /// forces the next update to clone the plan.
+    /// Returns the plan from the last update, or an empty plan before the first. Holding on to the `Arc` forces the
+    /// next update to clone the plan.
     #[must_use]
     pub fn plan(&self) -> Arc<NodePlan> {
         self.cached.as_ref().map(|cached| Arc::clone(&cached.plan)).unwrap_or_default()
     }
 
-    /// Updates the plan to match [`plan_node`](super::plan_node()) for `state`, and returns what changed.
-    pub fn update(&mut self, state: &Arc<State>, is_holder: bool) -> Change {
-        self.update_holding(state, &Holdings::all_or_nothing(state.document(), is_holder))
-    }
-
-    /// Like [`Self::update`], for a node that may hold only some failover sets.
+    /// Updates the plan to match `state` and `holdings`, and returns what changed.
     pub fn update_holding(&mut self, state: &Arc<State>, holdings: &Holdings) -> Change {
         let roles = GroupRoles::new(state, self.node_id, holdings);
         if let Some(cached) = &mut self.cached

@@ -27,6 +27,8 @@ use crate::command::{
     Apply, Candidate, Command, Discovered, Drain, DynamicWeight, FULL_WEIGHT_TENTHS, HealthChange,
     Outcome, Override, Place, Readiness, SlowStartStep, SourceStatus, Verdict,
 };
+use crate::kernel_planner::internal::{Holdings, preferred_directors_in};
+use crate::model::internal::SetName;
 use crate::model::*;
 use crate::plan::*;
 use crate::state::State;
@@ -660,7 +662,7 @@ fn preferred_directors_outrank_holder_in_every_preference_list() {
             vip(&format!("g{index}"), &[100 + u8::try_from(index).unwrap()], preference)
         });
         let state = state_with_three_directors(vips.collect());
-        preferred_directors(&state, NodeId(holder))
+        preferred_directors_in(&state, &SetName::DEFAULT, NodeId(holder))
             .into_iter()
             .map(|member| member.name.clone())
             .collect()
@@ -680,5 +682,9 @@ fn preferred_directors_outrank_holder_in_every_preference_list() {
         assert_eq!(preferred_names(preferences, holder), expected, "{case}");
     }
     let state = state_with_three_directors(vec![vip("g", &[100], &["d-2", "rs-4", "d-1"])]);
-    assert_eq!(preferred_directors(&state, NodeId(9)), [] as [&Member; 0], "a stranger");
+    assert_eq!(
+        preferred_directors_in(&state, &SetName::DEFAULT, NodeId(9)),
+        [] as [&Member; 0],
+        "a stranger"
+    );
 }

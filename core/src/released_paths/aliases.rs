@@ -109,10 +109,14 @@ pub(crate) mod kernel_planner {
         ExplanationStep as Link, IncrementalPlanner as Placer, ListenAddress as Door,
         PoolExplanation as PoolChains, RealServerAvailability as Standing,
         WeightExplanation as Chain, desired_service_table as wanted, election_rank as standing,
-        explain_weights as chains, plan_node as place, preferred_directors as preferred,
-        real_server_availability as standings, required_listen_addresses as doors,
-        service_keys as listened, service_keys_by_name as listens, service_names_by_key as named,
-        socket_accepts as takes, sorry_pool_activity as on_sorry,
+        explain_weights as chains, plan_node as place, real_server_availability as standings,
+        required_listen_addresses as doors, service_keys as listened,
+        service_keys_by_name as listens, service_names_by_key as named, socket_accepts as takes,
+        sorry_pool_activity as on_sorry,
+    };
+    #[doc(hidden)]
+    pub use crate::released_paths::wrappers::{
+        needs_table, preferred_directors, preferred_directors as preferred,
     };
 }
 

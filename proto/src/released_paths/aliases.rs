@@ -1,5 +1,10 @@
 //! Released names that are no longer in use. Each module here is re-exported by the module that it is named after.
 
+pub(crate) mod backup {
+    #[doc(hidden)]
+    pub use crate::released_paths::wrappers::encode;
+}
+
 pub(crate) mod convert {
     #[doc(hidden)]
     pub use crate::convert::{InvalidIpvsEntry as Impossible, uses_delta_history as is_amended};

@@ -135,11 +135,12 @@ impl Fleet {
             network: Network::default(),
             compaction: Compaction::default(),
         };
-        initial_log::bootstrap(
+        initial_log::bootstrap_with_document(
             &fleet.log_path(NodeId(1)),
             "test",
             join_candidate("n1"),
             JoinTokens::default(),
+            None,
         )
         .unwrap();
         fleet

@@ -89,9 +89,9 @@ fn defaults_start_when_the_upgrade_is_finalized_and_are_announced() {
     assert!(sysctl.contains(EXPIRE) && discovery.contains("discovery source"), "{warnings:?}");
 
     let mut planner = IncrementalPlanner::new(LVS_1);
-    planner.update(&Arc::new(fleet.state.clone()), false);
+    planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
     fleet.run_command(Command::Finalize { level: 6 });
-    assert!(planner.update(&Arc::new(fleet.state.clone()), false).others);
+    assert!(planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default()).others);
     assert_eq!(fleet.planned_ipvs_sysctls(), [(EXPIRE.to_owned(), 1)]);
     assert_eq!(warnings_at(&fleet, 6), [""; 0]);
 
@@ -122,14 +122,14 @@ fn only_persistent_services_remove_a_server_that_left_its_source() {
     let mut fleet = TestFleet::new(discovered_document());
     let mut planner = IncrementalPlanner::new(LVS_1);
     fleet.report_unlisted(&[]);
-    planner.update(&Arc::new(fleet.state.clone()), false);
+    planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
     fleet.report_unlisted(&[10]);
     assert_eq!(
         fleet.table(),
         [(100, vec![(9, 1), (11, 0)]), (110, vec![(9, 1), (10, 0), (11, 0)])],
         "the source lists .11 with weight 0, which is a drain"
     );
-    planner.update(&Arc::new(fleet.state.clone()), false);
+    planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
     assert_eq!(*planner.plan(), plan_node(&fleet.state, LVS_1, false));
 }
 

@@ -107,7 +107,7 @@ fn standby_drops_its_table_while_discovery_lists_it() {
             unhealthy: [].into(),
             unlisted: [].into(),
         }));
-        planner.update(&Arc::new(fleet.state.clone()), false);
+        planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
         assert_eq!(planner.plan().table.len(), service_count, "with .{second}");
     }
 }
@@ -121,7 +121,7 @@ fn sole_director_in_its_pool_becomes_a_real_server_only_when_a_second_director_j
     document.vips[0].attach = Attach::Responder;
     fleet.apply_document(document);
     let mut planner = IncrementalPlanner::new(LVS_1);
-    planner.update(&Arc::new(fleet.state.clone()), false);
+    planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
     assert_eq!(planner.plan().table.len(), 1);
     assert_eq!(planner.plan().real_server, RealServerConfig::default());
     assert!(
@@ -130,7 +130,7 @@ fn sole_director_in_its_pool_becomes_a_real_server_only_when_a_second_director_j
     );
 
     fleet.run_command(Command::Admit(candidate("lvs-2", 102, &[Role::Director])));
-    assert!(planner.update(&Arc::new(fleet.state.clone()), false).others);
+    assert!(planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default()).others);
     assert!(planner.plan().table.is_empty());
     assert_eq!(planner.plan().real_server.addresses, BTreeSet::from([ip(100)]));
 }

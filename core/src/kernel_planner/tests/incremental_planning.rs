@@ -363,7 +363,8 @@ proptest! {
             let state = Arc::new(fleet.state.clone());
             for (node, planner) in &mut planners {
                 let before = planner.plan();
-                let change = planner.update(&state, is_holder);
+                let holdings = Holdings::all_or_nothing(state.document(), is_holder);
+                let change = planner.update_holding(&state, &holdings);
                 let (incremental, from_scratch) = (planner.plan(), plan_node(&state, *node, is_holder));
                 prop_assert_eq!(&*incremental, &from_scratch, "node {} after {:?}", node, event);
                 if let Extent::Only(keys) = &change.services {
@@ -390,14 +391,14 @@ proptest! {
 fn weight_change_reports_only_affected_service() {
     let mut fleet = TestFleet::with_ready_nodes(initial_document());
     let mut planner = IncrementalPlanner::new(LVS_1);
-    planner.update(&Arc::new(fleet.state.clone()), false);
+    planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
     fleet.apply_event(&Event::EmptyLogEntry);
-    let change = planner.update(&Arc::new(fleet.state.clone()), false);
+    let change = planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
     assert!(change.is_none(), "{change:?}");
     fleet.edit_document(|document| {
         static_real_servers(&mut document.pools[1]).unwrap()[0].weight = 9;
     });
-    let change = planner.update(&Arc::new(fleet.state.clone()), false);
+    let change = planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
     let key = ServiceKey::Address { protocol: Protocol::Tcp, address: ip(100), port: 81 };
     let services = Extent::Only([key].into());
     assert_eq!(change, Change { services, others: false, revision: true });

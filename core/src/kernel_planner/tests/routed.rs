@@ -58,13 +58,13 @@ fn local_health_failure_sets_weight_zero_unless_kept_by_min_healthy() {
     let weights = |document: Document, failing: &[u8]| {
         let fleet = TestFleet::with_ready_nodes(document);
         let mut planner = IncrementalPlanner::new(LVS_1);
-        planner.update(&Arc::new(fleet.state.clone()), false);
+        planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
         let failed = |&last: &u8| ((ip(last), 80).into(), "no route".into());
         let pool = fleet.state.document().pools[0].name.clone();
         let mut local_state = fleet.state;
         local_state
             .set_local_failures(Arc::new([(pool, failing.iter().map(failed).collect())].into()));
-        planner.update(&Arc::new(local_state), false);
+        planner.update_holding(&Arc::new(local_state), &Holdings::default());
         let plan = planner.plan();
         plan.table
             .values()
