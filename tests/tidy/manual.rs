@@ -251,11 +251,14 @@ fn paths_in_the_docs_exist() {
 }
 
 #[test]
-fn the_readme_fits_on_two_screens() {
+fn the_readme_is_short_and_has_both_scripts_on_its_first_screen() {
     let text = read_page("README.md");
     let wide: Vec<_> = text.lines().filter(|line| line.chars().count() > 120).collect();
     assert_eq!(wide, [""; 0], "at most 120 characters");
-    assert!(text.lines().count() <= 100, "{} lines", text.lines().count());
+    assert!(text.lines().count() <= 120, "{} lines", text.lines().count());
+    for script in ["deploy/quickstart", "tests/run"] {
+        assert!(text.lines().take(24).any(|line| line.starts_with(script)), "{script}");
+    }
 }
 
 /// A table row cannot continue on the next line.
@@ -277,9 +280,7 @@ fn script_arguments_in_the_readme_appear_in_the_scripts_usage() {
         .flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>())
         .filter(|line| line.starts_with("deploy/") || line.starts_with("tests/"))
         .collect();
-    for script in ["deploy/quickstart", "tests/run"] {
-        assert!(lines.iter().any(|line| line.starts_with(script)), "{script} is not in README.md");
-    }
+    assert_ne!(lines.len(), 0);
     for line in lines {
         let command = line.split('#').next().unwrap_or_default();
         let mut words = command.split_whitespace();

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
+use lvsmesh_tests::readme::{self, Example};
 use lvsmesh_tests::routed;
 use lvsmesh_tests::site::{ROLES, Site};
 use lvsmesh_tests::timing::{eventually, poll_until};
@@ -19,28 +20,23 @@ fn read_doc(name: &str) -> String {
     std::fs::read_to_string(root.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-/// Returns the shell block of the README's "Install and run" section.
-fn install_commands(readme: &str) -> String {
-    let part = section(readme, "## Install and run").expect("the README says how to install");
-    let [commands] = &fenced_blocks(part, Some("sh"))[..] else { panic!("not one block: {part}") };
-    commands.clone()
-}
-
 #[test]
 fn readme_commands_install_and_run_a_fleet() {
-    let readme = read_doc("README.md");
-    let commands = install_commands(&readme);
+    let example = Example::read();
+    let commands = [example.setup_commands.as_str(), example.apply_commands.as_str()];
     // All other commands must be scripts, which `tests/tidy` checks.
-    let all = fenced_blocks(&readme, Some("sh")).into_iter().filter(|block| *block != commands);
+    let all = fenced_blocks(&read_doc("README.md"), Some("sh"));
+    let all = all.into_iter().filter(|block| !commands.contains(&block.as_str()));
     let others: Vec<String> = all
         .flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>())
         .filter(|line| !line.starts_with("deploy/") && !line.starts_with("tests/"))
         .collect();
     assert_eq!(others, [""; 0], "nobody runs these commands of README.md");
-    assert!(commands.replace("&&", "\n").lines().count() <= 8, "more than people want to type");
+    let count = commands.concat().replace("&&", "\n").lines().count();
+    assert!(count <= 8, "more than people want to type");
 
     let site = Site::boot(Path::new("/"));
-    site.follow_instructions(&commands);
+    example.follow(&site);
     for (name, roles) in ROLES {
         let file = site.machine(name).run_ok("cat /etc/lvsmesh/agent.toml");
         for line in [
@@ -120,7 +116,7 @@ fn assert_operator_lifecycle(site: &Site) {
     std::fs::copy(director.host_path("/root/ada.login"), workstation.host_path("/root/ada.login"))
         .expect("it was written");
     let output = workstation.run_ok(login);
-    for expected in ["operator/ada", "editor", "reference"] {
+    for expected in ["operator/ada", "editor", readme::FLEET] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
     workstation.run_ok(
@@ -141,8 +137,8 @@ fn assert_operator_lifecycle(site: &Site) {
 
 #[test]
 fn manual_commands_run_a_fleet_with_certificates_from_files() {
-    let commands = install_commands(&read_doc("README.md"));
-    let (install, run) = commands.split_once('\n').expect("several lines");
+    let example = Example::read();
+    let (install, run) = example.setup_commands.split_once('\n').expect("several lines");
     let security = read_doc("docs/security.md");
     let part = section(&security, "## Certificates from files").expect("it says how to make them");
     let [create_certificates, install_certificates, create_operator] =
@@ -181,5 +177,5 @@ fn manual_commands_run_a_fleet_with_certificates_from_files() {
         }
         machine.run_ok(&format!("cat >/etc/lvsmesh/agent.toml <<'END'\n{file}END"));
     }
-    site.follow_instructions(&run.replace(" --token TOKEN", ""));
+    Example { setup_commands: run.replace(" --token TOKEN", ""), ..example.clone() }.follow(&site);
 }
