@@ -34,6 +34,7 @@ pub struct Fleet {
 /// Options for starting a [`Fleet`].
 #[derive(Clone, Debug)]
 pub struct Options {
+    pub fleet_name: &'static str,
     /// Lease timing: a profile name, or the promise in ms. Defaults to [`timing::profile`].
     pub timing_profile: String,
     pub otlp_endpoint: Option<String>,
@@ -60,6 +61,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
+            fleet_name: FLEET,
             timing_profile: timing::profile().to_owned(),
             otlp_endpoint: None,
             realtime: false,
@@ -95,7 +97,7 @@ impl Fleet {
     /// Like [`Self::start`], but on an existing lab.
     #[must_use]
     pub fn start_on(lab: Lab, options: &Options) -> Self {
-        let ca = CertificateAuthority::new(FLEET);
+        let ca = CertificateAuthority::new(options.fleet_name);
         let mut agents = BTreeMap::new();
         let nodes = if options.without_witness { &options.voters[..2] } else { options.voters };
         let extra_nodes =
@@ -139,7 +141,7 @@ impl Fleet {
             release_directory: None,
         };
         let mut fleet = Self { agents, ctl, ca, lab };
-        fleet.agent(LVS_1.0).init(FLEET);
+        fleet.agent(LVS_1.0).init(options.fleet_name);
         fleet.agent_mut(LVS_1.0).start();
         for (name, _) in &all_nodes[1..] {
             fleet.agent(name).join(&format!("{}:7400", LVS_1.1));

@@ -45,7 +45,12 @@ impl ReferenceDeployment {
     #[must_use]
     pub fn start() -> Self {
         Lab::require_ipvs();
-        let fleet = Fleet::start();
+        Self::with_fleet(Fleet::start())
+    }
+
+    /// Starts the web servers for a running fleet that has the reference deployment's machines.
+    #[must_use]
+    pub fn with_fleet(fleet: Fleet) -> Self {
         let serve = |name: &str| (name.to_owned(), WebServer::start(fleet.lab.node(name), 80));
         let web_servers = [LVS_2.0, RS_1.0].into_iter().map(serve).collect();
         let echoes =

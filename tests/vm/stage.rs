@@ -1,4 +1,4 @@
-//! Runs the reference deployment under constant load, for a test outside the VM. A browser is too slow inside the VM.
+//! Runs the README's example under constant load, for a test outside the VM. A browser is too slow inside the VM.
 //!
 //! Port 7403 is forwarded to the web UI of `rs-1`. Port 7400 accepts a line of `lvsctl` arguments and returns the
 //! command's output. The program runs until it is killed.
@@ -7,14 +7,21 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
+use lvsmesh_tests::fleet::{Options, reference_lab};
+use lvsmesh_tests::readme::{self, Example};
 use lvsmesh_tests::reference::ReferenceDeployment;
-use lvsmesh_tests::timing;
+use lvsmesh_tests::{Fleet, Lab, timing};
 
 fn main() -> io::Result<()> {
-    let mut deployment = ReferenceDeployment::start();
+    Lab::require_ipvs();
+    let options = Options { fleet_name: readme::FLEET, ..Options::default() };
+    let mut deployment =
+        ReferenceDeployment::with_fleet(Fleet::start_on(reference_lab(), &options));
     deployment.fleet.agent_mut(RS_1.0).enable_web_ui();
-    deployment.apply_document("0s");
-    deployment.fleet.wait_until_held_by(LVS_1.0);
+    let document = Example::read().document;
+    let _printed =
+        deployment.fleet.ctl.apply(&document, &["-m", readme::DOCUMENT_FILE]).expect_success();
+    assert_eq!(deployment.wait_until_serving().vips[0].holder, LVS_1.0);
     let _requests = deployment.start_client();
 
     let (web_ui_listener, command_listener) =

@@ -1,5 +1,5 @@
 //! The web UI in a real browser while IPVS forwards traffic. The fleet runs in the virtual machine, behind forwarded
-//! ports.
+//! ports. It is the README's example, and the screenshot `readme` is the README's picture.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -75,6 +75,9 @@ fn web_ui_shows_traffic_distribution_through_a_drain_and_a_failover() {
         }
     };
     assert_traffic("start", [true, false, true, true]);
+    // With a warning, the title would be "Serving, degraded."
+    browser.wait_for_text("Serving.");
+    browser.save_screenshot("readme");
 
     lvsctl("drain rs-1 -m <b>kernel</b>");
     browser.wait_for_text("is drained by operator/ops: <b>kernel</b>");
