@@ -1,18 +1,16 @@
-# Only two directors: losing either loses the quorum. With `vrrp-fallback` the survivor holds the VIP anyway, if it reaches the router and no other
-# host answers for the VIP. The risk is a split brain if the segment is partitioned with the router on both sides. A third voter avoids it.
+# Only two directors: losing either loses the quorum. With `auto` the survivor holds the VIP anyway, if it reaches the
+# router and no other host answers for the VIP. The risk is a split brain if the segment is partitioned with the router
+# on both sides. A third voter and `no_quorum: strict` avoid it.
 fleet:
   name: example
-  no_quorum: vrrp-fallback
+  no_quorum: auto
 vips:
   - name: web
     addresses: [192.168.3.100]
     interface: eth0
     preference: [lvs-1, lvs-2]
-    arbiters: [192.168.3.1]                               # optional: without a quorum, hold only while this router answers
-    vrrp:
-      vrid: 51
-      version: 3
-      advert_interval: 500ms                              # takeover after three intervals plus 0.6 s, and at least 2 s
+    arbiters: [192.168.3.1]    # optional: without a quorum, hold only while this router answers
+    vrrp: { vrid: 51 }
 pools:
   - name: web
     real_servers:
