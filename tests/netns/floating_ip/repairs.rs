@@ -1,4 +1,4 @@
-//! The manual's steps that repair, renumber and grow the guide's pair, with the package and systemd.
+//! The manual's steps that repair, renumber, rename, grow and dissolve the guide's pair, with the package and systemd.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -15,6 +15,11 @@ const LVS_3: (&str, Ipv4Addr) = ("lvs-3", Ipv4Addr::new(192, 168, 3, 103));
 
 fn recovery_steps(heading: &str) -> String {
     let text = section(include_str!("../../../docs/recovery.md"), heading);
+    fenced_blocks(text.expect("the page has the section"), Some("sh")).remove(0)
+}
+
+fn maintenance_steps(heading: &str) -> String {
+    let text = section(include_str!("../../../docs/guides/maintenance.md"), heading);
     fenced_blocks(text.expect("the page has the section"), Some("sh")).remove(0)
 }
 
@@ -109,6 +114,31 @@ fn clone_joins_under_its_own_name_and_address() {
     pair.site.run_commands(&recovery_steps("## Repair a clone"));
     pair.move_vip_to(LVS_3.0);
     pair.move_vip_to(B);
+}
+
+#[test]
+fn node_is_renamed_and_the_dissolved_fleet_leaves_nothing_behind() {
+    let pair = Pair::start(&[LVS_1, LVS_2]);
+    let (site, first) = (&pair.site, pair.site.machine(A));
+    site.run_commands(&maintenance_steps("## Rename a node"));
+    first.retry_until_ok("lvsctl failover --to lvs-b");
+    // The web server responds with its machine's name.
+    pair.wait_until_served_by(B);
+    pair.move_vip_to(A);
+    let nodes = first.run_ok("lvsctl node list");
+    assert!(!nodes.contains(B), "{nodes}");
+
+    site.run_commands(&maintenance_steps("## Dissolve a fleet"));
+    for name in [A, B] {
+        let machine = site.machine(name);
+        assert!(!machine.run("lvs-agent in-fleet").status.success(), "{name}");
+        let state = machine.run_ok("ip address; tc filter show dev eth0 egress");
+        assert!(!state.contains(&VIP.to_string()) && !state.contains("lvsmesh"), "{state}");
+    }
+    site.run_commands(
+        "lvs-agent init --fleet web --start # on lvs-1\nlvsctl apply -f fleet.yaml --wait ready # on lvs-1",
+    );
+    pair.wait_until_served_by(A);
 }
 
 #[test]
