@@ -15,6 +15,10 @@ Members = dict[str, set[str]]
 GENERATED = ("lvsmesh_proto::v1::", "lvsmesh_proto::internal::")
 
 
+def is_hidden(item: Json) -> bool:
+    return {"other": "#[doc(hidden)]"} in item["attrs"]
+
+
 class Api:
     def __init__(self, crates: dict[str, Json]) -> None:
         self.crates = crates
@@ -39,12 +43,12 @@ class Api:
         return {path for path in self.items if "internal" not in path.split("::")}
 
     def members(self, preferred: set[str]) -> Members:
-        """Returns the members of every stable item, under a path of `preferred` if it has one."""
+        """Returns every stable item's members, except internal methods, under a path of `preferred` if it has one."""
         stable, members = self.stable_paths(), defaultdict(set)
         for key, paths in self.paths.items():
             paths = sorted((path for path in paths if path in stable), key=lambda path: path not in preferred)
             if paths and not any(path.startswith(GENERATED) for path in paths):
-                members[paths[0]].update(self._lines(key))
+                members[paths[0]].update(set(self._lines(key)) - self._methods(key, internal=True))
         return {path: lines for path, lines in members.items() if lines}
 
     def normalize(self, line: str) -> str:
@@ -58,10 +62,37 @@ class Api:
             faults += [f"{path}: removed or changed: {it}" for it in sorted(lines) if self.normalize(it) not in current]
         stable = self.stable_paths()
         for key, paths in self.paths.items():
-            is_new = released_paths.isdisjoint(paths) and not any(path.startswith(GENERATED) for path in paths)
-            if is_new and not stable.isdisjoint(paths) and "module" not in self._item(key)["inner"]:
+            is_generated = any(path.startswith(GENERATED) for path in paths)
+            if is_generated or stable.isdisjoint(paths) or "module" in self._item(key)["inner"]:
+                continue
+            if released_paths.isdisjoint(paths):
                 faults.append(f"{paths[0]}: a new item must be pub(crate), or in a module named `internal`")
+                continue
+            recorded = {self.normalize(line) for path in paths for line in released.get(path, ())}
+            for line in sorted(self._methods(key, internal=False) - recorded):
+                faults.append(f"{paths[0]}: a new method must be pub(crate) or #[doc(hidden)]: {line}")
         return faults
+
+    def _methods(self, key: Key, internal: bool) -> set[str]:
+        """Returns the lines of a type's inherent methods and constants: the internal ones, or the others.
+
+        One is internal if it or its `impl` block is `#[doc(hidden)]`. If it is already recorded, it must still stay.
+        """
+        crate = key[0]
+        ((kind, inner),) = self._item(key)["inner"].items()
+        lines: set[str] = set()
+        for block_key in self._known(crate, inner["impls"] if kind in ("struct", "enum") else []):
+            block = self._item(block_key)
+            if block["inner"]["impl"]["trait"] is not None:
+                continue
+            for method in self._known(crate, block["inner"]["impl"]["items"]):
+                if (is_hidden(block) or is_hidden(self._item(method))) == internal:
+                    lines.update(self._lines(method, "::"))
+        return lines
+
+    def _known(self, crate: str, ids: Iterable[int | None]) -> list[Key]:
+        """Returns the keys of those items that rustdoc has documented."""
+        return [(crate, str(it)) for it in ids if str(it) in self.crates[crate]["index"]]
 
     def _item(self, key: Key) -> Json:
         return self.crates[key[0]]["index"][key[1]]
@@ -102,8 +133,8 @@ class Api:
         name = owner + (item["name"] or "")
 
         def children(ids: Iterable[int | None], prefix: str) -> Iterator[str]:
-            for child in (str(it) for it in ids if str(it) in self.crates[crate]["index"]):
-                yield from self._lines((crate, child), prefix)
+            for child in self._known(crate, ids):
+                yield from self._lines(child, prefix)
 
         # Only members are named: the item itself may be renamed behind an alias.
         label = name if owner else ""

@@ -57,3 +57,33 @@ class Comparison(unittest.TestCase):
             RELEASED.replace("Kind", "Way") + "pub type Kind = Way;",
         ]:
             self.assertEqual(faults(source), "")
+
+
+class NewMethods(unittest.TestCase):
+    INTERNAL = [
+        "impl Vip { #[doc(hidden)] pub fn added(&self) {} }",
+        "#[doc(hidden)] impl Kind { pub fn added(&self) {} }",
+        "impl Vip { pub(crate) fn added(&self) {} }",
+        "pub mod internal { pub struct New; impl New { pub fn added(&self) {} } }",
+        "impl Default for Kind { fn default() -> Self { Self::Plain } }",
+    ]
+
+    def test_unmarked_method_or_constant_is_reported(self) -> None:
+        for added, expected in [
+            ("impl Vip { pub fn added(&self) {} }", "fn ::added(&Self)"),
+            ("impl Kind { pub const ADDED: u8 = 1; }", "assoc_const ::ADDED: u8"),
+            ("pub mod internal { impl super::Vip { pub fn added() {} } }", "fn ::added()"),
+        ]:
+            with self.subTest(added):
+                self.assertIn(f"must be pub(crate) or #[doc(hidden)]: {expected}", faults(RELEASED + added))
+
+    def test_internal_method_is_accepted_and_not_recorded(self) -> None:
+        for added in self.INTERNAL:
+            with self.subTest(added):
+                self.assertEqual(faults(RELEASED + added), "")
+                self.assertEqual(api(RELEASED + added).members(set()), api(RELEASED).members(set()))
+
+    def test_released_method_may_be_hidden_but_not_changed(self) -> None:
+        hidden = RELEASED.replace("impl Vip", "#[doc(hidden)] impl Vip")
+        self.assertEqual(faults(hidden), "")
+        self.assertIn("removed or changed: fn ::kind", faults(hidden.replace("_strict: bool", "_strict: u8")))

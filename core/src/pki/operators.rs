@@ -71,6 +71,7 @@ pub struct Operator {
 
 impl Operator {
     /// Returns the entry of the audit log for issuing this certificate. It is stored, so its wording is fixed.
+    #[doc(hidden)]
     #[must_use]
     pub fn audited_command(&self) -> String {
         format!("operator create {} --role {}", self.name, self.role)

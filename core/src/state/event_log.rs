@@ -144,6 +144,7 @@ impl Events {
     }
 
     /// Returns the oldest of the recent events. Events before it may have been evicted, but none after it.
+    #[doc(hidden)]
     #[must_use]
     pub fn first_recent(&self) -> Option<&Event> {
         self.log.get(self.log.len().saturating_sub(MAX_EVENTS)).map(|event| &**event)
