@@ -79,8 +79,7 @@ impl RunOutcome {
         write_file("retry", retry_list);
         write_file("faults", &(faults.join("\n") + "\n"));
 
-        let steps =
-            r#"cd "$0/runner"; ./turn 1 "$1/lane" >"$1/lane.log" 2>&1; ./verdict "$1/retry" "$1" lane 2>&1"#;
+        let steps = r#"cd "$0/runner"; ./turn 1 "$1/lane" >"$1/lane.log" 2>&1; ./verdict "$1/retry" "$1" lane 2>&1"#;
         let mut command = Command::new("bash");
         command
             .args(["-c", steps])
