@@ -169,18 +169,28 @@ impl Program {
     }
 }
 
+/// Creates a map. Before Linux 5.11 it counts as locked memory, whose default limit is too low.
+fn create_map(kind: MapKind, entries: u32, name: &str) -> Result<OwnedFd, KernelError> {
+    let mut map = bpf_map_create(kind, entries, name);
+    if matches!(map, Err(Errno::EPERM)) {
+        crate::raw::raise_locked_memory();
+        map = bpf_map_create(kind, entries, name);
+    }
+    map.map_err(|errno| {
+        let needs = ", which need CAP_BPF and, before Linux 5.11, `ulimit -l unlimited`";
+        let needs = if errno == Errno::EPERM { needs } else { "" };
+        KernelError::refused("load", format!("the eBPF filter's maps{needs}"), errno)
+    })
+}
+
 impl EgressFilter {
     /// Loads the program, without attaching it or guarding anything.
     ///
     /// # Errors
     ///
-    /// `EPERM` without CAP_BPF, `EINVAL` or `ENOSYS` if the kernel lacks a required feature.
+    /// `EPERM` without CAP_BPF or, before Linux 5.11, if the limit on locked memory is too low and cannot be raised.
+    /// `EINVAL` or `ENOSYS` if the kernel lacks a required feature.
     pub fn load() -> Result<Self, KernelError> {
-        let load_error =
-            |object: &'static str| move |errno| KernelError::refused("load", object, errno);
-        let create_map = |kind, entries, name| {
-            bpf_map_create(kind, entries, name).map_err(load_error("the eBPF filter's maps"))
-        };
         let guarded_map = create_map(MapKind::Guarded, MAX_GUARDED, "lvsmesh_guarded")?;
         let slots = create_map(MapKind::Slots, SLOT_COUNT, "lvsmesh_slots")?;
         let code: Vec<[u8; 8]> = bpf_program::assemble(guarded_map.as_fd(), slots.as_fd())
@@ -194,7 +204,7 @@ impl EgressFilter {
         })?;
         let words = SLOT_LEN / 8 * usize::try_from(SLOT_COUNT).unwrap_or(0);
         let mapped_slots = mmap_bpf_array(slots.as_fd(), words)
-            .map_err(load_error("the eBPF filter's deadlines"))?;
+            .map_err(|errno| KernelError::refused("load", "the eBPF filter's deadlines", errno))?;
         let program = Arc::new(Program(program));
         Ok(Self { guarded_map, program, mapped_slots, free_slots: (0..SLOT_COUNT).rev().collect() })
     }

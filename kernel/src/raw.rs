@@ -32,6 +32,7 @@ use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 use nix::unistd::Pid;
 pub use packet_sender::PacketSender;
 pub use probe_replies::ProbeReplySocket;
+pub(crate) use process::raise_locked_memory;
 pub use process::{
     ProcessHandle, RealTimeThread, lock_memory, raise_open_files, set_highest_nice_priority,
     set_real_time_priority,

@@ -15,6 +15,7 @@ use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{FrameSender, LinkTarget, VrrpSocket, VrrpSocketV6};
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_tests::{eventually, link};
+use nix::sys::resource::{Resource, setrlimit};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::lease_plane::{VethPair, interface_index};
@@ -387,6 +388,9 @@ fn load_with_systemd_unit_capabilities(test: &str) {
         "--bounding-set=-all,{}",
         set.to_lowercase().replace("cap_", "+").replace(' ', ",")
     );
+    // The unit's `LimitMEMLOCK`, which matters before Linux 5.11. In a container, root may be unable to raise it.
+    assert!(unit.contains("\nLimitMEMLOCK=infinity\n"));
+    let _unchanged = setrlimit(Resource::RLIMIT_MEMLOCK, libc::RLIM_INFINITY, libc::RLIM_INFINITY);
     let mut command = std::process::Command::new("setpriv");
     command
         .args([&set, "--inh-caps=-all"])

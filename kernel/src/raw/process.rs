@@ -113,6 +113,13 @@ pub fn raise_open_files() -> Result<u64, Errno> {
     Ok(if setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok() { hard } else { soft })
 }
 
+/// Raises the limit on locked memory as far as this process may: without CAP_SYS_RESOURCE, to the hard limit.
+pub(crate) fn raise_locked_memory() {
+    let set_limit = |limit| setrlimit(Resource::RLIMIT_MEMLOCK, limit, limit);
+    let _unchanged = set_limit(libc::RLIM_INFINITY)
+        .or_else(|_| getrlimit(Resource::RLIMIT_MEMLOCK).and_then(|(_, hard)| set_limit(hard)));
+}
+
 /// Locks all current and future memory of the process, because swapping a page in takes too long for a lease.
 ///
 /// # Errors
