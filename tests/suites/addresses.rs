@@ -11,20 +11,24 @@ use crate::{assert_fails_with, namespace, perform_all};
 
 #[tokio::test]
 async fn fake_addresses_are_added_listed_and_removed() {
-    addresses_are_added_listed_and_removed(&mut FakeKernel::new(&[])).await;
+    addresses_are_added_listed_and_removed(&mut FakeKernel::new(&[]), true).await;
 }
 
 #[test]
 fn linux_addresses_are_added_listed_and_removed() {
     namespace::run(|| async {
-        addresses_are_added_listed_and_removed(&mut Linux::open().unwrap()).await;
+        addresses_are_added_listed_and_removed(
+            &mut Linux::open().unwrap(),
+            crate::stores_address_marks(),
+        )
+        .await;
     });
 }
 
-async fn addresses_are_added_listed_and_removed<K: Kernel>(kernel: &mut K) {
+async fn addresses_are_added_listed_and_removed<K: Kernel>(kernel: &mut K, marked: bool) {
     for (text, prefix) in [("192.0.2.100", 32), ("2001:db8::100", 128)] {
         let address: IpAddr = text.parse().unwrap();
-        let expected = Address { interface: "lo".into(), address, prefix, marked: true };
+        let expected = Address { interface: "lo".into(), address, prefix, marked };
         let before = observed_addresses(kernel).await;
 
         perform_all(kernel, [add_address("lo", address)]).await;

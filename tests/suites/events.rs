@@ -24,7 +24,8 @@ fn linux_claimed_address_is_marked_and_global_until_released() {
         let mut socket = RouteSocket::open().unwrap();
         for (address, prefix) in [(IpAddr::from(VIP), 32), (IpAddr::from(VIP_V6), 128)] {
             let mut vip = PreparedAddress::new(LO_INDEX, address, LIFETIME);
-            let expected = Address { interface: "lo".into(), address, prefix, marked: true };
+            let marked = crate::stores_address_marks();
+            let expected = Address { interface: "lo".into(), address, prefix, marked };
 
             for claim in ["first", "renewed"] {
                 assert_eq!(socket.claim(&mut vip), Ok(()), "{address}, {claim}");

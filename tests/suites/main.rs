@@ -54,3 +54,10 @@ async fn perform_all<K: Kernel>(kernel: &mut K, actions: impl IntoIterator<Item:
 fn socket_addr(text: &str) -> SocketAddr {
     text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
 }
+
+/// Whether the kernel stores the protocol of an address, which Linux does from 5.18 on.
+fn stores_address_marks() -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let mut numbers = release.split(['.', '-']).map(|it| it.parse::<u32>().unwrap());
+    (numbers.next().unwrap(), numbers.next().unwrap()) >= (5, 18)
+}
