@@ -8,5 +8,6 @@ pub use crate::nft::exclusion::{
 };
 pub use crate::nft::ruleset::list_firewall_rules;
 pub use crate::raw::frame_watch::FrameWatch;
+pub use crate::routing::events::RouteEvents;
 pub use crate::socket_priority::bind_with_priority;
 pub use crate::vip_probe::syn::send_syn;

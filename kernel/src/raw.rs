@@ -22,6 +22,7 @@ use std::num::NonZeroUsize;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::atomic::AtomicU64;
 
+pub(crate) use arp::{ACCEPT, IGNORE, JUMP_IF_EQUAL, LOAD_BYTE};
 pub use arp::{FrameListener, FrameSender, LinkTarget};
 pub(crate) use bpf::{
     KEY_LEN, MapKind, SLOT_LEN, bpf_map_create, bpf_map_delete, bpf_map_update, bpf_program_load,

@@ -2,6 +2,8 @@
 //!
 //! They have a dedicated protocol number, so any process can find and remove them without a separate record.
 
+pub(crate) mod events;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

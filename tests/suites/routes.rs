@@ -3,9 +3,11 @@
 use std::io::Write as _;
 use std::net::IpAddr;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use lvsmesh_core::plan::forwarding::Route;
 use lvsmesh_kernel::gateway::gateways;
+use lvsmesh_kernel::internal::RouteEvents;
 use lvsmesh_kernel::{Kernel as _, Linux, Scope};
 
 use crate::namespace;
@@ -106,5 +108,40 @@ fn linux_return_routes_are_read_only_from_the_requested_tables() {
         let routes = Linux::open().unwrap().observe(&scope).await.unwrap().paths.routes;
         let expected = Route { table: 7401, gateway: [192, 0, 2, 1].into() };
         assert_eq!(routes, [(expected, false)].into());
+    });
+}
+
+#[test]
+fn linux_route_events_report_only_what_concerns_lvsmeshs_routes_and_rules() {
+    namespace::run(|| async {
+        run_ip(TWO_LINKS);
+        let mut events = RouteEvents::subscribe().unwrap();
+        for (command, is_reported) in [
+            ("route add 203.0.113.0/24 via 192.0.2.1 proto bird", false),
+            ("route del 203.0.113.0/24", false),
+            ("route add 203.0.113.0/24 dev a proto 77", false),
+            ("route del 203.0.113.0/24", true),
+            ("route add default via 192.0.2.1 table 7400 proto 76", false),
+            ("route del default table 7400", true),
+            ("route add 2001:db8:c::/64 via 2001:db8:a::1 proto 77", false),
+            ("route del 2001:db8:c::/64", true),
+            ("rule add from 203.0.113.0/24 table 100", false),
+            ("rule del from 203.0.113.0/24", true),
+            ("rule add from 2001:db8:c::/64 table 100", false),
+            ("rule del from 2001:db8:c::/64", true),
+            // The holder renews its VIPs twice a second.
+            ("address replace 192.0.2.100/32 dev a", false),
+            ("address del 198.51.100.2/24 dev b", false),
+            ("address add 198.51.100.2/24 dev b", true),
+        ] {
+            let family = if command.contains("2001:") { "-6" } else { "-4" };
+            assert!(
+                Command::new("ip").arg(family).args(command.split(' ')).status().unwrap().success()
+            );
+            // The kernel has queued the notification before `ip` exits.
+            let timeout = Duration::from_millis(if is_reported { 10_000 } else { 100 });
+            let changed = tokio::time::timeout(timeout, events.changed()).await;
+            assert_eq!(changed.map(Result::unwrap).is_ok(), is_reported, "{command}");
+        }
     });
 }

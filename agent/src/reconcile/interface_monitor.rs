@@ -1,9 +1,10 @@
-//! Watches the kernel's links and addresses over netlink.
+//! Watches the kernel's links, addresses and routes over netlink.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_kernel::address::{Addresses, Event, Events, Link};
+use lvsmesh_kernel::internal::RouteEvents;
 use lvsmesh_kernel::{KernelError, chain};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -15,7 +16,13 @@ pub type Links = BTreeMap<String, Link>;
 /// Delay before monitoring restarts after a failure.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
+/// Minimum interval between two checks of the routes, which bounds the cost of a program that keeps removing them.
+const MIN_ROUTE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Publishes the kernel's links and forwards address events until `shutdown` is cancelled.
+///
+/// The receivers of `links` check their routes and rules whenever they are notified, because a link that goes down
+/// takes its routes along. They are therefore also notified if a route or rule may have been lost in another way.
 pub async fn monitor(
     links: watch::Sender<Links>,
     address_events: mpsc::Sender<Event>,
@@ -26,9 +33,10 @@ pub async fn monitor(
             biased;
             () = shutdown.cancelled() => return,
             failure = watch_netlink(&links, &address_events) => failure,
+            failure = watch_routes(&links) => failure,
         };
         if let Err(error) = failure {
-            tracing::warn!(error = %chain(&error), "netlink monitoring of links and addresses failed; restarting it");
+            tracing::warn!(error = %chain(&error), "netlink monitoring of links, addresses and routes failed; restarting it");
         }
         tokio::select! {
             biased;
@@ -66,6 +74,15 @@ async fn watch_netlink(
                 forward_event(address_events, event);
             }
         }
+    }
+}
+
+async fn watch_routes(links: &watch::Sender<Links>) -> Result<(), KernelError> {
+    let mut events = RouteEvents::subscribe()?;
+    loop {
+        events.changed().await?;
+        links.send_modify(|_unchanged| {});
+        sleep(MIN_ROUTE_CHECK_INTERVAL).await;
     }
 }
 

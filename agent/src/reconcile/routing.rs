@@ -22,7 +22,7 @@ use crate::crash_guard::Guard;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 
-/// Interval between checks that no route has been removed.
+/// Interval between checks for routes that were removed without a notification.
 const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ impl Routing {
                 () = shutdown.cancelled() => break,
                 Ok(()) = self.outlook.changed() => {}
                 Ok(()) = self.applied.changed() => {}
-                // The kernel removes a link's routes when the link goes down.
+                // Also notified if another program has removed a route or rule.
                 Ok(()) = self.links.changed() => must_verify = true,
                 () = sleep_until(next_verify_at) => must_verify = true,
             }

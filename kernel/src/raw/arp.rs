@@ -93,13 +93,13 @@ pub struct FrameListener {
 }
 
 /// Classic BPF opcodes, <linux/bpf_common.h>.
-pub(super) const LOAD_BYTE: u16 = 0x30;
+pub(crate) const LOAD_BYTE: u16 = 0x30;
 pub(super) const LOAD_WORD: u16 = 0x20;
-pub(super) const JUMP_IF_EQUAL: u16 = 0x15;
+pub(crate) const JUMP_IF_EQUAL: u16 = 0x15;
 const RETURN: u16 = 0x06;
 /// Accepts the whole frame.
-pub(super) const ACCEPT: SockFilter = SockFilter::new(RETURN, 0, 0, u32::MAX);
-pub(super) const IGNORE: SockFilter = SockFilter::new(RETURN, 0, 0, 0);
+pub(crate) const ACCEPT: SockFilter = SockFilter::new(RETURN, 0, 0, u32::MAX);
+pub(crate) const IGNORE: SockFilter = SockFilter::new(RETURN, 0, 0, 0);
 
 /// Maximum jump distance in classic BPF.
 pub(super) const MAX_JUMP: usize = 255;
