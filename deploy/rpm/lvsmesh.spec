@@ -47,6 +47,7 @@ fi
 %files
 /usr/bin/*
 /usr/lib/firewalld/services/*
+/usr/lib/systemd/network/*
 /usr/lib/systemd/system/*
 /usr/share/lvsmesh
 /usr/share/ansible/collections/ansible_collections/lvsmesh
