@@ -267,7 +267,11 @@ fn handle_kernel_event<K: Kernel>(
         }
         // The lease thread refreshes its own addresses periodically.
         Event::Address { interface, address } => {
-            interface == "lo" && runner.is_planned_vip(*address)
+            let is_vip = runner.is_planned_vip(*address);
+            if !is_vip && !lease.outlook.borrow().unclaimable.is_empty() {
+                lease.inputs.send_command(LeaseCommand::AddressAdded);
+            }
+            interface == "lo" && is_vip
         }
         // Links have their own channel.
         Event::Link(_) | Event::LinkGone { .. } => false,

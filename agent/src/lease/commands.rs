@@ -64,6 +64,8 @@ pub enum LeaseCommand {
     },
     /// Another program removed a VIP from its interface. A holder restores all its VIPs immediately.
     Refresh,
+    /// An interface has a new address, which a group that cannot be claimed may have been waiting for.
+    AddressAdded,
     /// Send a probe to the other voters, so that they can verify that their lease port is reachable.
     Probe,
     /// Send an encoded fitness report to this voter.

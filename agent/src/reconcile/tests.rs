@@ -643,6 +643,18 @@ async fn responder_mode_director_is_eligible_once_vips_are_on_lo() {
 }
 
 #[tokio::test]
+async fn new_address_makes_the_lease_thread_retry_a_group_that_it_cannot_claim() {
+    let mut fixture = LoopFixture::start(LVS_1);
+    fixture.wait_for_report("the first round", |report| report.converged).await;
+    fixture.lease_status.send_modify(|status| {
+        status.unclaimable.insert("web".into(), "interface eth0 has no IPv4 address".into());
+    });
+    let address_added = Event::Address { interface: "eth0".into(), address: ip(101) };
+    fixture.kernel_events.send(address_added).await.unwrap();
+    fixture.wait_for_lease_command(|order| matches!(order, LeaseCommand::AddressAdded)).await;
+}
+
+#[tokio::test]
 async fn holder_counts_drift_and_refreshes_vips_when_vip_is_removed_externally() {
     let mut fixture = LoopFixture::start(LVS_1);
     fixture.wait_for_report("the first round", |report| report.converged).await;

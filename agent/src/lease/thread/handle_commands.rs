@@ -76,6 +76,7 @@ impl LeaseThread {
                 self.timers.next_periodic_check_at = self.clock.now();
                 self.step(Input::AddressRemoved);
             }
+            LeaseCommand::AddressAdded => self.is_interface_poll_due = true,
             LeaseCommand::PeerSenders(senders) => self.step(Input::PeerSenders(senders)),
             LeaseCommand::OwnMacs(macs) => self.step(Input::OwnMacs(macs)),
             LeaseCommand::NamedSets(configs) => self.step(Input::NamedSets(configs)),
