@@ -24,7 +24,7 @@ const CARGO: &str = r#"echo "{\"manifest_path\":\"$PWD/Cargo.toml\",\"test\":tru
 
 const SET_UP: &str = r#"mkdir -p bin tree/tests/runner; install cargo bin; PATH=$PWD/bin:$PATH; touch events provide
     cp "$0"/tests/{run,steps} tree/tests
-    cp "$0"/tests/runner/{jobs,plan,results,select,turn,verdict} tiers needs tree/tests/runner
+    cp "$0"/tests/runner/{jobs,list,plan,results,select,turn,verdict} tiers needs tree/tests/runner
     install program tree/netns-1a; install program tree/tests/runner/checks
     { echo '[ $1 = previous ] || exit 0'; cat provide; } | install /dev/stdin tree/tests/runner/provide
     install /dev/null tree/tests/install
@@ -69,7 +69,10 @@ fn run_reports_its_slowest_tests_and_its_budget() {
 fn unavailable_need_skips_its_tests_and_a_failed_one_also_fails_the_run() {
     for (provide, end) in [
         ("echo no history; exit 3", "no history\n0 retried\n3 passed, 0 failed, 1 skipped\n0\n"),
-        ("exit 1", "failed: tests/runner/provide previous\n0 retried\n3 passed, 1 failed, 1 skipped\n1\n"),
+        (
+            "exit 1",
+            "failed: tests/runner/provide previous\n0 retried\n3 passed, 1 failed, 1 skipped\n1\n",
+        ),
     ] {
         let output = run_in_repository(&[("provide", provide)], "tests/run && echo 0 || echo $?");
         assert!(output.ends_with(end), "{output}");
