@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::pages::HttpClient;
+use lvsmesh_tests::document::{CLIENT, Document, FORWARDED_PORTS, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::pages::{HttpClient, WebServer, fetch_server_name};
 use lvsmesh_tests::probe::ArpProber;
-use lvsmesh_tests::reference::{ReferenceDeployment, failures_outside_windows};
+use lvsmesh_tests::reference::{ReferenceDeployment, failures_outside_windows, http_timeout};
 use lvsmesh_tests::{eventually, scaled, timing};
 use nix::sys::signal::Signal;
 
@@ -72,6 +72,51 @@ fn all_connections_succeed_before_and_after_failover_and_failback() {
     let lost = failures_outside_windows(&requests, &[failover_window, failback_window]);
     timing::log_line(&format!("{} requests", requests.len()));
     assert!(lost.is_empty(), "requests were lost while nothing was wrong: {lost:#?}");
+}
+
+/// Asserts that each forwarding method serves four connections, from both real servers.
+fn assert_every_method_serves(deployment: &ReferenceDeployment, phase: &str) {
+    for (method, port) in FORWARDED_PORTS {
+        let fetch = || fetch_server_name((VIP, port).into(), http_timeout());
+        let pages = deployment.fleet.client().namespace.run_inside(|| [(); 4].map(|()| fetch()));
+        let mut pages =
+            pages.map(|page| page.unwrap_or_else(|error| panic!("{method}, {phase}: {error}")));
+        pages.sort();
+        assert_eq!(pages, [LVS_2.0, LVS_2.0, RS_1.0, RS_1.0], "{method}, {phase}");
+    }
+}
+
+#[test]
+fn direct_routing_nat_and_a_tunnel_serve_after_a_crash_and_a_planned_move() {
+    let mut deployment = ReferenceDeployment::start();
+    let _pages = [LVS_2.0, RS_1.0].map(|name| {
+        FORWARDED_PORTS.map(|(_, port)| WebServer::start(deployment.fleet.lab.node(name), port))
+    });
+    let mut document = Document::every_forwarding(&[LVS_2.1, RS_1.1]);
+    // The path probes would take turns of the round robin.
+    document.pools_and_services =
+        document.pools_and_services.replace("scheduler: rr", "scheduler: rr, probe: false");
+    deployment.fleet.apply(&document);
+    let wait_for_holder = |deployment: &ReferenceDeployment, name: &str| {
+        deployment.fleet.wait_until_held_by(name);
+        deployment.wait_until_serving();
+    };
+    wait_for_holder(&deployment, LVS_1.0);
+    assert_every_method_serves(&deployment, "before");
+
+    deployment.fleet.kill(LVS_1.0);
+    wait_for_holder(&deployment, LVS_2.0);
+    assert_every_method_serves(&deployment, "after the holder's crash");
+
+    deployment.fleet.agent_mut(LVS_1.0).start();
+    deployment.fleet.wait_until_converged();
+    let failover = ["--timeout", "60s", "failover", "--to", LVS_1.0];
+    let _moved = deployment.fleet.ctl.run(&failover).expect_success();
+    wait_for_holder(&deployment, LVS_1.0);
+    eventually("the dual-role node's table is gone", Duration::from_secs(20), || {
+        (!deployment.has_ipvs_services(LVS_2.0)).then_some(())
+    });
+    assert_every_method_serves(&deployment, "after the planned move");
 }
 
 #[test]

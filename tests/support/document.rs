@@ -18,6 +18,9 @@ pub const RS_1: (&str, Ipv4Addr) = ("rs-1", Ipv4Addr::new(192, 168, 3, 3));
 /// The client, which is not part of the fleet. It sends requests and runs lvsctl.
 pub const CLIENT: (&str, Ipv4Addr) = ("client", Ipv4Addr::new(192, 168, 3, 10));
 
+/// Each forwarding method, and the port of its service and real servers in [`Document::every_forwarding`].
+pub const FORWARDED_PORTS: [(&str, u16); 3] = [("dr", 81), ("nat", 82), ("tunnel", 83)];
+
 /// The parts of a document that tests vary.
 #[derive(Clone, Debug)]
 pub struct Document {
@@ -76,6 +79,31 @@ services:
             both = LVS_2.1,
         );
         Self { pools_and_services, ..Self::vip_only() }
+    }
+
+    /// Returns a document with the services of [`FORWARDED_PORTS`], each on the same real servers. The NAT service's
+    /// gateway is the group `inside`.
+    #[must_use]
+    pub fn every_forwarding(real_servers: &[Ipv4Addr]) -> Self {
+        let (mut pools, mut services) = (String::new(), String::new());
+        for (method, port) in FORWARDED_PORTS {
+            let servers =
+                real_servers.iter().map(|it| format!("{{ address: {it}, port: {port} }}"));
+            let servers = Vec::from_iter(servers).join(", ");
+            let gateway = if method == "nat" { ", gateway: inside" } else { "" };
+            pools += &format!("  - {{ name: {method}, real_servers: [{servers}] }}\n");
+            services += &format!(
+                "  - {{ name: {method}, vip: web, port: {port}, pool: {method}, scheduler: rr,
+      forwarding: {method}{gateway} }}\n"
+            );
+        }
+        Self {
+            extra_vip_groups:
+                "  - { name: inside, addresses: [192.168.3.200], interface: eth0, vrrp: { vrid: 52 } }\n"
+                    .into(),
+            pools_and_services: format!("pools:\n{pools}services:\n{services}"),
+            ..Self::vip_only()
+        }
     }
 
     #[must_use]
