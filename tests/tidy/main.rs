@@ -238,6 +238,8 @@ fn scripts_are_executable_bash_and_use_pipefail() {
         "tests/run",
         "tests/runner/checks",
         "tests/install",
+        "tests/kernel",
+        "tests/unprivileged",
         "tests/runner/plan",
         "tests/runner/provide",
         "tests/runner/results",
