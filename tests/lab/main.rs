@@ -20,6 +20,7 @@ mod ipvs_failover;
 mod ipvs_failover_sets;
 mod ipvs_import;
 mod ipvs_instance;
+mod ipvs_managers;
 mod ipvs_manual;
 mod ipvs_modes;
 mod ipvs_pair_discovery;

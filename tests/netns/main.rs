@@ -14,6 +14,7 @@ mod harness;
 mod health;
 mod import;
 mod integrations;
+mod managers;
 mod membership;
 mod observability;
 mod releases;

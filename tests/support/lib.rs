@@ -5,7 +5,7 @@
 //!   Fleet     agents, certificates and lvsctl on a lab's nodes       pki, agent, ctl, fleet
 //!   Cluster   a fleet or keepalived pair, and failure scenarios      cluster, disk, accidents
 //!   Routed    directors behind a BGP router                          routed
-//!   Site      booted machines with the package                       machine, site, readme
+//!   Site      booted machines with the package                       machine, site, readme, managers
 //!   peers     keepalived, FRR, tshark, DNS, OTLP, a browser          process, peers, browser
 //!   load      HTTP servers and clients, TCP connections, UDP probes  pages, connections, probe
 //!   observers frames at the switch, route events, addresses          capture, monitor, link, watcher, split_brain
@@ -34,6 +34,7 @@ pub mod fleet;
 pub mod lab;
 pub mod link;
 pub mod machine;
+pub mod managers;
 pub mod monitor;
 pub mod netns;
 pub mod pages;

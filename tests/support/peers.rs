@@ -66,9 +66,14 @@ fn wait_for_listener(node: &Node, port: u16) {
     });
 }
 
+/// Returns the directory that `tests/install NAME` fills.
+pub(crate) fn peer_directory(name: &str) -> PathBuf {
+    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers")).join(name)
+}
+
 /// Returns the Python virtual environment that `tests/run` creates. Panics if `package` is not installed in it.
 pub(crate) fn venv_with_package(package: &str) -> PathBuf {
-    let root = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/python"));
+    let root = peer_directory("python");
     let pythons = std::fs::read_dir(root.join("lib")).into_iter().flatten().filter_map(Result::ok);
     let mut packages = pythons.map(|python| python.path().join("site-packages").join(package));
     assert!(

@@ -48,7 +48,12 @@ impl Site {
     }
 
     fn boot_from_root(nodes: &[(&'static str, Ipv4Addr)], root: &Path) -> Self {
-        let lab = Lab::new(&[nodes, &[CLIENT]].concat());
+        Self::boot_on(Lab::new(&[nodes, &[CLIENT]].concat()), nodes, root)
+    }
+
+    /// Boots these nodes of `lab` from the Debian in `root`.
+    #[must_use]
+    pub fn boot_on(lab: Lab, nodes: &[(&'static str, Ipv4Addr)], root: &Path) -> Self {
         let machines =
             map_in_parallel(nodes, |(name, _)| (*name, boot_with_package(&lab, name, root)));
         Self { machines, _web_servers: Vec::new(), debian_root: root.to_owned(), lab }
