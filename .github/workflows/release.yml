@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+
   audit:
     runs-on: ubuntu-24.04
     container: rust:1.95-bookworm
@@ -57,7 +60,7 @@ jobs:
       - uses: actions/deploy-pages@v5
 
   publish:
-    needs: [audit, build]
+    needs: [test, audit, build]
     runs-on: ubuntu-24.04
     container:
       image: debian:12

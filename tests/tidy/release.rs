@@ -11,6 +11,17 @@ fn the_ansible_collection_has_the_version_of_the_programs() {
 }
 
 #[test]
+fn publishing_needs_the_tests_and_both_use_the_workspaces_rust_version() {
+    let release = include_str!("../../.github/workflows/release.yml");
+    let test = include_str!("../../.github/workflows/test.yml");
+    assert!(release.contains("\n  test:\n    uses: ./.github/workflows/test.yml\n"), "{release}");
+    assert!(release.contains("\n  publish:\n    needs: [test, "), "{release}");
+    let rust = env!("CARGO_PKG_RUST_VERSION");
+    assert!(test.contains(&format!("RUSTUP_TOOLCHAIN: {rust}.")), "{test}");
+    assert!(release.contains(&format!("container: rust:{rust}-")), "{release}");
+}
+
+#[test]
 fn systemd_does_not_kill_a_slow_start() {
     let unit = include_str!("../../deploy/systemd/lvs-agent.service");
     assert!(unit.contains("\nTimeoutStartSec=infinity\n"), "{unit}");
