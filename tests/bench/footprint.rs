@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Figures are sums over all processes of a machine: the agent and its guard, or keepalived and its children. Resident
-//! memory counts the binary's pages once per process. Anonymous memory cannot be shared or dropped.
+//! memory counts the binary's pages once per process. The proportional set size (PSS) counts them once per machine,
+//! because each machine runs its own copy of the binary. Anonymous memory cannot be shared or dropped.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::peers::Keepalived;
-use lvsmesh_tests::process::{cpu_time, memory_kib};
+use lvsmesh_tests::process::{binary_path, cpu_time, memory_kib};
 use lvsmesh_tests::{Fleet, Lab, eventually};
 
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
@@ -29,10 +30,17 @@ const VIP_GROUP: &str = "vips: [{ name: web, addresses: [192.168.3.100], interfa
 
 fn main() {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, KEEPALIVED, CLIENT]);
-    let fleet = Fleet::start_on(
+    let mut fleet = Fleet::start_on(
         lab,
         &Options { dedicated_directors: true, extra_real_servers: &[RS_2.0], ..Options::default() },
     );
+    for name in fleet.node_names() {
+        let directory = fleet.lab.directory(&name);
+        std::fs::copy(binary_path("lvs-agent"), directory.join("lvs-agent"))
+            .expect("there is room");
+        fleet.agent_mut(&name).set_release(Some(&directory));
+        fleet.agent_mut(&name).restart();
+    }
     let group = format!("fleet: {{ name: {FLEET} }}\n{VIP_GROUP}");
     let apply = |document: &str| {
         let _printed = fleet.ctl.apply(document, &["--yes", "--timeout", "120s"]).expect_success();
@@ -42,7 +50,7 @@ fn main() {
     let keepalived = Keepalived::start_with_config(&fleet.lab, node, VRRP_INSTANCE);
     apply(&group);
     println!(
-        "| machine | resident: largest process | all processes | anonymous | idle CPU |\n|---|---|---|---|---|"
+        "| machine | resident: largest process | all processes | PSS | anonymous | idle CPU |\n|---|---|---|---|---|---|"
     );
     print_footprint(
         &fleet,
@@ -106,9 +114,10 @@ fn print_footprint(fleet: &Fleet, machines: &[(&str, &str)]) {
             processes(name).into_iter().map(move |pid| f64::from(memory_kib(pid, field)) / 1024.0)
         };
         println!(
-            "| {label} | {:.1} MiB | {:.1} MiB | {:.1} MiB | {:.2} % |",
+            "| {label} | {:.1} MiB | {:.1} MiB | {:.1} MiB | {:.1} MiB | {:.2} % |",
             mebibytes("VmRSS").fold(0.0, f64::max),
             mebibytes("VmRSS").sum::<f64>(),
+            mebibytes("Pss").sum::<f64>(),
             mebibytes("RssAnon").sum::<f64>(),
             after.saturating_sub(before).as_secs_f64() / IDLE_PERIOD.as_secs_f64() * 100.0
         );

@@ -153,10 +153,13 @@ pub fn cpu_time(pid: Pid) -> Duration {
     times.map(Duration::from_nanos).sum()
 }
 
-/// Returns a field of `/proc/PID/status`, such as `VmRSS`, in KiB.
+/// Returns a field of `/proc/PID/status` or `smaps_rollup`, such as `VmRSS` or `Pss`, in KiB.
 #[must_use]
 pub fn memory_kib(pid: Pid, name: &str) -> u32 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+    let read_field = |file: &str| {
+        let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+        value.split_whitespace().next()?.parse().ok()
+    };
+    read_field("status").or_else(|| read_field("smaps_rollup")).unwrap_or(0)
 }

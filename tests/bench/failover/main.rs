@@ -6,6 +6,7 @@
 //! target/debug/failover                    # needs root, keepalived and nftables; ten rounds, about 20 minutes
 //! target/debug/failover --rounds 3 paused  # only the cases whose EVENT/PROFILE contains this text
 //! target/debug/failover --pair --hogs 2    # two directors with `no_quorum: auto`, and no witness
+//! target/debug/failover --attach address --no-gate    # the VIP on the holder's interface, which loses datagrams
 //! target/debug/failover --sets             # one VIP of an active/active pair: a dead host and a planned move
 //! target/debug/failover --hogs 10          # also ten minutes with 24 busy processes; with --rounds 0, only that
 //! target/debug/failover --quick-hogs 10    # as --hogs, with a 60 ms promise and 10 ms adverts; --realtime, --nice
@@ -33,6 +34,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use lvsmesh_core::model::Attach;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions, RECORD_NOTIFY_CALLS};
 use lvsmesh_tests::peers::{Instance, Keepalived};
@@ -82,6 +84,10 @@ struct Options {
     /// Two directors with `no_quorum: auto`, beside keepalived at its defaults.
     #[arg(long)]
     pair: bool,
+    /// How the VIP is attached.
+    #[arg(long, default_value = "responder", value_parser = parse_attach)]
+    #[arg(conflicts_with_all = ["sets", "hogs", "quick_hogs", "quick_stalls"])]
+    attach: Attach,
     /// Measure only a named failover set of a pair, beside one of two keepalived instances.
     #[arg(long, conflicts_with_all = ["pair", "realtime", "nice"])]
     sets: bool,
@@ -90,6 +96,11 @@ struct Options {
     no_gate: bool,
     /// Measure only the cases whose EVENT/PROFILE contains one of these texts, such as `paused` or `silent/default`.
     filters: Vec<String>,
+}
+
+fn parse_attach(word: &str) -> Result<Attach, &'static str> {
+    let known = [Attach::Responder, Attach::Address];
+    known.into_iter().find(|it| it.name() == word).ok_or("expected responder or address")
 }
 
 impl Options {
@@ -167,6 +178,7 @@ const PAIR_PHASES: &[Phase] = &[
             (Event::Silent, "1", Some(0.15)),
             (Event::Stopped, "1", Some(0.25)),
             (Event::Killed, "1", None),
+            (Event::Moved, "1", None),
             (Event::Restarted, "1", None),
             (Event::Partitioned, "1", None),
         ],
@@ -373,7 +385,7 @@ fn fleet_options(profile: &str, realtime: bool, pair: bool) -> FleetOptions {
 }
 
 /// Starts a fleet that serves one VIP.
-fn start_fleet(options: &FleetOptions) -> Fleet {
+fn start_fleet(options: &FleetOptions, attach: Attach) -> Fleet {
     let fleet = Fleet::start_on(build_lab(), options);
     let pair = options.without_witness;
     let policy = if pair { ", no_quorum: auto" } else { "" };
@@ -382,7 +394,7 @@ fn start_fleet(options: &FleetOptions) -> Fleet {
         fleet.lab.run_on(name, &format!("ip route add default via {}", RS_1.1));
     }
     fleet.apply(&Document {
-        attach: "responder",
+        attach: attach.name(),
         extra_fleet_keys: policy.to_owned(),
         ..Document::vip_only()
     });
@@ -485,11 +497,12 @@ fn run_phase(
     let mut fleets = Vec::new();
     let mut echoes = Vec::new();
     for (_, directory) in &releases {
-        let fleet = start_fleet(&FleetOptions {
+        let fleet_options = FleetOptions {
             release_directory: directory.clone(),
             extra_config: if has_pauses { RECORD_NOTIFY_CALLS.to_owned() } else { String::new() },
             ..fleet_options(profile, options.realtime, options.pair)
-        });
+        };
+        let fleet = start_fleet(&fleet_options, options.attach);
         echoes
             .extend(fleet.lab.nodes().iter().filter(|node| node.name != CLIENT.0).map(Echo::start));
         fleets.push(fleet);

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use lvsmesh_core::model::Attach;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2};
 use lvsmesh_tests::fleet::Fleet;
 use lvsmesh_tests::peers::{Instance, Keepalived};
@@ -103,7 +104,7 @@ pub(crate) fn run(options: &Options) -> Vec<Comparison> {
     if cases.is_empty() || options.rounds == 0 {
         return Vec::new();
     }
-    let fleet = start_fleet(&fleet_options(PROFILE, false, true));
+    let fleet = start_fleet(&fleet_options(PROFILE, false, true), Attach::Responder);
     fleet.apply(&Document {
         attach: "responder",
         extra_fleet_keys: ", no_quorum: auto".to_owned(),

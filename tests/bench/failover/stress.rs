@@ -3,6 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::model::Attach;
 use lvsmesh_kernel::raw::set_real_time_priority;
 use lvsmesh_tests::document::{LVS_1, LVS_2, VIP};
 use lvsmesh_tests::peers::Keepalived;
@@ -151,8 +152,10 @@ pub(crate) fn run_stress_test(
     without_witness: bool,
 ) -> StressResult {
     let original_affinity = matches!(stress, Stress::Stalls(_)).then(pin_to_first_cpu);
-    let fleet =
-        start_fleet(&fleet_options(profile, scheduling == Scheduling::RealTime, without_witness));
+    let fleet = start_fleet(
+        &fleet_options(profile, scheduling == Scheduling::RealTime, without_witness),
+        Attach::Responder,
+    );
     let pair = KeepalivedPair::start(&fleet.lab, interval, scheduling);
     if let Some(original_affinity) = original_affinity {
         sched_setaffinity(Pid::from_raw(0), &original_affinity).expect("it had them before");
