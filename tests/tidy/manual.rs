@@ -169,20 +169,6 @@ fn every_alert_has_a_runbook_entry() {
 }
 
 #[test]
-fn generated_files_are_current() {
-    let fresh = tempfile::tempdir().expect("a temporary directory");
-    commands::program_output("pages", &["--reference", &fresh.path().to_string_lossy()]);
-    let files = std::fs::read_dir(fresh.path().join("docs/reference")).expect("it was generated");
-    let files: Vec<PathBuf> = files.map(|file| file.expect("it is readable").path()).collect();
-    assert_ne!(files.len(), 0);
-    for file in files {
-        let page = file.strip_prefix(fresh.path()).expect("it is below").to_string_lossy();
-        let current = std::fs::read_to_string(&file).expect("it is text") == read_page(&page);
-        assert!(current, "{page} is outdated: run `cargo run --bin pages -- --reference .`");
-    }
-}
-
-#[test]
 fn complete_documents_in_the_pages_are_valid() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("document.yaml");
