@@ -3,6 +3,7 @@
 
 mod bindto_omega_sorry;
 
+use std::io::Write as _;
 use std::net::UdpSocket;
 
 use lvsmesh_tests::Lab;
@@ -157,7 +158,10 @@ fn dns_misc_check_https_and_mysql_setups_behave_as_under_keepalived() {
         WebServer::start(node, 80)
     });
     let _servers = start_nonconforming_servers(&bench.lab, bench.lab.node(RS_1.0));
-    for setup in [DNS, MISC_CHECK, HTTPS, MYSQL] {
+    let setups = [("DNS", DNS), ("MISC_CHECK", MISC_CHECK), ("HTTPS", HTTPS), ("MySQL", MYSQL)];
+    for (name, setup) in setups {
+        // Not captured by the harness. Together, the setups can take longer than the runner waits for output.
+        writeln!(std::io::stderr(), "comparing {name}").unwrap();
         bench.compare_with_keepalived(&setup);
     }
 }
