@@ -168,13 +168,14 @@ fn egress_filter_still_covers_a_group_renamed_while_held() {
     eventually("the address is back", Duration::from_secs(20), || {
         (fleet.nodes_with_address(VIP) == [LVS_1.0]).then_some(())
     });
+    // A new address has the short lifetime, which a slow profile's promise would outlast.
+    super::tcx::assert_protected(&fleet);
     let _prober = ArpProber::start(fleet.client(), VIP, Duration::from_millis(20));
     let capture = fleet.lab.start_capture();
     let guard = guard_pid(&fleet, LVS_1.0).expect("a director has a guard");
     kill(guard, Signal::SIGSTOP).expect("it runs");
     fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);
-    // The frozen holder's address lasts two or three more seconds, during which its kernel would answer without the
-    // filter.
+    // The frozen holder's address lasts for some more seconds, during which its kernel would answer without the filter.
     eventually("it is on both for a while", Duration::from_secs(20), || {
         (fleet.nodes_with_address(VIP) == [LVS_1.0, LVS_2.0]).then_some(())
     });

@@ -40,7 +40,7 @@ fn vip_lifetime(fleet: &Fleet) -> Option<u64> {
     })
 }
 
-fn assert_protected(fleet: &Fleet) {
+pub(super) fn assert_protected(fleet: &Fleet) {
     fleet.wait_for_status("the filter protects the VIP", TIMEOUT, |status| {
         status.vips.iter().any(|vip| vip.gated && vip.ungated_reason.is_empty())
     });
