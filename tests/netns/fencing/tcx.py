@@ -3,9 +3,11 @@
 Prints `done`, or `unsupported` on a kernel without TCX.
 """
 
+import contextlib
 import ctypes
 import errno
 import os
+import resource
 import socket
 import struct
 import sys
@@ -26,6 +28,10 @@ def bpf(command: int, layout: str, *fields: int) -> int:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result
 
+
+# Before Linux 5.11, the agents' maps count against this user's limit on locked memory.
+with contextlib.suppress(ValueError):
+    resource.setrlimit(resource.RLIMIT_MEMLOCK, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 
 command = {"attach": PROG_ATTACH, "detach": PROG_DETACH}[sys.argv[1]]
 program = bpf(PROG_LOAD, "IIQQ", PROG_TYPE_SCHED_CLS, 2, ctypes.addressof(CODE), ctypes.addressof(LICENSE))
