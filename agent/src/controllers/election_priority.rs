@@ -26,7 +26,7 @@ use crate::reconcile::NodeReport;
 /// voter rejects candidates with a lower priority than its own, so the most preferred director wins.
 const PREFERRED_DIRECTOR_PRIORITY: i64 = 100;
 
-/// Raft priority of a node that holds the VIPs without a quorum. The highest, so that it keeps them afterwards.
+/// Lowest Raft priority of a node that holds the VIPs without a quorum: above all others, so that it keeps them.
 const UNLEASED_HOLDER_PRIORITY: i64 = 1000;
 
 /// Added to the rank of a drained director, which puts it behind the other voters that can hold.
@@ -91,14 +91,12 @@ async fn sync_election_settings(
     let mut last_sent: Option<ElectionSettings> = None;
     let mut last_members: Option<Arc<State>> = None;
     loop {
-        let (voters, holds_without_lease) =
-            (status.borrow().voters.clone(), lease_status.borrow_and_update().unleased.is_some());
+        let voters = status.borrow().voters.clone();
+        let advert_priority = lease_status.borrow_and_update().unleased_priority;
         let applied = Arc::clone(&state.borrow_and_update().state);
         let mut next = election_settings(&applied, own_id, &report.borrow_and_update(), &voters);
         next.vips = interfaces.vips(&next.vips);
-        if holds_without_lease {
-            next.raft_priority = UNLEASED_HOLDER_PRIORITY;
-        }
+        next.raft_priority = advert_priority.map_or(next.raft_priority, unleased_holder_priority);
         let previous = last_sent.as_ref();
         // Send the peers and VIPs before the permission to hold the VIPs.
         if !last_members.as_ref().is_some_and(|known| known.has_same_members(&applied)) {
@@ -164,6 +162,15 @@ pub fn priority(standing: Standing) -> i64 {
     } else {
         INELIGIBLE_PRIORITY
     }
+}
+
+/// Returns the Raft election priority of a node that holds the VIPs without a lease.
+///
+/// When a split heals, either a vote request or an advert crosses first. Both must choose the same of the two holders,
+/// or each would give way to the other.
+#[must_use]
+pub fn unleased_holder_priority(advert_priority: u8) -> i64 {
+    UNLEASED_HOLDER_PRIORITY + i64::from(advert_priority)
 }
 
 fn election_settings(
@@ -234,7 +241,7 @@ mod tests {
         LVS_1, LVS_2, TestFleet, WEB_1, document_with_named_set, ip, reference_document,
         reference_vip,
     };
-    use crate::lease::{Unleased, queue};
+    use crate::lease::queue;
 
     fn all_voters() -> BTreeSet<NodeId> {
         BTreeSet::from([LVS_1, LVS_2, WEB_1])
@@ -392,17 +399,16 @@ mod tests {
             status_tx.send_modify(|status| status.commit += 1);
             tokio::task::yield_now().await;
             assert!(drain_commands().is_empty(), "nothing that matters here");
-            lease_status_tx
-                .send_modify(|lease_status| lease_status.unleased = Some(Unleased::Sticky));
-            tokio::task::yield_now().await;
-            lease_status_tx.send_modify(|lease_status| lease_status.unleased = None);
-            tokio::task::yield_now().await;
+            for advert_priority in [Some(199), Some(23), None] {
+                lease_status_tx.send_modify(|status| status.unleased_priority = advert_priority);
+                tokio::task::yield_now().await;
+            }
         };
         tokio::select! {
             biased;
             () = sync => panic!("it ended"),
             () = steps => {}
         }
-        assert_eq!(*priorities.borrow(), [100, -1000, 100, 1000, 100]);
+        assert_eq!(*priorities.borrow(), [100, -1000, 100, 1199, 1023, 100]);
     }
 }

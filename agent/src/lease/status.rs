@@ -96,6 +96,8 @@ pub struct LeaseStatus {
     pub is_waiting_to_vote: bool,
     /// VIPs in `attached` that the thread has just removed and added again, to change their labels.
     pub relabelled: BTreeSet<IpAddr>,
+    /// The highest advert priority among the groups of the default failover set that are held without a lease.
+    pub(crate) unleased_priority: Option<u8>,
     /// Whether a group of the default failover set is claimed.
     pub(crate) claims_default_group: bool,
     /// This node's state in each named failover set.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lvsmesh_agent::controllers::election_priority::priority;
+use lvsmesh_agent::controllers::election_priority::{priority, unleased_holder_priority};
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;
@@ -233,14 +233,10 @@ impl World {
         let standing =
             self.machines[node].agent.as_ref().expect("it runs").last_lease_inputs.standing;
         let base_priority = priority(Standing { eligible, ..standing });
-        self.queue_raft_input(
-            node,
-            NodeInput::SetPriority(if own_view.hold == Hold::Unleased {
-                1000
-            } else {
-                base_priority
-            }),
-        );
+        let unleased = self.engine(node).default_groups().filter(|it| it.is_held_without_lease());
+        let advert_priority = unleased.map(|group| group.advert().priority).max();
+        let raft_priority = advert_priority.map_or(base_priority, unleased_holder_priority);
+        self.queue_raft_input(node, NodeInput::SetPriority(raft_priority));
         let controllers = &self.tasks_mut(node).failover.controllers;
         controllers.update_report(&mut own_view);
         own_view.obstacle = controllers.is_lagging().then(String::new);

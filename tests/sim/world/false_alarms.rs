@@ -1,4 +1,4 @@
-//! Pauses and short link failures, judged by a client with an ARP cache and by the notify scripts that would run.
+//! Pauses, link failures and splits, judged by a client with an ARP cache and by the notify scripts that would run.
 
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
@@ -31,6 +31,14 @@ enum Fault {
     ClockPause,
     /// The switch port drops all frames.
     Blip,
+    /// The victim is cut off together with other hosts, so that both directors hold.
+    Split,
+}
+
+impl Fault {
+    const fn is_pause(self) -> bool {
+        !matches!(self, Self::Blip | Self::Split)
+    }
 }
 
 /// A lasting condition under which the fault occurs.
@@ -75,7 +83,18 @@ pub(crate) fn cases(directors: usize, voters: usize, policy: Policy) -> Vec<Case
             duration: ms * MS,
         })
     };
-    kinds.into_iter().flat_map(with_durations).collect()
+    let mut cases: Vec<Case> = kinds.into_iter().flat_map(with_durations).collect();
+    if voters == 2 {
+        // After the split, either an advert or a vote request crosses first.
+        cases.extend((0..20).map(|step| Case {
+            site: site.clone(),
+            fault: Fault::Split,
+            victim: Victim::Standby,
+            condition: Condition::Healthy,
+            duration: (5_000 + 50 * step) * MS,
+        }));
+    }
+    cases
 }
 
 pub(crate) fn run(config: RunConfig, case: &Case) -> Result<(), Violation> {
@@ -113,6 +132,7 @@ impl World {
             Victim::Standby => vec![standby],
             Victim::All => (0..case.site.voters).collect(),
         };
+        let term = self.raft_status(holder).term;
         self.inject(case, &victims, &lasting)?;
         let downtime = self.watch_client(WATCH_PERIOD)?;
         if downtime > MAX_DOWNTIME {
@@ -132,6 +152,11 @@ impl World {
                 "nodes {answering:?} answer, and the client has cached {cached:?}"
             )));
         }
+        // If the standby wins the first election, the holder may release before it is elected again.
+        let (status, id) = (self.raft_status(holder), self.machines[holder].id);
+        if case.fault == Fault::Split && (status.leader, status.term) != (Some(id), term + 1) {
+            return Err(Violation::new("the holder did not win the first election"));
+        }
         self.check_transitions(case, holder)
     }
 
@@ -140,8 +165,12 @@ impl World {
         self.trace_event(victims[0], || format!("{:?} begins", case.fault));
         let mut during = lasting.clone();
         for &node in victims {
-            self.machines[node].paused = case.fault != Fault::Blip;
-            if case.fault != Fault::ProcessPause {
+            self.machines[node].paused = case.fault.is_pause();
+            if case.fault == Fault::Split {
+                during
+                    .accidents
+                    .extend([Accident::Isolated { node }, Accident::BeyondSplit { node }]);
+            } else if case.fault != Fault::ProcessPause {
                 during.accidents.insert(Accident::Isolated { node });
                 during
                     .accidents
@@ -178,18 +207,20 @@ impl World {
     fn check_transitions(&self, case: &Case, holder: usize) -> Result<(), Violation> {
         let transitions = &self.liveness_state().transitions;
         let was_replaced = transitions.iter().any(|(node, _)| *node != holder);
-        let is_pause = case.fault != Fault::Blip;
         let must_stay = case.condition == Condition::UnfitStandby
-            || (is_pause && case.victim != Victim::Holder);
+            || (case.fault.is_pause() && case.victim != Victim::Holder);
         let fault = match case.site.policy {
             // A lease that expires is released.
             Policy::Strict | Policy::Sticky => None,
             Policy::Vrrp if must_stay && was_replaced => Some("the VIPs have moved"),
+            Policy::Vrrp if case.fault == Fault::Split && !was_replaced => {
+                Some("the standby did not take over during the split")
+            }
             Policy::Vrrp if !was_replaced && !transitions.is_empty() => {
                 Some("a holder that nobody replaced released")
             }
             Policy::Vrrp
-                if case.condition == Condition::OnlyArp
+                if (case.condition == Condition::OnlyArp || case.fault == Fault::Split)
                     && transitions.contains(&(0, Transition::Released)) =>
             {
                 Some("the director with the higher priority released")

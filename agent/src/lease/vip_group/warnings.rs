@@ -113,6 +113,7 @@ impl VipGroup {
             } else {
                 Unleased::Sticky
             }));
+            status.unleased_priority = status.unleased_priority.max(Some(group.advert().priority));
         }
         if self.vip.attach == Attach::Responder {
             let is_heard = |address: &IpAddr| {
