@@ -71,17 +71,19 @@ const RS_1: &str = "192.168.3.3:80";
 const LVS_2: &str = "192.168.3.102:80";
 
 /// Drops the packets of the agents' watches, as if the member behind them had hung.
+///
+/// The registry's own clients are exempt, because they can get the same source port as an agent.
 fn hang_open_connections(fleet: &Fleet) {
+    let registry = CLIENT.1;
     let list = format!(
-        "ss -Htn state established 'not dst {} and not dst 127.0.0.1 and not dport = :7400'",
-        CLIENT.1
+        "ss -Htn state established 'not dst {registry} and not dst 127.0.0.1 and not dport = :7400'"
     );
     fleet.lab.run_on(
         CLIENT.0,
         &format!(
             "for _ in $(seq 100); do sleep 0.2; ports=$({list} | sed 's/.*://' | paste -sd,); \
          [ -z \"$ports\" ] || break; done; echo \"table ip lab {{ chain out {{ \
-         type filter hook output priority 0; tcp dport {{ $ports }} drop; }}; }}\" | nft -f -"
+         type filter hook output priority 0; oif != lo tcp dport {{ $ports }} drop; }}; }}\" | nft -f -"
         ),
     );
 }
