@@ -17,6 +17,7 @@ use lvsmesh_core::state::State;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::internal::unleased_holder_priority;
 use crate::fleet::held_sets::groups_allowed_on;
 use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, LeaseStatus, WithoutQuorum};
 use crate::raft::{RaftHandle, RaftStatus};
@@ -164,13 +165,16 @@ pub fn priority(standing: Standing) -> i64 {
     }
 }
 
-/// Returns the Raft election priority of a node that holds the VIPs without a lease.
-///
-/// When a split heals, either a vote request or an advert crosses first. Both must choose the same of the two holders,
-/// or each would give way to the other.
-#[must_use]
-pub fn unleased_holder_priority(advert_priority: u8) -> i64 {
-    UNLEASED_HOLDER_PRIORITY + i64::from(advert_priority)
+/// Items for the simulator. Unlike the rest, they can change in any version.
+pub mod internal {
+    /// Returns the Raft election priority of a node that holds the VIPs without a lease.
+    ///
+    /// When a split heals, either a vote request or an advert crosses first. Both must choose the same of the two holders,
+    /// or each would give way to the other.
+    #[must_use]
+    pub fn unleased_holder_priority(advert_priority: u8) -> i64 {
+        super::UNLEASED_HOLDER_PRIORITY + i64::from(advert_priority)
+    }
 }
 
 fn election_settings(
