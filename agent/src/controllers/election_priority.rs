@@ -169,8 +169,8 @@ pub fn priority(standing: Standing) -> i64 {
 pub mod internal {
     /// Returns the Raft election priority of a node that holds the VIPs without a lease.
     ///
-    /// When a split heals, either a vote request or an advert crosses first. Both must choose the same of the two holders,
-    /// or each would give way to the other.
+    /// When a split heals, either a vote request or an advert crosses first. Both must choose the same holder, or
+    /// each would give way to the other.
     #[must_use]
     pub fn unleased_holder_priority(advert_priority: u8) -> i64 {
         super::UNLEASED_HOLDER_PRIORITY + i64::from(advert_priority)
