@@ -1,12 +1,12 @@
 //! A segment without a gateway on which the holder no longer reaches the other members.
 
-use std::net::{IpAddr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::internal::FrameWatch;
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Software, Topology};
-use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::lab::{Direction, Lab, ipv6_address};
 use lvsmesh_tests::timing::{self, assert_no_fault_for, eventually};
 
@@ -15,8 +15,13 @@ const STANDBY: &str = LVS_2.0;
 const SILENCE: &str = "no other member answers on its interface";
 
 fn start() -> Cluster {
+    start_with(|_| ())
+}
+
+fn start_with(prepare: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::new(Software::Lvsmesh("strict"), timing::profile());
     DIRECTORS.iter().for_each(|name| cluster.lab.run_on(name, "ip route del default"));
+    prepare(&mut cluster);
     cluster.boot(Topology::WithWitness);
     cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 0, "");
     cluster
@@ -76,6 +81,47 @@ fn holder_that_receives_but_cannot_send_hands_over() {
     let clients = start_clients(&cluster);
     cluster.lab.cut_one_way(HOLDER, Direction::Outbound);
     clients.wait_until_served_by(STANDBY);
+}
+
+#[test]
+fn holder_that_cannot_send_hands_over_although_the_standby_has_never_replied() {
+    let set_arp_ignore = |cluster: &Cluster, value: u8| {
+        cluster.lab.run_on(STANDBY, &format!("sysctl -qw net.ipv4.conf.eth0.arp_ignore={value}"));
+    };
+    let cluster = start_with(|cluster| set_arp_ignore(cluster, 8));
+    let clients = start_clients(&cluster);
+    cluster.lab.cut_one_way(HOLDER, Direction::Outbound);
+    set_arp_ignore(&cluster, 0);
+    clients.wait_until_served_by(STANDBY);
+}
+
+#[test]
+fn holder_that_cannot_send_hands_over_although_its_ipv6_standby_has_never_replied() {
+    let cluster = start_with(|cluster| {
+        cluster.use_ipv6_between_agents();
+        DIRECTORS.iter().for_each(|name| cluster.lab.run_on(name, "ip -4 address flush dev eth0"));
+        let probes = "iifname eth0 ip6 saddr fe80::/10 icmpv6 type nd-neighbor-solicit";
+        cluster.drop_incoming(STANDBY, probes);
+    });
+    let service: SocketAddr = "[2001:db8::77]:80".parse().unwrap();
+    let document = Document {
+        addresses: format!("'{}'", service.ip()),
+        vrrp_version: 3,
+        ..cluster.document()
+    };
+    let _applied = cluster.ctl(HOLDER).apply(&document.to_yaml(), &[]).expect_success();
+    let listen = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, service.port())).unwrap();
+    let _listeners = DIRECTORS.map(|name| cluster.lab.node(name).namespace.run_inside(listen));
+    let wait_until_served = |by: &str| {
+        let connect = || TcpStream::connect_timeout(&service, Duration::from_millis(200)).ok();
+        eventually(&format!("{by} accepts a connection"), Duration::from_secs(40), || {
+            cluster.lab.node(CLIENT.0).namespace.run_inside(connect)
+        })
+    };
+    wait_until_served(HOLDER);
+    cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 0, "");
+    cluster.lab.cut_one_way(HOLDER, Direction::Outbound);
+    wait_until_served(STANDBY);
 }
 
 #[test]

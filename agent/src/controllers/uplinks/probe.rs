@@ -12,7 +12,7 @@ use lvsmesh_kernel::interface::received_packets;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 
 use super::segment::Segment;
-use super::traffic::TrafficSockets;
+use super::traffic::{TrafficSockets, Watched};
 
 const MAX_FRAMES_PER_STEP: usize = 64;
 
@@ -30,7 +30,7 @@ pub(super) struct Probe {
     v4_and_v6_links: (LinkTarget, LinkTarget),
     arp_listener: FrameListener,
     ndp_listener: Option<FrameListener>,
-    /// The MAC address from which each neighbour last replied.
+    /// The MAC address from which each neighbour last replied, or else that of its first ARP request.
     macs: BTreeMap<IpAddr, Mac>,
     /// The neighbours that have replied to their last probe.
     replied: BTreeSet<IpAddr>,
@@ -95,7 +95,12 @@ impl Probe {
     ) {
         self.read_replies();
         if let Some(sockets) = &self.traffic {
-            self.uplink.record_traffic(raw_now(), sockets.read());
+            let mut traffic = sockets.read();
+            // Neighbour solicitations come from link-local addresses, so only a reply reveals an IPv6 director's MAC
+            // address. Without one, nothing shows that this director can send, and its clients are no reason to stay.
+            traffic.from_directors |= sockets.watched.directors.is_empty()
+                && self.segment.neighbours.directors.iter().all(IpAddr::is_ipv6);
+            self.uplink.record_traffic(raw_now(), traffic);
         }
         let received = || {
             received_packets().ok().and_then(|all| all.get(interface).copied()).unwrap_or_default()
@@ -108,11 +113,10 @@ impl Probe {
     /// Opens or closes the sockets for the traffic to the VIPs that this director holds on the interface.
     pub(super) fn watch_traffic(&mut self, held_vips: impl FnOnce() -> Vec<IpAddr>) {
         let vips = self.uplink.watches_traffic().then(held_vips).filter(|it| !it.is_empty());
-        if vips.as_ref() != self.traffic.as_ref().map(|it| &it.vips) {
-            let directors = self.segment.neighbours.directors.iter();
-            let macs: Vec<Mac> = directors.filter_map(|it| self.macs.get(it)).copied().collect();
-            self.traffic =
-                vips.and_then(|it| TrafficSockets::open(self.segment.ifindex, it, &macs));
+        let directors = self.segment.neighbours.directors.iter().filter_map(|it| self.macs.get(it));
+        let watched = vips.map(|vips| Watched { vips, directors: directors.copied().collect() });
+        if watched.as_ref() != self.traffic.as_ref().map(|it| &it.watched) {
+            self.traffic = watched.and_then(|it| TrafficSockets::open(self.segment.ifindex, it));
         }
     }
 
@@ -121,10 +125,12 @@ impl Probe {
         let (mut buffer, mut senders, mac) = ([0; 128], BTreeMap::new(), self.segment.mac);
         for _ in 0..MAX_FRAMES_PER_STEP {
             let Ok(Some(frame)) = self.arp_listener.receive(&mut buffer) else { break };
-            let is_reply =
-                |packet: &Packet| packet.operation == Operation::Reply && packet.target_mac == mac;
-            if let Some(reply) = Packet::decode(frame).ok().filter(is_reply) {
-                senders.insert(reply.sender.into(), reply.sender_mac);
+            let Ok(packet) = Packet::decode(frame) else { continue };
+            if packet.operation == Operation::Reply && packet.target_mac == mac {
+                senders.insert(packet.sender.into(), packet.sender_mac);
+            } else {
+                // A link that has never been able to send must recognise the other directors' frames too.
+                self.macs.entry(packet.sender.into()).or_insert(packet.sender_mac);
             }
         }
         for _ in 0..MAX_FRAMES_PER_STEP {

@@ -6,22 +6,30 @@ use lvsmesh_core::failover::internal::Traffic;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_kernel::internal::FrameWatch;
 
+/// The VIPs that this director holds on the interface, and the known MAC addresses of the other directors.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Watched {
+    pub(super) vips: Vec<IpAddr>,
+    pub(super) directors: Vec<Mac>,
+}
+
 /// Two sockets, so that a flood of the clients cannot hide the directors.
 #[derive(Debug)]
 pub(super) struct TrafficSockets {
-    pub(super) vips: Vec<IpAddr>,
+    pub(super) watched: Watched,
     clients: FrameWatch,
     directors: FrameWatch,
 }
 
 impl TrafficSockets {
-    pub(super) fn open(ifindex: u32, vips: Vec<IpAddr>, directors: &[Mac]) -> Option<Self> {
-        let sockets = FrameWatch::for_addresses(ifindex, &vips)
-            .and_then(|clients| Ok((clients, FrameWatch::for_senders(ifindex, directors)?)));
+    pub(super) fn open(ifindex: u32, watched: Watched) -> Option<Self> {
+        let sockets = FrameWatch::for_addresses(ifindex, &watched.vips).and_then(|clients| {
+            Ok((clients, FrameWatch::for_senders(ifindex, &watched.directors)?))
+        });
         let (clients, directors) = sockets
             .inspect_err(|error| tracing::debug!(%error, "cannot watch for the clients' traffic"))
             .ok()?;
-        Some(Self { vips, clients, directors })
+        Some(Self { watched, clients, directors })
     }
 
     /// Returns what has arrived since the last call.
