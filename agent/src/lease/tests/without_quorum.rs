@@ -28,11 +28,14 @@ fn vrrp_fallback_holds_the_vip_without_quorum_unless_a_higher_priority_advertise
     assert!(vip_is_on_interface());
     holder.wait_for_tenure(Tenure::Holding { epoch: 1 });
     wait_until("it is said", || unleased_policy(&holder) == Some(Unleased::Sticky));
+    // The priority in elections follows this.
+    let unleased_priority = || holder.handle.outlook.borrow().unleased_priority;
+    wait_until("the status has the advert priority", || unleased_priority() == Some(199));
 
     neighbour.commands.send(NeighbourCommand::SendAdvert(200)).unwrap();
     holder.wait_for_tenure(Tenure::None);
     assert!(!vip_is_on_interface());
-    assert_eq!(unleased_policy(&holder), None);
+    assert_eq!((unleased_policy(&holder), unleased_priority()), (None, None));
 
     // The takeover follows ten promises of the relaxed profile, the advert timeout, and unanswered probes.
     neighbour.wait_for(Observed::Question);
