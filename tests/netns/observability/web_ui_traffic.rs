@@ -77,6 +77,7 @@ fn web_ui_shows_traffic_distribution_through_a_drain_and_a_failover() {
     assert_traffic("start", [true, false, true, true]);
     // With a warning, the title would be "Serving, degraded."
     browser.wait_for_text("Serving.");
+    browser.resize(1280, 680);
     browser.save_screenshot("readme");
 
     lvsctl("drain rs-1 -m <b>kernel</b>");
