@@ -12,7 +12,7 @@ use lvsmesh_kernel::interface::received_packets;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 
 use super::segment::Segment;
-use super::traffic::{TrafficSockets, Watched};
+use super::traffic::{TrafficSockets, WatchedAddresses};
 
 const MAX_FRAMES_PER_STEP: usize = 64;
 
@@ -114,7 +114,8 @@ impl Probe {
     pub(super) fn watch_traffic(&mut self, held_vips: impl FnOnce() -> Vec<IpAddr>) {
         let vips = self.uplink.watches_traffic().then(held_vips).filter(|it| !it.is_empty());
         let directors = self.segment.neighbours.directors.iter().filter_map(|it| self.macs.get(it));
-        let watched = vips.map(|vips| Watched { vips, directors: directors.copied().collect() });
+        let watched =
+            vips.map(|vips| WatchedAddresses { vips, directors: directors.copied().collect() });
         if watched.as_ref() != self.traffic.as_ref().map(|it| &it.watched) {
             self.traffic = watched.and_then(|it| TrafficSockets::open(self.segment.ifindex, it));
         }

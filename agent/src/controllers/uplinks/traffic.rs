@@ -8,7 +8,7 @@ use lvsmesh_kernel::internal::FrameWatch;
 
 /// The VIPs that this director holds on the interface, and the known MAC addresses of the other directors.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Watched {
+pub(super) struct WatchedAddresses {
     pub(super) vips: Vec<IpAddr>,
     pub(super) directors: Vec<Mac>,
 }
@@ -16,13 +16,13 @@ pub(super) struct Watched {
 /// Two sockets, so that a flood of the clients cannot hide the directors.
 #[derive(Debug)]
 pub(super) struct TrafficSockets {
-    pub(super) watched: Watched,
+    pub(super) watched: WatchedAddresses,
     clients: FrameWatch,
     directors: FrameWatch,
 }
 
 impl TrafficSockets {
-    pub(super) fn open(ifindex: u32, watched: Watched) -> Option<Self> {
+    pub(super) fn open(ifindex: u32, watched: WatchedAddresses) -> Option<Self> {
         let sockets = FrameWatch::for_addresses(ifindex, &watched.vips).and_then(|clients| {
             Ok((clients, FrameWatch::for_senders(ifindex, &watched.directors)?))
         });
