@@ -248,6 +248,17 @@ fn without_connection_counts(text: &str) -> Vec<String> {
     text.lines().map(line).collect()
 }
 
+/// Waits until the counters include all traffic so far. The kernel updates them every 2 s, so the last requests would
+/// otherwise appear after the counters have been zeroed, with a rate of their own.
+fn wait_for_stable_counters(deployment: &ReferenceDeployment) {
+    let counters = || ipvsadm(deployment, LVS_1.0, "-Ln --stats --exact");
+    eventually("the counters stop changing", Duration::from_secs(30), || {
+        let before = counters();
+        std::thread::sleep(Duration::from_secs(3));
+        (counters() == before).then_some(())
+    });
+}
+
 fn assert_counters_are_zeroed(deployment: &ReferenceDeployment) {
     let vip = format!("{VIP}:80");
     let connection_count = || {
@@ -255,6 +266,7 @@ fn assert_counters_are_zeroed(deployment: &ReferenceDeployment) {
         let line = text.lines().find(|line| line.contains(&format!("{vip} ")))?;
         line.split_whitespace().nth(2)?.parse::<u64>().ok()
     };
+    wait_for_stable_counters(deployment);
     assert!(connection_count().is_some_and(|connections| connections > 0));
     let output = lvsctl(deployment, &format!("zero -t {vip}"));
     assert_eq!(output, format!("zeroed the counters of node `{}`\n", LVS_1.0));
