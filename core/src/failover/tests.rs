@@ -1,6 +1,7 @@
 //! `tests/sim/world/pairs.rs` tests these parts together, with Raft and the lease.
 
 mod confirmations;
+mod silent_members;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

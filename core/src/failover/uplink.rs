@@ -125,9 +125,16 @@ impl Uplink {
     #[must_use]
     pub fn has_clients(&self) -> bool {
         self.connected == Some(false)
+            && self.recognises_a_director()
             && self
                 .traffic_watch
                 .is_some_and(|it| it.has_seen_clients && it.one_way_rounds < ONE_WAY_ROUNDS)
+    }
+
+    /// Whether [`Traffic::from_directors`] can reveal a port that cannot send. An IPv4 director's ARP requests show its
+    /// MAC address. Neighbour solicitations come from link-local addresses, so an IPv6 director must have replied once.
+    fn recognises_a_director(&self) -> bool {
+        self.neighbours.directors.iter().any(|it| it.is_ipv4() || self.replied_at.contains_key(it))
     }
 
     /// Whether [`Self::record_traffic`] must precede each step.

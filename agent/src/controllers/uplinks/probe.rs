@@ -95,12 +95,7 @@ impl Probe {
     ) {
         self.read_replies();
         if let Some(sockets) = &self.traffic {
-            let mut traffic = sockets.read();
-            // Neighbour solicitations come from link-local addresses, so only a reply reveals an IPv6 director's MAC
-            // address. Without one, nothing shows that this director can send, and its clients are no reason to stay.
-            traffic.from_directors |= sockets.watched.directors.is_empty()
-                && self.segment.neighbours.directors.iter().all(IpAddr::is_ipv6);
-            self.uplink.record_traffic(raw_now(), traffic);
+            self.uplink.record_traffic(raw_now(), sockets.read());
         }
         let received = || {
             received_packets().ok().and_then(|all| all.get(interface).copied()).unwrap_or_default()
