@@ -5,7 +5,7 @@ use std::time::Duration;
 use lvsmesh_tests::timing;
 use serde_json::Value;
 
-use super::scene::{DB, DIRECTORS, GROUPS, MAIL, Scene, WEB, build_lab, document};
+use super::scene::{DB, DIRECTORS, GROUPS, Group, MAIL, Scene, WEB, build_lab, document};
 use super::{A, B, C};
 
 fn run_json(scene: &Scene, command: &str) -> Value {
@@ -24,6 +24,17 @@ fn wait_for_metric(scene: &Scene, metric: &str, expected: &[&str]) {
     });
 }
 
+/// Waits for the event that names `holder` as the holder of `group`'s set, and returns it.
+#[track_caller]
+fn wait_for_holder_event(scene: &Scene, group: Group, holder: &str) -> Value {
+    scene.wait_for(&format!("an event says that {holder} holds {}", group.name), || {
+        let events = run_json(scene, "events -n 0");
+        let is_move = |it: &&Value| it["kind"] == "vips-moved" && it["failover_set"] == group.name;
+        let last_move = events.as_array().and_then(|list| list.iter().rfind(is_move));
+        last_move.filter(|it| it["node"] == holder).cloned().ok_or_else(|| events.to_string())
+    })
+}
+
 #[test]
 fn failover_and_failback_move_one_set_and_are_reported() {
     let mut scene = Scene::start(build_lab(), "no_quorum: auto, failback: immediate");
@@ -34,6 +45,8 @@ fn failover_and_failback_move_one_set_and_are_reported() {
     }
     wait_for_metric(&scene, "lvsmesh_holding", &[A]);
     wait_for_metric(&scene, "lvsmesh_set_holding{set=\"db\"}", &[B]);
+    // The leader reads the holders of named sets once a second, and the move's event names the one that it last saw.
+    wait_for_holder_event(&scene, DB, B);
 
     // The command goes to a director that is neither the set's holder nor its successor.
     let mark = scene.mark();
@@ -41,12 +54,8 @@ fn failover_and_failback_move_one_set_and_are_reported() {
     scene.wait_until_settled([A, C, C]);
     wait_for_metric(&scene, "lvsmesh_set_holding{set=\"db\"}", &[C]);
     wait_for_metric(&scene, "lvsmesh_holding", &[A]);
-    scene.wait_for("the move has an event", || {
-        let events = run_json(&scene, "events -n 0");
-        let is_move = |it: &Value| it["kind"] == "vips-moved" && it["from"] == B && it["node"] == C;
-        let is_recorded = events.as_array().is_some_and(|list| list.iter().any(is_move));
-        if is_recorded { Ok(()) } else { Err(events.to_string()) }
-    });
+    let event = wait_for_holder_event(&scene, DB, C);
+    assert_eq!(event["from"], B, "{event}");
     timing::assert_no_fault_for("the move suspends failback", Duration::from_secs(3), || {
         scene.responder(DB).filter(|name| name != C)
     });
