@@ -13,6 +13,8 @@ Members = dict[str, set[str]]
 
 # Generated from the .proto files, which may gain messages and have a record of their own.
 GENERATED = ("lvsmesh_proto::v1::", "lvsmesh_proto::internal::")
+# Recorded for a struct whose literal other crates can write.
+ALL_PUBLIC = "no private field"
 
 
 def is_hidden(item: Json) -> bool:
@@ -31,8 +33,11 @@ class Api:
         # A module and a function may have the same path.
         self.items: dict[str, list[Key]] = defaultdict(list)
         self.paths: dict[Key, list[str]] = defaultdict(list)
+        self.visible_paths: set[str] = set()
         for name, crate in crates.items():
-            for path, key in self._walk((name, str(crate["root"])), name):
+            for path, key, is_visible in self._walk((name, str(crate["root"])), name, True):
+                if is_visible:
+                    self.visible_paths.add(path)
                 self.items[path] += [key] if key else []
                 if key:
                     self.paths[key].append(path)
@@ -40,15 +45,16 @@ class Api:
             paths.sort(key=lambda path: (len(path), path))
 
     def stable_paths(self) -> set[str]:
-        return {path for path in self.items if "internal" not in path.split("::")}
+        """Omits what is `#[doc(hidden)]`, and the modules named `internal`, which predate that marker."""
+        return {path for path in self.visible_paths if "internal" not in path.split("::")}
 
     def members(self, preferred: set[str]) -> Members:
-        """Returns every stable item's members, except internal methods, under a path of `preferred` if it has one."""
-        stable, members = self.stable_paths(), defaultdict(set)
+        """Returns every stable item's members, except hidden ones, under a path of `preferred` if it has one."""
+        stable, members = self.stable_paths() | preferred, defaultdict(set)
         for key, paths in self.paths.items():
             paths = sorted((path for path in paths if path in stable), key=lambda path: path not in preferred)
             if paths and not any(path.startswith(GENERATED) for path in paths):
-                members[paths[0]].update(set(self._lines(key)) - self._methods(key, internal=True))
+                members[paths[0]].update(self._lines(key, with_hidden=False))
         return {path: lines for path, lines in members.items() if lines}
 
     def normalize(self, line: str) -> str:
@@ -60,35 +66,18 @@ class Api:
         for path, lines in sorted(released.items()):
             current = {line for key in self.items.get(path, []) for line in self._lines(key)}
             faults += [f"{path}: removed or changed: {it}" for it in sorted(lines) if self.normalize(it) not in current]
-        stable = self.stable_paths()
+        stable = self.stable_paths() | set(released)
         for key, paths in self.paths.items():
             is_generated = any(path.startswith(GENERATED) for path in paths)
             if is_generated or stable.isdisjoint(paths) or "module" in self._item(key)["inner"]:
                 continue
             if released_paths.isdisjoint(paths):
-                faults.append(f"{paths[0]}: a new item must be pub(crate), or in a module named `internal`")
+                faults.append(f"{paths[0]}: a new item must be pub(crate) or #[doc(hidden)]")
                 continue
             recorded = {self.normalize(line) for path in paths for line in released.get(path, ())}
-            for line in sorted(self._methods(key, internal=False) - recorded):
-                faults.append(f"{paths[0]}: a new method must be pub(crate) or #[doc(hidden)]: {line}")
+            for line in sorted(set(self._lines(key, with_hidden=False)) - recorded - {ALL_PUBLIC}):
+                faults.append(f"{paths[0]}: a new member must be pub(crate) or #[doc(hidden)]: {line}")
         return faults
-
-    def _methods(self, key: Key, internal: bool) -> set[str]:
-        """Returns the lines of a type's inherent methods and constants: the internal ones, or the others.
-
-        One is internal if it or its `impl` block is `#[doc(hidden)]`. If it is already recorded, it must still stay.
-        """
-        crate = key[0]
-        ((kind, inner),) = self._item(key)["inner"].items()
-        lines: set[str] = set()
-        for block_key in self._known(crate, inner["impls"] if kind in ("struct", "enum") else []):
-            block = self._item(block_key)
-            if block["inner"]["impl"]["trait"] is not None:
-                continue
-            for method in self._known(crate, block["inner"]["impl"]["items"]):
-                if (is_hidden(block) or is_hidden(self._item(method))) == internal:
-                    lines.update(self._lines(method, "::"))
-        return lines
 
     def _known(self, crate: str, ids: Iterable[int | None]) -> list[Key]:
         """Returns the keys of those items that rustdoc has documented."""
@@ -112,8 +101,8 @@ class Api:
         target = self._item(key)["inner"].get("type_alias", {"type": {}})["type"].get("resolved_path")
         return (target and not self._render(key[0], target["args"]) and self._resolve(key[0], target["id"])) or key
 
-    def _walk(self, module: Key, prefix: str) -> Iterator[tuple[str, Key | None]]:
-        """Yields every path below a module, with its item unless that belongs to a dependency."""
+    def _walk(self, module: Key, prefix: str, is_module_visible: bool) -> Iterator[tuple[str, Key | None, bool]]:
+        """Yields every path below a module, with its item unless a dependency has it, and whether it is visible."""
         for child_id in self._item(module)["inner"].get("module", {"items": []})["items"]:
             child = self._item((module[0], str(child_id)))
             target = child["inner"].get("use", child)
@@ -121,12 +110,13 @@ class Api:
             path = prefix if target.get("is_glob") else f"{prefix}::{target['name']}"
             if path != prefix and target["name"] in (None, "_"):
                 continue
+            is_visible = is_module_visible and not is_hidden(child) and not (key and is_hidden(self._item(key)))
             if path != prefix:
-                yield path, key
+                yield path, key, is_visible
             if key:
-                yield from self._walk(key, path)
+                yield from self._walk(key, path, is_visible)
 
-    def _lines(self, key: Key, owner: str = "") -> Iterator[str]:
+    def _lines(self, key: Key, owner: str = "", with_hidden: bool = True) -> Iterator[str]:
         """Yields a line for an item's signature, and for each of its members."""
         crate, item = key[0], self._item(key)
         ((kind, inner),) = item["inner"].items()
@@ -134,7 +124,8 @@ class Api:
 
         def children(ids: Iterable[int | None], prefix: str) -> Iterator[str]:
             for child in self._known(crate, ids):
-                yield from self._lines(child, prefix)
+                if with_hidden or not is_hidden(self._item(child)):
+                    yield from self._lines(child, prefix, with_hidden)
 
         # Only members are named: the item itself may be renamed behind an alias.
         label = name if owner else ""
@@ -152,6 +143,8 @@ class Api:
                 yield f"variant {name}"
             fields = shape.get("tuple") or (shape.get("plain") or shape.get("struct") or {}).get("fields", [])
             yield from children(fields, f"{label}.")
+            if kind == "struct" and None not in fields and not shape.get("plain", {}).get("has_stripped_fields"):
+                yield ALL_PUBLIC
         elif kind == "enum":
             yield from children(inner["variants"], "::")
         elif kind == "trait" or (kind == "impl" and inner["trait"] is None):

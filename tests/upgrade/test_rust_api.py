@@ -37,6 +37,9 @@ class Comparison(unittest.TestCase):
     def test_removed_and_changed_members_are_reported(self) -> None:
         for old, new, expected in [
             ("pub probe", "probe", "field .probe: bool"),
+            ("pub probe", "set: u8, pub probe", "Vip: removed or changed: no private field"),
+            ("pub probe", "pub set: u8, pub probe", "must be pub(crate) or #[doc(hidden)]: field .set: u8"),
+            ("Plain,", "Plain, Other,", "must be pub(crate) or #[doc(hidden)]: variant ::Other"),
             ("name: String", "name: Box<str>", "field .name: String"),
             ("Plain, ", "", "variant ::Plain"),
             ("weight: u8", "weight: u16", "field ::Routed.weight: u8"),
@@ -49,9 +52,22 @@ class Comparison(unittest.TestCase):
             with self.subTest(old):
                 self.assertIn(expected, faults(RELEASED.replace(old, new)))
 
-    def test_new_members_internal_items_and_renames_with_an_alias_are_accepted(self) -> None:
+    def test_hidden_items_and_members_are_accepted_and_not_recorded(self) -> None:
         for source in [
-            RELEASED.replace("pub probe", "pub set: u8, pub probe").replace("Plain,", "Plain, Other,"),
+            RELEASED.replace("pub probe", "#[doc(hidden)] pub set: u8, pub probe"),
+            RELEASED.replace("Plain,", "Plain, #[doc(hidden)] Other { weight: u8 },"),
+            RELEASED + "#[doc(hidden)] pub struct New { pub set: u8 }",
+            RELEASED + "#[doc(hidden)] pub mod new { pub fn added() {} }",
+            RELEASED + "mod new { #[doc(hidden)] pub fn added() {} } pub use new::added;",
+            RELEASED + "mod new { pub fn added() {} } #[doc(hidden)] pub use new::added;",
+        ]:
+            with self.subTest(source):
+                self.assertEqual(faults(source), "")
+                self.assertEqual(api(source).members(set()), api(RELEASED).members(set()))
+                self.assertEqual(api(source).stable_paths(), api(RELEASED).stable_paths())
+
+    def test_internal_modules_and_renames_with_an_alias_are_accepted(self) -> None:
+        for source in [
             RELEASED + "pub mod internal { pub struct New; }",
             RELEASED.replace("Kind", "Way") + "#[doc(hidden)] pub use Way as Kind;",
             RELEASED.replace("Kind", "Way") + "pub type Kind = Way;",
