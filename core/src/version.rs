@@ -12,7 +12,7 @@
 //! | 5 | 0.3.0, commit a2eefaa |
 //! | 6 | 0.4.0, commit 27f876d |
 //! | 7 | 0.5.0, commit dd03ea2 |
-//! | 8 | 0.6.0 |
+//! | 8 | 0.6.0, commit a1f3327, and 0.7.0 |
 //!
 //! [`crate::document::feature_level`] gives the levels of document keys, and [`Feature`] those of everything else.
 

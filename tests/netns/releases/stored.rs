@@ -8,7 +8,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lvsmesh_core::version::LEVEL;
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, LVS_1};
@@ -62,8 +61,13 @@ fn data_and_snapshot_of_27f876d_load_without_loss() {
 }
 
 #[test]
+fn data_and_snapshot_of_dd03ea2_load_without_loss() {
+    assert_loads_without_loss("dd03ea2", 7);
+}
+
+#[test]
 fn data_and_snapshot_of_the_previous_release_load_without_loss() {
-    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], LEVEL - 1);
+    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], 8);
 }
 
 fn parse(text: &str) -> Value {

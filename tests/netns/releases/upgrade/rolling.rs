@@ -1,5 +1,6 @@
 //! Upgrades and downgrades, node by node.
 
+use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_core::fleet_id::FleetId;
@@ -102,17 +103,24 @@ fn assert_replicas_agree(upgrade: &Upgrade) {
 
 #[test]
 fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
-    upgrade_downgrade_and_finalize("previous", LEVEL - 1);
+    let previous = release_dir("previous");
+    let mut upgrade = upgrade_downgrade_and_finalize(&previous, LEVEL);
+
+    // Both releases have the same feature level, so finalizing rules out nothing.
+    let stored = StoredState::fetch(&upgrade.fleet.ctl);
+    upgrade.restart_with_release(RS_1.0, Some(&previous));
+    stored.assert_kept(&upgrade);
 }
 
 #[test]
 fn an_upgrade_can_skip_a_release() {
-    upgrade_downgrade_and_finalize("level3", 3);
+    let release = release_dir("level3");
+    let mut upgrade = upgrade_downgrade_and_finalize(&release, 3);
+    assert_downgrade_is_refused(&mut upgrade, &release);
 }
 
-fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
-    let previous = release_dir(name);
-    let mut upgrade = Upgrade::start(&previous);
+fn upgrade_downgrade_and_finalize(previous: &Path, level: u32) -> Upgrade {
+    let mut upgrade = Upgrade::start(previous);
     let ctl = upgrade.fleet.ctl.clone();
     let run = |command: &[&str]| ctl.run(command).expect_success();
     run(&["drain", "192.168.3.3:80", "-m", "new kernel: 6.1"]);
@@ -121,12 +129,14 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
 
     let stored = StoredState::fetch(&ctl);
     upgrade.restart_with_release(RS_1.0, None);
-    assert_refused(
-        &upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]),
-        &["`lvs-1`", &format!("level {LEVEL}")],
-    );
-    let status = run_json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
-    assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
+    if level < LEVEL {
+        assert_refused(
+            &upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]),
+            &["`lvs-1`", &format!("level {LEVEL}")],
+        );
+        let status = run_json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
+        assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
+    }
     upgrade.restart_with_release(LVS_1.0, None);
     upgrade.restart_with_release(LVS_2.0, None);
     stored.assert_kept(&upgrade);
@@ -149,7 +159,7 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     assert_replicas_agree(&upgrade);
 
     let stored = StoredState::fetch(&ctl);
-    upgrade.restart_all_with_release(Some(&previous));
+    upgrade.restart_all_with_release(Some(previous));
     stored.assert_kept(&upgrade);
     upgrade.restart_all_with_release(None);
     stored.assert_kept(&upgrade);
@@ -185,11 +195,14 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     assert_eq!(lost, 0);
     assert_eq!(run(&["get"]), stored.document);
     assert_replicas_agree(&upgrade);
+    upgrade
+}
 
-    // Too late to downgrade: the old version exits instead of diverging, and cannot join either.
+/// Asserts that the old version exits instead of diverging, and cannot join either.
+fn assert_downgrade_is_refused(upgrade: &mut Upgrade, previous: &Path) {
     let agent = upgrade.fleet.agent_mut(RS_1.0);
     agent.stop_with(Signal::SIGTERM);
-    agent.set_release(Some(&previous));
+    agent.set_release(Some(previous));
     let assert_fails_with = |output: std::process::Output, expected: &str| {
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && message.contains(expected), "{message}");
@@ -324,7 +337,7 @@ fn a_mixed_pair_fails_over_in_both_directions() {
 
 #[test]
 fn a_mixed_fleet_uses_spare_paths_only_once_it_is_upgraded_and_finalized() {
-    let release_directory = Some(release_dir("previous"));
+    let release_directory = Some(release_dir("level7"));
     let options = Options { dedicated_directors: true, release_directory, ..Options::default() };
     let mut fleet = Fleet::start_on(reference_lab().with_management_network(), &options);
     let _capture = fleet.lab.start_capture();
