@@ -51,6 +51,14 @@ fn write_reference(root: &Path) -> io::Result<()> {
             reference::render_document_reference(),
         ),
     ];
+    // Committed, so that `deploy/package` need not compile the workspace a second time.
+    let generated = root.join("deploy/generated");
+    if generated.exists() {
+        fs::remove_dir_all(&generated)?;
+    }
+    man::write_man_pages_and_completions(&generated)?;
+    fs::write(generated.join("agent.toml"), config::template())?;
+
     let directory = root.join("docs/reference");
     fs::create_dir_all(&directory)?;
     for (name, preface, body) in pages {

@@ -1,7 +1,22 @@
-//! The committed reference pages and schema must be what `pages` generates.
+//! The committed reference, schema, manual pages and completions must be what `pages` generates.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+
+/// Returns the paths of all files below `directory`, relative to `root`.
+fn files_below(root: &Path, directory: &Path) -> BTreeSet<PathBuf> {
+    let mut files = BTreeSet::new();
+    for entry in std::fs::read_dir(root.join(directory)).expect("the directory exists") {
+        let path = directory.join(entry.expect("it is readable").file_name());
+        if root.join(&path).is_dir() {
+            files.extend(files_below(root, &path));
+        } else {
+            files.insert(path);
+        }
+    }
+    files
+}
 
 #[test]
 fn generated_files_are_current() {
@@ -10,16 +25,16 @@ fn generated_files_are_current() {
     let output = pages.arg("--reference").arg(fresh.path()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
-    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
-    let files: Vec<_> = std::fs::read_dir(fresh.path().join("docs/reference")).unwrap().collect();
-    assert_ne!(files.len(), 0);
+    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut files = files_below(fresh.path(), Path::new(""));
+    assert!(files.contains(Path::new("docs/reference/lvsctl.md")), "{files:?}");
+    // The page of a removed command must go too.
+    files.extend(files_below(&committed, Path::new("deploy/generated")));
     for file in files {
-        let file = file.unwrap();
-        let page = committed.join(file.file_name());
         assert!(
-            std::fs::read(file.path()).unwrap() == std::fs::read(&page).unwrap(),
+            std::fs::read(fresh.path().join(&file)).ok() == std::fs::read(committed.join(&file)).ok(),
             "{} is outdated: run `cargo run --bin pages -- --reference .`",
-            page.display()
+            file.display()
         );
     }
 }
