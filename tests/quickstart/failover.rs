@@ -1,4 +1,5 @@
-//! The first part of `deploy/quickstart`: a failover with default timing. It needs no IPVS, so it runs in real time.
+//! The first part of `deploy/quickstart`: a failover with default timing. It needs no IPVS, so it runs in real time
+//! wherever the host allows network namespaces.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +8,17 @@ use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::probe::{Echo, Prober};
 use lvsmesh_tests::{Fleet, eventually};
 
-use super::print::{format_duration, print_command, print_heading, print_line};
+use super::print::{
+    explain_timing, format_duration, is_emulated, print_command, print_heading, print_line,
+};
 
 pub(crate) fn run_demo() {
-    print_heading("A failover on this machine's kernel, in real time, with default settings");
+    if is_emulated() {
+        print_heading("A failover in an emulated machine");
+        explain_timing();
+    } else {
+        print_heading("A failover in real time, with default settings");
+    }
     print_line(
         "Two directors and a witness run in network namespaces. A client sends 1,000 datagrams a second to the VIP.",
     );
@@ -44,7 +52,9 @@ pub(crate) fn run_demo() {
         "Downtime: {}. No datagram was answered twice.",
         format_duration(downtime)
     ));
-    print_line(
-        "keepalived's default settings take about 3,000 ms; docs/performance.md has the comparison.",
-    );
+    print_line(if is_emulated() {
+        "docs/performance.md has the times on a real kernel, beside keepalived's."
+    } else {
+        "keepalived's default settings take about 3,000 ms; docs/performance.md has the comparison."
+    });
 }

@@ -21,7 +21,7 @@ pub(crate) fn print_command(command: &str) {
     print_line(&format!("\n$ {command}"));
 }
 
-fn is_emulated() -> bool {
+pub(crate) fn is_emulated() -> bool {
     timing::slowdown_factor() > 2
 }
 

@@ -238,6 +238,7 @@ fn scripts_are_executable_bash_and_use_pipefail() {
         "tests/run",
         "tests/runner/checks",
         "tests/install",
+        "tests/fresh-debian",
         "tests/kernel",
         "tests/unprivileged",
         "tests/runner/plan",

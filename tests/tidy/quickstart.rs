@@ -1,4 +1,4 @@
-//! The output of `deploy/quickstart` while it waits and when it fails.
+//! Where `deploy/quickstart` runs its parts, and its output while it waits and when it fails.
 
 use super::runner::run_script;
 
@@ -16,7 +16,7 @@ fn quickstart_prints_progress_during_silence_until_its_shell_starts() {
 
 #[test]
 fn quickstart_prints_log_tail_and_log_path_when_install_fails() {
-    let script = r#"mkdir deploy tests bin; cp "$0/deploy/quickstart" deploy; cp "$0/tests/steps" tests
+    let script = r#"mkdir deploy tests bin; cp "$0/deploy/quickstart" deploy; cp -r "$0"/tests/{steps,sudo} tests
         install failing tests/install; install root bin/id; install root bin/cargo
         PATH=$PWD/bin:$PATH deploy/quickstart || echo "exit $?"; wc -l <target/quickstart/install.log"#;
     for (logged, printed) in [(70, "65\n66\n67\n68\n69\n70\n"), (0, "")] {
@@ -24,5 +24,44 @@ fn quickstart_prints_log_tail_and_log_path_when_install_fails() {
         let (_, output) = run_script(&[("failing", &failing), ("root", "echo 0")], script);
         assert!(output.starts_with(&format!("{printed}quickstart: cannot install")), "{output}");
         assert!(output.ends_with(&format!("/target/quickstart\nexit 1\n{logged}\n")), "{output}");
+    }
+}
+
+/// Runs the quickstart on a host that the shell functions in `host` describe, with `provide` as the set-up of the
+/// virtual machine. Returns the output, whose last line has the exit code and what was built, booted and shown.
+fn run_on(host: &str, provide: &str) -> String {
+    let script = r#"mkdir -p deploy tests/{runner,vm} bin target/debug; touch events
+        cp "$0/deploy/quickstart" deploy; cp -r "$0"/tests/{steps,sudo} tests; cat host >>tests/steps
+        install /dev/null tests/install; install provide tests/runner; install boot tests/vm
+        install cargo bin; ln -s /bin/false bin/sudo; install demo target/debug/quickstart
+        code=0; PATH=$PWD/bin:$PATH deploy/quickstart || code=$?; echo $code $(cat events)"#;
+    let cargo = r#"[ $1 != build ] || echo built >>events; echo '{"target_directory":"target"}'"#;
+    let files = [
+        ("host", host),
+        ("provide", provide),
+        ("cargo", cargo),
+        ("boot", "#!/bin/sh\necho booted >>events; shift 3; exec $*"),
+        ("demo", "#!/bin/sh\necho ${1:-pages} >>events"),
+    ];
+    run_script(&files, script).1
+}
+
+#[test]
+fn quickstart_runs_what_the_host_allows_and_says_before_the_build_what_cannot_work() {
+    let machine = "has_ipvs() { true; }; namespace_obstacle() { false; }";
+    let without_ipvs = "has_ipvs() { false; }; namespace_obstacle() { false; }";
+    let container = "has_ipvs() { true; }; namespace_obstacle() { echo no CAP_SYS_ADMIN; }";
+    let no_kernel = "echo no kernel package; exit 3";
+    for (host, provide, message, events) in [
+        (machine, "exit 1", "", "0 built --failover pages"),
+        (without_ipvs, "echo emulated", "has no IPVS", "0 built --failover booted pages"),
+        (container, "echo emulated", "CAP_SYS_ADMIN", "0 built booted --failover booted pages"),
+        (without_ipvs, no_kernel, "modprobe ip_vs", "1 built --failover"),
+        (container, no_kernel, "quickstart: no CAP_SYS_ADMIN", "1"),
+        (without_ipvs, "exit 100", "cannot download", "1"),
+    ] {
+        let output = run_on(host, provide);
+        assert!(output.contains(message), "{output}");
+        assert_eq!(output.lines().last(), Some(events), "{output}");
     }
 }

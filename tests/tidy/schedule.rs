@@ -23,7 +23,7 @@ const CARGO: &str = r#"echo "{\"manifest_path\":\"$PWD/Cargo.toml\",\"test\":tru
 \"executable\":\"$PWD/netns-1a\"}""#;
 
 const SET_UP: &str = r#"mkdir -p bin tree/tests/runner; install cargo bin; PATH=$PWD/bin:$PATH; touch events provide
-    cp "$0"/tests/{run,steps} tree/tests
+    cp -r "$0"/tests/{run,steps,sudo} tree/tests; ln -s /bin/false bin/sudo
     cp "$0"/tests/runner/{jobs,list,plan,results,select,turn,verdict} tiers needs tree/tests/runner
     install program tree/netns-1a; install program tree/tests/runner/checks
     { echo '[ $1 = previous ] || exit 0'; cat provide; } | install /dev/stdin tree/tests/runner/provide
@@ -84,10 +84,10 @@ fn unavailable_need_skips_its_tests_and_a_failed_one_also_fails_the_run() {
 fn resume_after(early: &str, between: &str) -> String {
     let timed = "[ -e ../stopped ] || { touch ../stopped; sleep 60; }";
     let script = format!(
-        "tests/run all >/dev/null & run=$!
+        "tests/run --no-sudo all >/dev/null & run=$!
         timeout 60 sh -c 'until [ -e ../stopped ]; do sleep 0.1; done'; kill $run; wait $run || true
         rm ../early ../events; {between}
-        tests/run all | tail -n 1; sort ../events | xargs"
+        tests/run --no-sudo all | tail -n 1; sort ../events | xargs"
     );
     run_in_repository(&[("timed", timed), ("early", early)], &script)
 }

@@ -32,7 +32,8 @@ fn generated_files_are_current() {
     files.extend(files_below(&committed, Path::new("deploy/generated")));
     for file in files {
         assert!(
-            std::fs::read(fresh.path().join(&file)).ok() == std::fs::read(committed.join(&file)).ok(),
+            std::fs::read(fresh.path().join(&file)).ok()
+                == std::fs::read(committed.join(&file)).ok(),
             "{} is outdated: run `cargo run --bin pages -- --reference .`",
             file.display()
         );
