@@ -77,12 +77,13 @@ fn shards_for_change(paths: &str) -> String {
     let script = r#"mkdir -p .ci tests/runner; cp "$0"/.ci/* .ci; cp tiers tests/runner
         install run tests; install fake git
         for commit in 0000003 0000004 0000005; do COMMIT=$commit PATH=$PWD:$PATH .ci/run | tail -n 1; done"#;
-    let git =
-        format!("if [ $1 = diff ]; then printf '%s\\n' {paths} | grep .; else echo $COMMIT; fi");
+    let git = format!(
+        "if [ $1 = diff ]; then printf '%s\\n' {paths} | grep .; elif [ $1 != log ]; then echo $COMMIT; fi"
+    );
     let files = [("tiers", SHARDS), ("run", "echo $*"), ("fake", &git)];
     let (code, output) = run_script(&files, script);
     assert_eq!(code, Some(0), "{output}");
-    output.replace("default safety shard", "").replace('\n', "")
+    output.replace("--ci default safety shard", "").replace('\n', "")
 }
 
 #[test]
@@ -107,6 +108,17 @@ fn ci_rotates_through_all_shards_for_other_changes() {
     {
         assert_eq!(shards_for_change(paths), "123", "{paths}");
     }
+}
+
+#[test]
+fn commit_trailer_names_the_shard() {
+    let script = r#"mkdir -p .ci tests/runner; cp "$0"/.ci/* .ci; cp tiers tests/runner; install run tests; git init -q
+        for trailer in 'CI-Shard: 3' 'ci-shard: shard1' 'CI-Shard: 4'; do
+          git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m change -m "$trailer"
+          .ci/run 2>&1 | tail -n 1
+        done"#;
+    let (_, output) = run_script(&[("tiers", SHARDS), ("run", "echo $4")], script);
+    assert_eq!(output, "shard3\nshard1\ninvalid shard 4: expected 1 to 3\n");
 }
 
 #[test]

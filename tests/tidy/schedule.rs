@@ -28,7 +28,7 @@ const SET_UP: &str = r#"mkdir -p bin tree/tests/runner; install cargo bin; PATH=
     install program tree/netns-1a; install program tree/tests/runner/checks
     { echo '[ $1 = previous ] || exit 0'; cat provide; } | install /dev/stdin tree/tests/runner/provide
     install /dev/null tree/tests/install
-    cd tree; echo 'netns timed # a reason' >tests/runner/retry; echo /target >.gitignore
+    cd tree; echo 'netns timed # a reason' >tests/runner/timed; touch tests/runner/retry; echo /target >.gitignore
     commit() { git add .; git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m change; }
     git init -q; commit
 "#;
@@ -47,15 +47,44 @@ fn wait_for(event: &str) -> String {
 }
 
 #[test]
-fn set_up_and_lints_run_beside_tests_but_not_beside_timing_sensitive_ones() {
-    let provide = format!("{} && sleep 1 && echo built >>../events", wait_for("early"));
-    let clippy = format!("{} && sleep 1", wait_for("upgrade"));
+fn lints_and_then_set_up_run_beside_tests_but_not_beside_timing_sensitive_ones() {
+    let clippy = format!("{} && sleep 1", wait_for("early"));
     let output = run_in_repository(
-        &[("provide", &provide), ("clippy", &clippy)],
+        &[("provide", "echo built >>../events"), ("clippy", &clippy)],
         "tests/run; cat ../events",
     );
-    let expected = "\n4 passed, 0 failed\nearly\nbuilt\nupgrade\nclippy\ntimed\n";
+    let expected = "\n4 passed, 0 failed\nearly\nclippy\nbuilt\nupgrade\ntimed\n";
     assert!(output.ends_with(expected), "{output}");
+}
+
+#[test]
+fn failed_lint_ends_only_a_ci_run() {
+    let script =
+        "tests/run --ci | tail -n 1; grep -c timed ../events || tests/run --no-sudo | tail -n 1";
+    let output = run_in_repository(&[("clippy", "exit 1")], script);
+    assert!(output.ends_with("0 passed, 1 failed\n0\n3 passed, 1 failed\n"), "{output}");
+}
+
+#[test]
+fn missing_ipvs_is_reported_before_the_build_and_fails_ci_as_does_a_failed_download() {
+    for (code, option, builds) in [(3, "", true), (3, "--ci", false), (100, "", false)] {
+        let script = format!(
+            "echo '[ $1 != ipvs ] || {{ echo no kernel; exit {code}; }}' >tests/runner/provide
+            tests/run {option} || true"
+        );
+        let output = run_in_repository(&[], &script);
+        let before_build = output.split("building the programs").next().unwrap();
+        assert!(before_build.contains("no kernel"), "{output}");
+        let end = if builds { "4 passed, 0 failed\n" } else { "0 passed, 1 failed\n" };
+        assert!(output.ends_with(end), "{output}");
+    }
+}
+
+#[test]
+fn repeat_stops_at_the_first_failure_and_a_timed_test_is_not_retried() {
+    let script = "tests/run --repeat 2 early; tests/run --repeat 9 timed || xargs <../events";
+    let output = run_in_repository(&[("timed", "! grep -q timed ../events")], script);
+    assert!(output.ends_with("0 passed, 1 failed\nearly early timed timed\n"), "{output}");
 }
 
 #[test]

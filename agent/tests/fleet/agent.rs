@@ -287,7 +287,11 @@ pub(crate) struct Agent {
 
 impl Agent {
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_lvs-agent"));
+        let program = match std::env::var_os("LVSMESH_PROGRAMS") {
+            Some(directory) => PathBuf::from(directory).join("lvs-agent"),
+            None => PathBuf::from(env!("CARGO_BIN_EXE_lvs-agent")),
+        };
+        let mut command = Command::new(program);
         command.args(arguments).arg("--config").arg(self.dir.join("agent.toml"));
         command.stdin(Stdio::null()).env_clear().kill_on_drop(true);
         command
