@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Listen, NodeId, PoolSource, Role};
+use lvsmesh_core::model::{Document, Listen, NewServers, NodeId, PoolSource, Role};
 use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
 
@@ -61,6 +61,10 @@ pub fn table(document: &Document) -> Table {
     for vip in &mut document.vips {
         vip.failover_set = SetName::DEFAULT;
         vip.directors.clear();
+    }
+    // Nothing is probed here, so a server that waits for its first health check would be left out.
+    for pool in &mut document.pools {
+        pool.new_servers = NewServers::Up;
     }
     // The result can be ignored: a rejected document is not stored, so the planner returns an empty table.
     let _outcome = state.apply(

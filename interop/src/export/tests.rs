@@ -430,3 +430,30 @@ fn unnumbered_group_is_advertised_on_a_numbered_link() {
     assert!(outline(export_groups(&bare, "", &["eth0", "eth2"])).starts_with("interface eth2"));
     assert!(export_groups(&bare, "", &[]).text.contains("unless eth2 has an address"));
 }
+
+#[test]
+fn tracked_port_becomes_a_script_that_connects() {
+    let tracked = "track.port.db = { address = '[::1]:5432', fall = 5, weight = -20 }";
+    let text = export_groups(&[sample_vip_group()], tracked, &[]).text;
+    for part in ["vrrp_script port_db", "</dev/tcp/::1/5432", "fall 5", "port_db weight -20"] {
+        assert!(text.contains(part), "{part} is not in:\n{text}");
+    }
+}
+
+#[test]
+fn ipvsadm_rules_have_servers_that_start_as_down() {
+    let vip = sample_vip_group();
+    let pool = Pool {
+        new_servers: NewServers::Down,
+        checks: vec![Check::new(CheckKind::Tcp)],
+        ..Pool::new("web", vec![RealServer::new([192, 0, 2, 3].into(), 80, 2)])
+    };
+    let document = Document {
+        services: vec![Service::new("web", &vip.name, 80, "web")],
+        vips: vec![vip],
+        pools: vec![pool],
+        ..Document::default()
+    };
+    let text = ipvsadm::export(&document).text;
+    assert!(text.contains("-r 192.0.2.3:80 -g -w 2"), "{text}");
+}

@@ -11,6 +11,7 @@ use crate::agent_config::{Entries, Entry, Section, User};
 
 const APPENDED_NOTIFY_ARGS: [&str; 4] = ["INSTANCE", "{instance}", "{state}", "{priority}"];
 
+const BASH: &str = "/bin/bash";
 const DEFAULT_USERS: [&str; 2] = ["keepalived_script", "root"];
 const NOTIFY_STATES: [&str; 5] = ["master", "backup", "fault", "stop", "deleted"];
 
@@ -67,6 +68,30 @@ fn collect_section_scripts(section: &Section, trailing_args: &[&str]) -> Entries
     commands.chain(section.script.clone()).collect()
 }
 
+/// Returns the tracked scripts, and one for each tracked port, because keepalived cannot track those.
+fn tracked_scripts(track: &Section) -> Entries {
+    let mut scripts = collect_section_scripts(track, &[]);
+    for (name, entry) in &track.port {
+        let mut name = format!("port_{name}");
+        while scripts.contains_key(&name) {
+            name.push('_');
+        }
+        scripts.extend(port_script(entry).map(|script| (name, script)));
+    }
+    scripts
+}
+
+fn port_script(entry: &Entry) -> Option<Entry> {
+    let address: SocketAddr = entry.address.as_ref()?.parse().ok()?;
+    let connect = format!("</dev/tcp/{}/{}", address.ip(), address.port());
+    Some(Entry {
+        command: Some(vec![BASH.to_owned(), "-c".to_owned(), connect]),
+        // `keepalived -t` 2.2.7 fails with any other user.
+        user: Some(User::One("root".to_owned())),
+        ..entry.clone()
+    })
+}
+
 fn runs_in_state(entry: &Entry, state: &str) -> bool {
     entry.on.as_ref().is_none_or(|on| on.iter().any(|it| it.eq_ignore_ascii_case(state)))
 }
@@ -101,7 +126,7 @@ impl Writer {
             [entry.fall.or(track.usual.fall), entry.rise.or(track.usual.rise)]
                 .map(|it| it.unwrap_or(2))
         };
-        for (name, entry) in &collect_section_scripts(&track, &[]) {
+        for (name, entry) in &tracked_scripts(&track) {
             self.write_block(format_args!("vrrp_script {name}"), |out| {
                 out.write_line(format_args!(
                     "script {}",
@@ -168,10 +193,15 @@ impl Writer {
                 out.write_literal("file", &path);
             });
         }
-        for name in track.port.keys() {
-            self.add_note(format!(
-                "track.port.{name}: keepalived cannot track a port; use a vrrp_script"
-            ));
+        for (name, entry) in &track.port {
+            self.add_note(match port_script(entry) {
+                Some(_) => {
+                    format!("track.port.{name}: exported as a vrrp_script, which needs {BASH}")
+                }
+                None => {
+                    format!("track.port.{name} is omitted: invalid address: expected ADDRESS:PORT")
+                }
+            });
         }
     }
 
@@ -196,7 +226,7 @@ impl Writer {
         let group = vip.name.as_str();
         let (track, notify) = (self.agent_file.track.clone(), self.agent_file.notify.clone());
         let track_lists = [
-            ("script", collect_section_scripts(&track, &[])),
+            ("script", tracked_scripts(&track)),
             ("process", track.process),
             ("file", track.file),
             ("interface", track.interface),
