@@ -20,7 +20,9 @@ pub(super) fn parse(
         Some((node.id, node.value(1).filter(|value| !value.is_empty())?))
     };
     let reason = match (find("auth_type"), find("auth_pass")) {
-        _ if is_strict => "strict mode has no authentication",
+        _ if is_strict => {
+            "strict mode has no authentication since 2.0.0; for 1.2.24 to 1.4.5, set `vrrp.auth`"
+        }
         _ if version == VrrpVersion::V3 => "version 3 has no authentication",
         (Some((_, "PASS")), Some((id, password))) => {
             return (Some(truncate_password(id, password, outcomes)), false);

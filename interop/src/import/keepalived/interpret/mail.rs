@@ -113,12 +113,8 @@ impl MailSettings {
             (self.block_statement_id, &self.server)
         else {
             let server = self.server.as_ref().map(|server| server.statement_id);
-            other_origins.chain(server).for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));
-            if let Some(block) = self.block_statement_id {
-                outcomes.mark_unsupported(
-                    block,
-                    "smtp_server is missing: set `fleet.notifications.mail.server`",
-                );
+            for id in other_origins.chain(server).chain(self.block_statement_id) {
+                outcomes.set(id, Outcome::Idle, unused_note);
             }
             return None;
         };
@@ -145,7 +141,11 @@ impl MailSettings {
             }
         }
         let Some(first) = mail.to.first().cloned() else {
-            outcomes.mark_unsupported(block, "no valid recipient remains");
+            if self.recipients.is_empty() {
+                outcomes.set(block, Outcome::Idle, unused_note);
+            } else {
+                outcomes.mark_unsupported(block, "no valid recipient remains");
+            }
             other_origins
                 .chain([*server_origin])
                 .for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));

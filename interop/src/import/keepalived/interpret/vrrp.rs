@@ -354,7 +354,14 @@ fn parse_virtual_address(
             other => notes.push(format!("{other} is ignored")),
         }
     }
-    let other_interface = other_interface.filter(|name| Some(name.as_str()) != interface);
+    let mut other_interface = other_interface.filter(|name| Some(name.as_str()) != interface);
+    // No ARP request arrives on these devices. The kernel answers for their addresses on the other interfaces.
+    let hidden_device = other_interface.take_if(|name| ["lo", "tunl0"].contains(&name.as_str()));
+    if let Some(name) = &hidden_device {
+        notes.push(format!(
+            "imported onto the instance's interface instead of {name}, and announced there even if `arp_ignore` hid it"
+        ));
+    }
     if let Some(name) = &other_interface {
         notes.push(format!("imported into a VIP group on interface {name}"));
     }
@@ -364,7 +371,9 @@ fn parse_virtual_address(
     {
         notes.extend(label.take().map(|label| format!("label {label} is ignored: {reason}")));
     }
-    if !notes.is_empty() {
+    if hidden_device.is_some() {
+        outcomes.mark_behaviour_change(line.id, notes.join("; "));
+    } else if !notes.is_empty() {
         outcomes.mark_changed(line.id, notes.join("; "));
     }
     Some(VirtualAddress {

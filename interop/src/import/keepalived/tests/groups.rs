@@ -120,3 +120,11 @@ fn virtual_server_group_expansion_is_limited() {
         assert!(reason.contains(&format!("groups expand to more than {limit}")), "{reason}");
     }
 }
+
+#[test]
+fn address_on_a_device_without_arp_moves_to_the_instances_interface_and_fails_strict() {
+    for device in ["lo", "tunl0"] {
+        let written = INSTANCE_CONF.replace("10.0.0.1", &format!("10.0.0.1 dev {device}"));
+        assert!(!passes_strict(&assert_read_as(&written, INSTANCE_CONF)));
+    }
+}

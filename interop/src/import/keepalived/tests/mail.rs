@@ -47,7 +47,8 @@ fn incomplete_or_invalid_mail_settings_are_reported() {
     ];
     insta::assert_snapshot!(cases.map(import_mail_summary).join("\n"), @r#"
     no mail
-    2  not supported  notification_email  # smtp_server is missing: set `fleet.notifications.mail.server` (with 1 line inside)
+    2  not needed     notification_email  # no mail is sent without notification_email and smtp_server
+    3  not needed     a@example.org  # no mail is sent without notification_email and smtp_server
 
     a@example.org -> a@example.org by mail as - within 30s
     2  changed        notification_email  # notification_email_from is missing: using a@example.org as the sender
@@ -83,5 +84,15 @@ fn invalid_smtp_server_is_reported() {
         ));
         assert!(summary.starts_with("no mail\n"), "{summary}");
         assert!(summary.lines().any(|line| line.starts_with("5  wrong ")), "{summary}");
+    }
+}
+
+#[test]
+fn settings_that_send_no_mail_pass_strict() {
+    for (recipient, server) in [("", ""), ("a@example.org", ""), ("", "smtp_server mail")] {
+        let globals =
+            format!("global_defs {{\nnotification_email {{\n{recipient}\n}}\n{server}\n}}\n");
+        let imported = import_conf(&(globals + INSTANCE_CONF));
+        assert!(passes_strict(&imported), "{}", imported.report.text());
     }
 }
