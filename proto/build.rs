@@ -18,7 +18,8 @@ const SERIALIZED_MESSAGES: &str = "\
     OverrideStatus PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason \
     RemoveNodeResponse ProbeServiceResponse ProbedHop ProbedPath RestoreIpvsResponse Revision RotateAuthorityResponse \
     Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus Stall StatusResponse Summary \
-    Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse PoolServer";
+    Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse PoolServer \
+    FoundService";
 
 /// Serde attributes, each with the fields that it applies to.
 const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
@@ -40,12 +41,12 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Option::is_none""#,
         "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut Reason.fix \
-        NodeStatus.stall ExamineResponse.stall StatusResponse.summary PoolStatus.draining",
+        NodeStatus.stall ExamineResponse.stall StatusResponse.summary PoolStatus.draining VipStatus.takeover_risk",
     ),
     (
         r#"skip_serializing_if = "Vec::is_empty""#,
         "FailoverResponse.unmoved_vips GetUpgradeResponse.warnings RemoveNodeResponse.still_announced \
-        VipStatus.reasons PlannedNode.held_sets PoolStatus.servers ExamineResponse.notes",
+        VipStatus.reasons PlannedNode.held_sets PoolStatus.servers ExamineResponse.notes NodeStatus.found",
     ),
     (
         r#"skip_serializing_if = "std::ops::Not::not""#,

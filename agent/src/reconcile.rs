@@ -20,6 +20,7 @@ pub(crate) mod tenures;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use std::time::Duration;
 pub use interface_monitor::{Links, monitor};
 pub use iteration::ReorderRequest;
 use iteration::RoundRunner;
+use iteration::found_services::DELETION_POLL_INTERVAL;
 use lvsmesh_core::doctor::internal::former_member_hint;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::NodeId;
@@ -115,6 +117,7 @@ pub async fn run<K: Kernel>(
     applied.mark_changed();
     let mut next_check_at = Instant::now();
     let mut previous = Applied::default();
+    let mut found_groups = BTreeSet::new();
     loop {
         let mut stopping = false;
         let mut depth = ReadDepth::SkipTable;
@@ -141,6 +144,12 @@ pub async fn run<K: Kernel>(
             }
             Some(servers) = out_of_order.recv() => reorder_request = Some(servers),
             () = sleep_until(next_check_at) => depth = ReadDepth::PartialTable,
+            () = sleep(DELETION_POLL_INTERVAL), if runner.expects_deletions() => {
+                if !runner.has_lost_services().await {
+                    continue;
+                }
+                depth = ReadDepth::FullTable;
+            }
         }
         if let Some(servers) = reorder_request {
             // Never reorder a service that this node holds: its order is the reference and its real servers are in use.
@@ -163,6 +172,7 @@ pub async fn run<K: Kernel>(
         lease.outlook.mark_unchanged();
         let tenures = Tenures::read(&lease);
         let holdings = tenures.holdings();
+        runner.set_masters(&lease.outlook.borrow().masters);
         let state = applied.borrow_and_update().clone();
         let current_links = links.borrow_and_update().clone();
         if stopping {
@@ -191,6 +201,10 @@ pub async fn run<K: Kernel>(
             never = report_overdue_round(is_new, applied.clone(), &report) => match never {},
         };
         if observed {
+            if found_groups != *runner.found_groups() {
+                found_groups.clone_from(runner.found_groups());
+                lease.inputs.send_command(LeaseCommand::FoundGroups(found_groups.clone()));
+            }
             // Report readiness even if some operations failed, because the other services work.
             tenures.report_table_ready(state.state.document(), &lease.inputs);
         }
@@ -263,12 +277,23 @@ fn handle_kernel_event<K: Kernel>(
                 runner.record_drift(format!("VIP {address} was removed from {interface}"));
                 lease.inputs.send_command(LeaseCommand::Refresh);
             }
-            runner.is_planned_vip(*address)
+            let is_vip = runner.is_planned_vip(*address);
+            if is_vip && !lease.outlook.borrow().local_conflicts.is_empty() {
+                lease.inputs.send_command(LeaseCommand::AddressAdded);
+            }
+            is_vip
         }
         // The lease thread refreshes its own addresses periodically.
         Event::Address { interface, address } => {
             let is_vip = runner.is_planned_vip(*address);
-            if !is_vip && !lease.outlook.borrow().unclaimable.is_empty() {
+            let status = lease.outlook.borrow();
+            let needs_poll = if is_vip {
+                // A VRRP daemon on this machine may have become master.
+                !status.attached.contains(address) && interface != "lo"
+            } else {
+                !status.unclaimable.is_empty()
+            };
+            if needs_poll {
                 lease.inputs.send_command(LeaseCommand::AddressAdded);
             }
             interface == "lo" && is_vip

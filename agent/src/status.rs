@@ -9,6 +9,7 @@ pub mod diagnostics;
 pub(crate) mod director_states;
 mod directors;
 mod expired_certificates;
+pub(crate) mod found_services;
 mod historical_status;
 pub mod ipvs_table;
 pub(crate) mod local_node;
@@ -132,6 +133,7 @@ fn fleet_status_at(
     if leader_with_quorum.is_none() {
         sole_voter::flag_node_with_restored_disk(&mut status.nodes, responses);
     }
+    found_services::set_takeover_risks(&mut status, &services, responses);
     director_states::set_states(&mut status, state, responses);
     let warnings = collect_warnings(state, raft, responses, &services, (&facts, &impact), &status);
     let has_broken_link = !impact.broken_links().is_empty();
@@ -344,6 +346,7 @@ fn collect_warnings(
             }
         }
     }
+    found_services::add_warnings(&mut warnings, status, responses);
     add_service_warnings(&mut warnings, services, facts);
     addressing::add_document_warnings(&mut warnings, state, &interfaces);
     warnings.set_context(Severity::Trouble, "lvsctl doctor --all");

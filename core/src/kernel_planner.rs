@@ -14,6 +14,8 @@ mod eligibility;
 mod exclusion;
 mod explain;
 mod forwarding_setup;
+#[doc(hidden)]
+pub mod found_services;
 mod full_plan;
 mod holder_preference;
 mod holdings;

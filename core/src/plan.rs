@@ -32,6 +32,6 @@ pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
 pub use ipvs_table::{
     Counters, Destination, Extent, Method, ServiceKey, ServiceSpec, Table, VirtualService,
 };
-pub use observed_kernel_state::{Observed, Owned};
+pub use observed_kernel_state::{Found, Observed, Owned};
 
 pub use crate::released_paths::aliases::plan::*;

@@ -12,12 +12,14 @@
 
 pub mod address_conflicts;
 pub mod foreign_master_coexistence;
+mod master;
 pub mod no_quorum_fallback;
 pub mod packet;
 
 pub use crate::released_paths::aliases::vrrp::*;
 
 pub use foreign_master_coexistence::Coexist;
+pub use master::Master;
 pub use no_quorum_fallback::Fallback;
 pub use packet::{Advert, DecodeError, Mismatch};
 

@@ -60,6 +60,8 @@ pub struct FakeState {
     pub reads: Reads,
     /// Number of reads of the state outside the IPVS table.
     pub host_reads: usize,
+    #[doc(hidden)]
+    pub has_other_vrrp_daemon: bool,
 }
 
 /// A record of IPVS table reads since the last reset to the default.
@@ -103,6 +105,7 @@ impl FakeKernel {
             stalled: false,
             reads: Reads::default(),
             host_reads: 0,
+            has_other_vrrp_daemon: false,
         };
         for (address, prefix) in [(IpAddr::from([127, 0, 0, 1]), 8), (IpAddr::from(LOOPBACK6), 128)]
         {
@@ -154,6 +157,10 @@ impl FakeKernel {
 const LOOPBACK6: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 
 impl Kernel for FakeKernel {
+    async fn has_other_vrrp_daemon(&mut self) -> bool {
+        self.state().has_other_vrrp_daemon
+    }
+
     async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {
         let mut state = self.state();
         state.fail_read_if_injected("addresses")?;

@@ -195,4 +195,10 @@ pub trait Kernel: Send {
         &mut self,
         keys: &BTreeSet<ServiceKey>,
     ) -> impl Future<Output = Result<Option<Table>, KernelError>> + Send;
+
+    /// Whether a program other than the agent has a VRRP socket.
+    #[doc(hidden)]
+    fn has_other_vrrp_daemon(&mut self) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
 }

@@ -9,6 +9,7 @@ use lvsmesh_core::plan::{
 use crate::address::Addresses;
 use crate::error::{Errno, KernelError};
 use crate::ipvs::Ipvs;
+use crate::socket_listing::VrrpDaemons;
 use crate::{Kernel, Scope, fou, nft, sysctl, tunnels_and_routes};
 
 /// The Linux kernel of this machine, in the network namespace of the thread that opened it.
@@ -17,6 +18,7 @@ pub struct Linux {
     addresses: Addresses,
     /// Opened on first use, and reopened after the module has been reloaded.
     ipvs: Option<Ipvs>,
+    vrrp_daemons: VrrpDaemons,
 }
 
 impl Linux {
@@ -26,7 +28,7 @@ impl Linux {
     ///
     /// If the process has no file descriptors left.
     pub fn open() -> Result<Self, KernelError> {
-        Ok(Self { addresses: Addresses::open()?, ipvs: None })
+        Ok(Self { addresses: Addresses::open()?, ipvs: None, vrrp_daemons: VrrpDaemons::default() })
     }
 
     /// Returns the rtnetlink connection for links and addresses.
@@ -65,6 +67,10 @@ impl Linux {
 }
 
 impl Kernel for Linux {
+    async fn has_other_vrrp_daemon(&mut self) -> bool {
+        !self.vrrp_daemons.current().await.is_empty()
+    }
+
     async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {
         let ipvs = if scope.ipvs { self.ipvs_if_present().await? } else { None };
         let table = match ipvs {

@@ -74,12 +74,34 @@ fn addresses_in_state(reader: impl io::BufRead, wanted_state: u8) -> Option<Vec<
 pub fn vrrp_speakers() -> Vec<Option<Program>> {
     let inodes = vrrp_sockets();
     let owners = find_socket_owners(&inodes);
-    let has_unknown_owner = inodes.iter().any(|inode| !owners.contains_key(inode));
-    let identified: BTreeSet<Program> =
-        owners.into_values().filter(|(name, _)| name != AGENT_PROCESS_NAME).collect();
+    // A socket that was closed during the search has no owner either.
+    let has_unknown_owner =
+        inodes.intersection(&vrrp_sockets()).any(|inode| !owners.contains_key(inode));
+    let is_other = |(name, pid): &Program| name != AGENT_PROCESS_NAME && *pid != std::process::id();
+    let identified: BTreeSet<Program> = owners.into_values().filter(is_other).collect();
     let guessed = (has_unknown_owner && identified.is_empty())
         .then(|| processes().find(|(name, _)| VRRP_DAEMONS.contains(&name.as_str())));
     identified.into_iter().map(Some).chain(guessed).collect()
+}
+
+/// Watches for other VRRP daemons on this machine. Searches the processes only when the VRRP sockets have changed.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct VrrpDaemons {
+    sockets: BTreeSet<u64>,
+    speakers: Vec<Option<Program>>,
+}
+
+impl VrrpDaemons {
+    /// Returns the current [`vrrp_speakers`].
+    pub async fn current(&mut self) -> &[Option<Program>] {
+        let sockets = vrrp_sockets();
+        if sockets != self.sockets {
+            self.speakers = tokio::task::spawn_blocking(vrrp_speakers).await.unwrap_or_default();
+            self.sockets = sockets;
+        }
+        &self.speakers
+    }
 }
 
 /// The inodes of all VRRP sockets, including this process's.

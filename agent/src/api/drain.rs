@@ -13,6 +13,7 @@ use lvsmesh_core::model::RealServer;
 use lvsmesh_core::model::{Connections, Member, Scheduler};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
+use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -127,6 +128,7 @@ async fn execute_drain(
         }
     } else {
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
+        response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
     }
     response.warnings.extend(
         fleet.submit_drain_or_override(context, audit_description(request), command).await?,
@@ -172,6 +174,29 @@ fn named_director(state: &State, name: &str, places: &[Place]) -> Option<v1::Nam
         in_pool: !matching_real_servers(state, places, |_| true).is_empty(),
         drained: state.routes().drains.contains_key(name),
     })
+}
+
+/// Returns a warning for each service on which the drain has no effect, because the fleet does not serve it yet.
+async fn foreign_master_warnings(
+    fleet: &FleetHandle,
+    only_service: &str,
+    drained: &BTreeSet<SocketAddr>,
+) -> Vec<String> {
+    let is_fleet = |master: &Master| matches!(master, Master::ThisAgent | Master::Member);
+    let fleet_serves_all = fleet.lease.outlook.borrow().masters.values().all(is_fleet);
+    // A witness receives no adverts. It leads while keepalived makes every director ineligible.
+    if fleet_serves_all && fleet.serving.is_holder() {
+        return Vec::new();
+    }
+    let responses = fleet.query_directors().await;
+    let views = kernel_planner::explain(&fleet.serving.state());
+    let affected = views.iter().filter(|view| {
+        (only_service.is_empty() || view.name == only_service)
+            && view.real_servers.iter().any(|it| drained.contains(&it.address))
+    });
+    affected
+        .filter_map(|view| crate::status::found_services::drain_warning(view, &responses))
+        .collect()
 }
 
 /// Returns warnings about the effect on clients of draining these real servers. An empty `only_service` covers

@@ -240,6 +240,7 @@ impl<'a> Wiring<'a> {
                 served: served.clone(),
                 failover_state: self.observer_senders.failover_state.subscribe(),
                 config: self.local_node.current_config.clone(),
+                lease_status: fleet.lease.outlook.clone(),
                 reconciled: report.subscribe(),
                 report: published,
             };

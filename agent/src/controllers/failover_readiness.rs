@@ -174,16 +174,12 @@ async fn monitor_script_availability(prober: &Prober) {
     }
 }
 
-/// Watches for another VRRP daemon on this machine. Searches the processes only when the VRRP sockets have changed.
 async fn monitor_other_vrrp_daemon(prober: &Prober) {
-    let (mut known_sockets, mut daemon) = (None, None);
+    let mut daemons = socket_listing::VrrpDaemons::default();
+    let mut daemon = None;
     loop {
-        let (sockets, previous) = (Some(socket_listing::vrrp_sockets()), daemon.clone());
-        if sockets != known_sockets {
-            let programs = spawn_blocking(socket_listing::vrrp_speakers).await.unwrap_or_default();
-            (known_sockets, daemon) =
-                (sockets, programs.into_iter().flatten().next().map(|(name, _)| name));
-        }
+        let name = daemons.current().await.iter().flatten().next().map(|(name, _)| name.clone());
+        let previous = std::mem::replace(&mut daemon, name);
         if daemon.is_some() != previous.is_some() {
             prober.fleet.lease.inputs.send_command(LeaseCommand::LocalVrrpDaemon(daemon.is_some()));
         }

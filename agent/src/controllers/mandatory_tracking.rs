@@ -12,6 +12,7 @@ use lvsmesh_core::kernel_planner::internal::{BlockedVips, Exclusion, blocked_vip
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_kernel::clock::raw_now;
+use lvsmesh_kernel::socket_listing::VrrpDaemons;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +21,7 @@ use crate::config::Config;
 use crate::fleet::local_service_health::FailoverState;
 use crate::fleet::watch_channel::send_if_changed;
 use crate::health::track::results::TrackedResults;
+use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 use crate::reconcile::NodeReport;
 use crate::reconcile::exclusion_table::ExclusionTable;
@@ -37,6 +39,7 @@ pub(crate) struct MandatoryTracking {
     pub(crate) served: watch::Receiver<Applied>,
     pub(crate) failover_state: watch::Receiver<FailoverState>,
     pub(crate) config: watch::Receiver<Arc<Config>>,
+    pub(crate) lease_status: watch::Receiver<LeaseStatus>,
     /// The reconciler's reports.
     pub(crate) reconciled: watch::Receiver<NodeReport>,
     /// Publishes those reports, marked ineligible while this director is excluded or blocks its VIPs.
@@ -112,13 +115,23 @@ async fn block_while_excluded(
     status: &watch::Sender<TableStatus>,
     shutdown: &CancellationToken,
 ) {
-    let MandatoryTracking { own_id, mut tracked, mut served, failover_state, config, .. } =
-        tracking;
+    let MandatoryTracking {
+        own_id,
+        mut tracked,
+        mut served,
+        failover_state,
+        config,
+        mut lease_status,
+        ..
+    } = tracking;
     let mut table = ExclusionTable::default();
+    let mut daemons = VrrpDaemons::default();
     let mut exclusions = BTreeMap::<SetName, Exclusion>::new();
     let mut desired = Blocked::default();
     let mut next_check_at = Instant::now();
     loop {
+        let masters = lease_status.borrow_and_update().masters.clone();
+        let has_daemon = has_mandatory_item(&config) && !daemons.current().await.is_empty();
         let state = Arc::clone(&served.borrow_and_update().state);
         let results = tracked.borrow_and_update().clone();
         let mut sets: BTreeSet<SetName> =
@@ -137,7 +150,15 @@ async fn block_while_excluded(
             let exclusion = exclusions.entry(set.clone()).or_default();
             *exclusion = exclusion.step(raw_now(), true, awaits_takeover);
             if *exclusion == Exclusion::Blocking {
-                blocked.add(blocked_vips(&state, own_id, &set), set);
+                let mut vips = blocked_vips(&state, own_id, &set);
+                // That daemon serves these clients, or is about to. A new group's master is not known yet.
+                let yielded = state.document().groups_in(&set).filter(|vip| {
+                    has_daemon && masters.get(&vip.name).is_none_or(|it| it.is_foreign())
+                });
+                for address in yielded.flat_map(|vip| &vip.addresses) {
+                    vips.remove(address);
+                }
+                blocked.add(vips, set);
             }
         }
         drop(state);
@@ -154,6 +175,7 @@ async fn block_while_excluded(
             () = shutdown.cancelled() => break,
             Ok(()) = tracked.changed() => {}
             Ok(()) = served.changed(), if !exclusions.is_empty() => {}
+            Ok(()) = lease_status.changed(), if !exclusions.is_empty() => {}
             () = sleep(TICK), if is_handing_over => {}
             () = sleep_until(next_check_at), if needs_check => {}
         }

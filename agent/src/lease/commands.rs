@@ -64,7 +64,7 @@ pub enum LeaseCommand {
     },
     /// Another program removed a VIP from its interface. A holder restores all its VIPs immediately.
     Refresh,
-    /// An interface has a new address, which a group that cannot be claimed may have been waiting for.
+    /// An interface's addresses have changed in a way that may allow or forbid a claim.
     AddressAdded,
     /// Send a probe to the other voters, so that they can verify that their lease port is reachable.
     Probe,
@@ -80,6 +80,9 @@ pub enum LeaseCommand {
     SegmentRepaired(BTreeSet<String>),
     /// Whether another VRRP daemon runs on this machine.
     LocalVrrpDaemon(bool),
+    /// The VIP groups whose IPVS services are left to such a daemon.
+    #[doc(hidden)]
+    FoundGroups(BTreeSet<String>),
     /// The IPVS table is programmed for this tenure of a failover set.
     SetTableReady { set: SetName, epoch: u64 },
     /// This node's place in each named failover set. It must precede the [`Self::Vips`] of the same revision.

@@ -9,6 +9,7 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::vip_engine::internal::SetStatus;
 pub use lvsmesh_core::vip_engine::internal::Tenure;
+use lvsmesh_core::vrrp::Master;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 /// The policy under which a node holds the VIPs without a lease.
@@ -112,6 +113,8 @@ pub struct LeaseStatus {
     pub(crate) address_conflicts: BTreeMap<String, String>,
     /// By VIP group name: why its foreign master cannot accept this node's adverts.
     pub(crate) advert_rejections: BTreeMap<String, String>,
+    /// Who serves each VIP group.
+    pub(crate) masters: BTreeMap<String, Master>,
 }
 
 impl LeaseStatus {

@@ -5,6 +5,8 @@
 //! harmless, because removing a missing object is not an error. Listing too little would make the agent's own services
 //! look foreign.
 
+mod found;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -100,10 +102,9 @@ impl OwnerRecord {
             .as_ref()
             .filter(|fallback_path| fallback_path.exists())
             .unwrap_or(&self.path);
-        let bytes = match fs::read(path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Owned::default()),
-            Err(source) => return Err(OwnedError::Read { path: path.clone(), source }),
+        let found = found::load(path)?;
+        let Some(bytes) = read_if_exists(path)? else {
+            return Ok(Owned { found, ..Owned::default() });
         };
         let damaged = |source| OwnedError::Damaged { path: path.clone(), source };
         let version: Version = serde_json::from_slice(&bytes).map_err(damaged)?;
@@ -111,7 +112,10 @@ impl OwnerRecord {
             return Err(OwnedError::Newer { path: path.clone(), found: version.version });
         }
         let record: Record = serde_json::from_slice(&bytes).map_err(damaged)?;
-        Ok(record.into())
+        let mut owned = Owned { found, ..record.into() };
+        // The two files are not replaced together, and older releases ignore the marks.
+        owned.services.retain(|key| !owned.found.services.contains(key));
+        Ok(owned)
     }
 
     /// Replaces the record, and syncs it to disk.
@@ -133,17 +137,30 @@ impl OwnerRecord {
     }
 
     fn write_atomically(path: &Path, owned: &Owned) -> io::Result<()> {
-        let mut text = serde_json::to_vec_pretty(&Record::from(owned))?;
-        text.push(b'\n');
-        let temp_path = path.with_extension("json.new");
-        let mut file = File::create(&temp_path)?;
-        file.write_all(&text)?;
-        file.sync_all()?;
-        fs::rename(&temp_path, path)?;
-        // The rename is durable only after the directory is synced.
-        let directory = path.parent().unwrap_or_else(|| Path::new("."));
-        File::open(directory)?.sync_all()
+        found::store(path, &owned.found)?;
+        replace_file(path, &Record::from(owned))
     }
+}
+
+fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, OwnedError> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(OwnedError::Read { path: path.to_owned(), source }),
+    }
+}
+
+fn replace_file(path: &Path, content: &impl Serialize) -> io::Result<()> {
+    let mut text = serde_json::to_vec_pretty(content)?;
+    text.push(b'\n');
+    let temp_path = path.with_extension("json.new");
+    let mut file = File::create(&temp_path)?;
+    file.write_all(&text)?;
+    file.sync_all()?;
+    fs::rename(&temp_path, path)?;
+    // The rename is durable only after the directory is synced.
+    let directory = path.parent().unwrap_or_else(|| Path::new("."));
+    File::open(directory)?.sync_all()
 }
 
 /// Only the record's format version. Parsed first, so that a newer format is not reported as corruption.
@@ -351,6 +368,7 @@ impl From<Record> for Owned {
             daemons: record.daemons.into_iter().map(SyncDaemon::from).collect(),
             marks: record.marks,
             conntrack: record.conntrack,
+            found: Default::default(),
             paths: forwarding::OwnedPaths {
                 tunnels: record.tunnels,
                 ports: record
@@ -449,6 +467,11 @@ mod tests {
 
     fn owned_objects_of_every_kind() -> Owned {
         Owned {
+            found: lvsmesh_core::plan::Found {
+                services: [ServiceKey::Mark { ipv6: false, mark: 801 }].into(),
+                taken: [ServiceKey::Mark { ipv6: false, mark: 802 }].into(),
+                addresses: [IpAddr::from([192, 0, 2, 80])].into(),
+            },
             services: BTreeSet::from([
                 ServiceKey::Address {
                     protocol: Protocol::Tcp,

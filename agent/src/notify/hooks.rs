@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::notify::hooks::{
-    NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState,
+    NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState, keepalived_service_name,
 };
 use lvsmesh_core::notify::internal::{notices_at_stop, start_as_down};
 use tokio::sync::watch;
@@ -31,7 +31,7 @@ use crate::reconcile::NodeReport;
 use crate::scripts::Runner;
 use crate::scripts::program::{KillOnDrop, build_command};
 use fifo::Fifo;
-use inputs::Inputs;
+use inputs::{Inputs, MutedServices};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Total time allowed for all `STOP` and `DOWN` calls when the agent stops.
@@ -125,9 +125,11 @@ pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationTok
     let (vips, deadline) =
         (notifier.hooks.holdable_vip_groups(), Instant::now() + SHUTDOWN_TIMEOUT);
     while let Some(notice) = groups.next(&vips, |_| NotifyState::Stop) {
-        notifier.notify(&notice.arguments(), deadline).await;
+        if !inputs.is_held_by_other(&notice.group) {
+            notifier.notify(&notice.arguments(), deadline).await;
+        }
     }
-    notifier.notify_down_at_stop(real_servers, deadline).await;
+    notifier.notify_down_at_stop(real_servers, &inputs.muted_services(&vips), deadline).await;
 }
 
 struct Notifier {
@@ -159,16 +161,24 @@ impl Notifier {
             }
             backlog.take_if(|_| inputs.state.borrow_and_update().has_changed());
             let deadline = Instant::now() + COMMAND_TIMEOUT;
-            if let Some(notice) = groups.next_for_claims(&self.hooks.holdable_vip_groups(), |vip| {
+            let vips = self.hooks.holdable_vip_groups();
+            let muted = inputs.muted_services(&vips);
+            if let Some(notice) = groups.next_for_claims(&vips, |vip| {
                 inputs.claim_and_eligibility(&vip.name, &vip.failover_set)
             }) {
-                self.notify(&notice.arguments(), deadline).await;
+                if !inputs.is_held_by_other(&notice.group) {
+                    self.notify(&notice.arguments(), deadline).await;
+                }
             } else if self.subscriber.pools
-                && let Some(quorum) =
-                    quorums.next(&self.hooks.read_director_state(kernel_planner::quorums))
+                && !muted.is_incomplete
+                && let Some(quorum) = quorums.next_except(
+                    self.hooks.read_director_state(kernel_planner::quorums),
+                    &muted.keys,
+                )
             {
                 self.notify(&quorum.arguments(), deadline).await;
             } else if self.subscriber.real_servers
+                && !muted.is_incomplete
                 && let Some(change) = backlog
                     .get_or_insert_with(|| {
                         real_servers
@@ -178,7 +188,7 @@ impl Notifier {
                             )
                             .into_iter()
                     })
-                    .next()
+                    .find(|change| !muted.keys.contains(&change.service))
             {
                 self.notify(&change.arguments(), deadline).await;
                 real_servers.mark_notified(&change);
@@ -206,8 +216,14 @@ impl Notifier {
 
     /// Reports the services in `notify.down_at_stop` and their real servers as down. The scripts run concurrently, so
     /// that a slow one cannot keep another from starting before `deadline`.
-    async fn notify_down_at_stop(&mut self, notified: NotifiedRealServers, deadline: Instant) {
-        let services = self.hooks.config.borrow().notify_down_at_stop.clone();
+    async fn notify_down_at_stop(
+        &mut self,
+        notified: NotifiedRealServers,
+        muted: &MutedServices,
+        deadline: Instant,
+    ) {
+        let mut services = self.hooks.config.borrow().notify_down_at_stop.clone();
+        services.retain(|name| !muted.keys.iter().any(|key| keepalived_service_name(key) == *name));
         let notices =
             self.hooks.read_director_state(|state| notices_at_stop(state, &services, notified));
         let mut calls: Vec<Vec<String>> = Vec::new();

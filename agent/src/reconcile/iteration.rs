@@ -4,8 +4,11 @@
 //! the cost of a weight change does not grow with the table. If the cached table proves stale, the same round reads the
 //! whole table.
 
+pub(super) mod found_services;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
@@ -21,8 +24,10 @@ use lvsmesh_core::plan::{
     arp_fault, diff_within, real_server_fault,
 };
 use lvsmesh_core::routed_vips::{self, GroupTable};
+use lvsmesh_core::state::State;
 use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 
+use self::found_services::FoundServices;
 use super::execute::{DEFAULT_REMEDY, Failure, describe_error, execute_ops};
 use super::interface_monitor::Links;
 use super::report::{NodeReport, truncate_lines};
@@ -44,6 +49,7 @@ pub(super) struct RoundRunner<K> {
     guard: Option<Guard>,
     /// In-memory copy of the ownership record on disk.
     owned: Owned,
+    found: FoundServices,
     table_cache: TableCache,
     /// Whether the kernel may contain services that a dual-role node may have only as holder.
     has_holder_only_services: bool,
@@ -74,6 +80,8 @@ struct LastRound {
 
 /// The outcome of one diff-and-execute pass.
 struct PassOutcome {
+    /// The part of the plan that was applied.
+    plan: Arc<NodePlan>,
     observed: Observed,
     /// The services that `remaining_diff` covers. All others match the plan.
     compared_services: Extent,
@@ -98,6 +106,7 @@ impl<K: Kernel> RoundRunner<K> {
             owner_record,
             guard,
             owned,
+            found: FoundServices::default(),
             table_cache,
             has_holder_only_services: false,
             planner: IncrementalPlanner::new(node_id),
@@ -164,7 +173,8 @@ impl<K: Kernel> RoundRunner<K> {
         &mut self,
         ReorderRequest { service, real_servers }: &ReorderRequest,
     ) {
-        let Some(cached) = self.table_cache.service(service) else { return };
+        let cached = self.table_cache.service(service);
+        let Some(cached) = cached.filter(|_| self.owned.services.contains(service)) else { return };
         let plan = self.planner.plan();
         let mut actions: Vec<Action> = Vec::new();
         for (&address, &settings) in
@@ -270,7 +280,7 @@ impl<K: Kernel> RoundRunner<K> {
         let plan = self.planner.plan();
         let is_dual_role_holder = acts_in_both_roles(member, &plan) && !holdings.sets.is_empty();
         self.has_holder_only_services |= is_dual_role_holder;
-        match self.run_pass_with_retry(member, &plan, holdings, depth).await {
+        match self.run_pass_with_retry(state, member, holdings, depth).await {
             Ok(outcome) => {
                 self.has_holder_only_services = is_dual_role_holder;
                 let addresses = &outcome.observed.addresses;
@@ -278,7 +288,8 @@ impl<K: Kernel> RoundRunner<K> {
                     undeclared_address_faults(state, member, &plan, holdings, addresses);
                 self.report.warnings.extend(paused_sync_warning(state.document(), &plan));
                 let needs_ipvs = member.is_director() && node_needs_table(state, &plan);
-                self.record_round_outcome(member, &plan, outcome, needs_ipvs, links);
+                self.report_found_services(state, &outcome.observed);
+                self.record_round_outcome(member, outcome, needs_ipvs, links);
                 true
             }
             Err(fault) => {
@@ -300,56 +311,36 @@ impl<K: Kernel> RoundRunner<K> {
     /// cache may be stale.
     async fn run_pass_with_retry(
         &mut self,
+        state: &State,
         member: &Member,
-        plan: &NodePlan,
         holdings: &Holdings,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
-        let scope = self.observation_scope(member, plan);
+        let scope = self.observation_scope(member, &self.planner.plan());
+        let depth = if self.may_miss_found_services().await { ReadDepth::FullTable } else { depth };
         let is_full_read =
             depth == ReadDepth::FullTable || !scope.ipvs || self.table_cache.is_empty();
-        let outcome = self.run_pass(member, plan, holdings, &scope, depth).await?;
+        let outcome = self.run_pass(state, member, holdings, &scope, depth).await?;
         if is_full_read || !outcome.has_new_failure {
             return Ok(outcome);
         }
-        self.run_pass(member, plan, holdings, &scope, ReadDepth::FullTable).await
+        self.run_pass(state, member, holdings, &scope, ReadDepth::FullTable).await
     }
 
     /// Reads the kernel, diffs it against the plan, records ownership, executes the operations and reads back.
     async fn run_pass(
         &mut self,
+        state: &State,
         member: &Member,
-        plan: &NodePlan,
         holdings: &Holdings,
         scope: &Scope,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
-        let compared_services = match depth {
-            ReadDepth::CacheOnly | ReadDepth::SkipTable
-                if scope.ipvs && !self.table_cache.is_empty() =>
-            {
-                self.dirty_services()
-            }
-            ReadDepth::CacheOnly
-            | ReadDepth::SkipTable
-            | ReadDepth::PartialTable
-            | ReadDepth::FullTable => Extent::All,
-        };
-        // Non-table state must be read if its plan changed or operations on it remain.
-        let has_non_table_work = self
-            .last_round
-            .as_ref()
-            .is_none_or(|last| !last.remaining_actions.iter().all(Action::is_about_table));
-        let depth = if self.pending_plan_change.others || has_non_table_work {
-            depth.max(ReadDepth::SkipTable)
-        } else {
-            depth
-        };
-        let observed = self
-            .table_cache
-            .observe(&mut self.kernel, scope, depth)
-            .await
-            .map_err(|e| describe_error(&e))?;
+        let (mut observed, mut compared_services) = self.observe(scope, depth).await?;
+        if self.update_marks(state, &observed, &compared_services).await? {
+            (observed, compared_services) = self.observe(scope, ReadDepth::FullTable).await?;
+        }
+        let plan = &self.restricted_plan(state);
         let work = diff_within(&compared_services, &observed, plan, &self.owned);
         self.persist_ownership(&work.record)?;
         self.detect_drift(&work.ops);
@@ -369,6 +360,7 @@ impl<K: Kernel> RoundRunner<K> {
             self.write_resting_weights(&resting_actions).await;
             self.commit_ownership(&work.settled, is_dual_role)?;
             return Ok(PassOutcome {
+                plan: Arc::clone(plan),
                 observed,
                 compared_services,
                 remaining_diff: work,
@@ -400,16 +392,51 @@ impl<K: Kernel> RoundRunner<K> {
             .read_back(&mut self.kernel, scope, observed.table, &work.ops, is_uncertain)
             .await
             .map_err(|error| describe_error(&error))?;
-        let mut compared_services = compared_services;
         compared_services.add(read_extent);
         let remaining_diff = diff_within(&compared_services, &observed, plan, &self.owned);
         Ok(PassOutcome {
+            plan: Arc::clone(plan),
             observed,
             compared_services,
             remaining_diff,
             failures: result.failures,
             has_new_failure,
         })
+    }
+
+    /// Reads the kernel. Also returns the services that must be compared with the plan.
+    async fn observe(
+        &mut self,
+        scope: &Scope,
+        depth: ReadDepth,
+    ) -> Result<(Observed, Extent), String> {
+        let compared_services = match depth {
+            ReadDepth::CacheOnly | ReadDepth::SkipTable
+                if scope.ipvs && !self.table_cache.is_empty() =>
+            {
+                self.dirty_services()
+            }
+            ReadDepth::CacheOnly
+            | ReadDepth::SkipTable
+            | ReadDepth::PartialTable
+            | ReadDepth::FullTable => Extent::All,
+        };
+        // Non-table state must be read if its plan changed or operations on it remain.
+        let has_non_table_work = self
+            .last_round
+            .as_ref()
+            .is_none_or(|last| !last.remaining_actions.iter().all(Action::is_about_table));
+        let depth = if self.pending_plan_change.others || has_non_table_work {
+            depth.max(ReadDepth::SkipTable)
+        } else {
+            depth
+        };
+        let observed = self
+            .table_cache
+            .observe(&mut self.kernel, scope, depth)
+            .await
+            .map_err(|e| describe_error(&e))?;
+        Ok((observed, compared_services))
     }
 
     /// Returns the services that may differ from the plan, assuming no drift.
@@ -437,12 +464,13 @@ impl<K: Kernel> RoundRunner<K> {
     fn record_round_outcome(
         &mut self,
         member: &Member,
-        plan: &NodePlan,
         outcome: PassOutcome,
         needs_ipvs: bool,
         links: &Links,
     ) {
-        let PassOutcome { observed, compared_services, mut remaining_diff, failures, .. } = outcome;
+        let PassOutcome { plan, observed, compared_services, mut remaining_diff, failures, .. } =
+            outcome;
+        let plan = plan.as_ref();
         let remaining_actions = remaining_diff.ops.iter().map(|op| op.action.clone()).collect();
         remaining_diff.ops.retain(|op| !is_optional(&op.action));
         let known_failures =

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use lvsmesh_core::doctor::Finding;
+use lvsmesh_core::kernel_planner::found_services::Preview;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_core::plan::hash_schedulers::digest;
@@ -58,6 +59,8 @@ pub struct NodeReport {
     pub refused: BTreeSet<ServiceKey>,
     /// IPVS services that lvsmesh does not own.
     pub foreign: Vec<ServiceKey>,
+    /// The services on the document's VIPs that are left to another VRRP daemon, sorted by key.
+    pub(crate) found: Vec<Preview>,
     /// The VIPs that are on their interface on this machine, or for which the agent answers ARP/NDP. Sorted.
     pub vips_attached: Vec<IpAddr>,
     /// A digest of the scheduling inputs of each owned service with a hash scheduler. Directors with equal digests pick
@@ -97,6 +100,7 @@ impl Default for NodeReport {
             incomplete: BTreeMap::new(),
             refused: BTreeSet::new(),
             foreign: vec![],
+            found: vec![],
             vips_attached: vec![],
             hashed: BTreeMap::new(),
             warnings: vec![],
@@ -219,6 +223,7 @@ impl NodeReport {
             }
         };
         self.foreign.extend(foreign);
+        self.foreign.retain(|key| self.found.binary_search_by_key(key, |it| it.key).is_err());
         self.foreign.sort_unstable();
         let services = keys.into_iter().filter(|key| plan.table.contains_key(key));
         let observed_services =

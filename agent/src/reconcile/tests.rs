@@ -2,6 +2,7 @@ mod conntrack;
 mod crash;
 mod dual_role;
 mod failover_sets;
+mod found;
 mod scale;
 
 use std::collections::BTreeMap;

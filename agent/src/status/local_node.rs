@@ -201,6 +201,7 @@ impl LocalStatus for LocalNode {
             ]
             .concat(),
             foreign: report.foreign.iter().map(format_service_key).collect(),
+            found: report.found.into_iter().map(super::found_services::to_proto).collect(),
             faults,
             drift_repaired: report.drift_repaired,
             last_drift: report.last_drift,

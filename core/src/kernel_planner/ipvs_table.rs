@@ -51,7 +51,7 @@ pub(super) fn service_key(service: &Service, address: IpAddr) -> ServiceKey {
 
 /// Builds the IPVS scheduler, flags and persistence settings of a service. `keep_connections` is true if connections
 /// must survive a failover or drain, `has_zero_weight` if any real server has weight 0.
-fn service_spec(
+pub(super) fn service_spec(
     service: &Service,
     address: IpAddr,
     keep_connections: bool,
@@ -123,7 +123,7 @@ fn plan_destinations<'a>(
     (destinations, resting)
 }
 
-const fn ipvs_method(forwarding: Forwarding) -> Method {
+pub(super) const fn ipvs_method(forwarding: Forwarding) -> Method {
     match forwarding {
         Forwarding::Dr => Method::Route,
         Forwarding::Nat => Method::Masq,

@@ -8,6 +8,7 @@ mod deployments;
 mod directors_in_pools;
 mod exclusion;
 mod failover_sets;
+mod found_services;
 mod host;
 mod incremental_planning;
 mod listeners;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 pub use crate::kernel_planner::{Quorum, RealServerAvailability};
 pub use group::{Action, GroupScripts, Observation, ScriptState, Trigger};
-pub use quorum::NotifiedQuorums;
+pub use quorum::{NotifiedQuorums, keepalived_service_name};
 pub use real_server::NotifiedRealServers;
 
 use crate::model::Vip;

@@ -27,8 +27,8 @@ use super::observed_kernel_state::{Observed, Owned};
 /// Lists the operations that turn `observed` into the state that `plan` describes. Changes only objects that are in the
 /// plan or in `owned`.
 ///
-/// Objects that already match the plan are adopted: they are added to the ownership record without an operation. Equal
-/// states produce no operations.
+/// A director's objects that already match the plan are adopted: they are added to the ownership record without an
+/// operation. A real server's addresses, GUE ports, rules and routes are only used. Equal states produce no operations.
 #[must_use]
 pub fn diff(observed: &Observed, plan: &NodePlan, owned: &Owned) -> Plan {
     diff_within(&Extent::All, observed, plan, owned)

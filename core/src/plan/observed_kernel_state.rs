@@ -48,4 +48,19 @@ pub struct Owned {
     pub marks: bool,
     /// Whether lvsmesh owns the nftables table for `notrack` and source NAT.
     pub conntrack: bool,
+    #[doc(hidden)]
+    pub found: Found,
+}
+
+/// What other programs had created before lvsmesh needed it (ADR 0007). The marks outlast a reboot, because those
+/// programs may start after the agent.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Found {
+    /// IPVS services that are left to another VRRP daemon.
+    pub services: BTreeSet<ServiceKey>,
+    /// Found services that lvsmesh has taken over. They are handed back if the daemon serves again.
+    pub taken: BTreeSet<ServiceKey>,
+    /// VIPs on `lo`. They are added if they are missing, but never removed.
+    pub addresses: BTreeSet<IpAddr>,
 }

@@ -199,6 +199,10 @@ impl Engine {
                 self.settings.has_local_vrrp_daemon = is_running;
                 self.apply_settings(now, out);
             }
+            Input::FoundGroups(groups) => {
+                self.settings.found_groups = groups;
+                self.apply_settings(now, out);
+            }
             Input::FramesReceived(names, since) => {
                 self.for_each_group(now, out, |group, context| {
                     if names.contains(&group.vip().name) {

@@ -11,6 +11,7 @@
 //! | `learning.rs` | a starting standby's probes for what the holder serves |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
+//! | `first_claim.rs` | waiting for the VRRP daemon that the fleet is to replace |
 //! | `fence.rs` | when a standby's kernel is kept from answering |
 //! | `status.rs` | what is reported |
 
@@ -18,6 +19,7 @@ mod addresses;
 mod adverts;
 mod claim;
 mod fence;
+mod first_claim;
 mod learning;
 mod leased;
 mod named_set;
@@ -32,6 +34,7 @@ use std::collections::BTreeMap;
 
 use self::addresses::Addresses;
 use self::claim::Claim;
+use self::first_claim::History;
 use self::learning::Learning;
 use self::routers::Routers;
 pub use self::routers::UnrelatedRouter;
@@ -64,6 +67,7 @@ pub struct Group {
     survey: Survey,
     learning: Learning,
     vrid_use: VridUse,
+    history: History,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
     /// The advert priority under a lease.
@@ -107,6 +111,7 @@ impl Group {
             strangers: Strangers::default(),
             survey: Survey::default(),
             learning: Learning::default(),
+            history: History::default(),
             leased_since: None,
             leased_priority,
             is_down,
@@ -114,6 +119,7 @@ impl Group {
             has_changed_set: false,
         };
         group.update_local_conflict(settings);
+        group.follow_local_daemon(settings, now);
         group.start_learning(now);
         group
     }
@@ -144,6 +150,9 @@ impl Group {
         let may_skip_probes = !matches!(old.claim, Claim::Released)
             || context.settings.of(&self.vip).policy == Policy::Strict;
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
+        let is_yielded = (old.vip.vrrp.coexist, self.vip.vrrp.coexist)
+            == (CoexistPolicy::Contest, CoexistPolicy::Yield);
+        self.inherit_history(old.history, is_yielded);
         let is_same_router =
             old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip);
         if is_same_router {
@@ -166,8 +175,6 @@ impl Group {
             self.routers.learned_member_sources = old.routers.learned_member_sources;
             self.routers.unreported_sources = old.routers.unreported_sources;
             self.strangers = old.strangers;
-            let is_yielded = (old.vip.vrrp.coexist, self.vip.vrrp.coexist)
-                == (CoexistPolicy::Contest, CoexistPolicy::Yield);
             self.strangers
                 .served
                 .retain(|address| !is_yielded && self.vip.addresses.contains(address));
@@ -215,7 +222,7 @@ impl Group {
     /// Returns when [`Self::run_timers`] next has something to do.
     pub(super) fn deadline(&self) -> Option<Mono> {
         [
-            self.claim.deadline(),
+            self.claim_deadline(),
             self.coexist.deadline(),
             self.fallback.deadline(),
             self.address_probe_deadline(),

@@ -74,6 +74,8 @@ pub(super) struct NodeSettings {
     /// The VIPs that other programs on this machine have.
     pub(super) local_addresses: LocalAddresses,
     pub(super) has_local_vrrp_daemon: bool,
+    /// The groups whose IPVS services are left to another VRRP daemon.
+    pub(super) found_groups: BTreeSet<String>,
 }
 
 impl NodeSettings {
@@ -93,6 +95,7 @@ impl NodeSettings {
             own_macs: BTreeSet::new(),
             local_addresses: LocalAddresses::new(),
             has_local_vrrp_daemon: false,
+            found_groups: BTreeSet::new(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod conflicts;
+mod first_claim;
 mod named_sets;
 mod other_routers;
 mod pauses;

@@ -144,6 +144,8 @@ pub struct Coexist {
     contest: Contest,
     /// The contested master's address and the contest's start. Kept so that a late advert does not restart the contest.
     contested_master: Option<(IpAddr, Mono)>,
+    /// Whether the timers are those of the lowest priority, so that a foreign master's own backups go first.
+    is_deferring: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -193,6 +195,7 @@ impl Coexist {
             address_defended_at: None,
             contest: Contest::default(),
             contested_master: None,
+            is_deferring: false,
         }
     }
 
@@ -219,6 +222,23 @@ impl Coexist {
     /// Delays the first claim by the master-down interval, like a VRRP backup. For a new group that cannot be probed.
     pub fn listen_first(&mut self, now: Mono) {
         self.listen_until = now.after(self.master_down_interval(self.advert_interval));
+    }
+
+    pub(crate) const fn set_deferring(&mut self, is_deferring: bool) {
+        self.is_deferring = is_deferring;
+    }
+
+    /// Postpones a claim that has not begun yet.
+    pub(crate) fn wait_until(&mut self, until: Mono) {
+        self.listen_until = self.listen_until.max(until);
+        if self.state == State::Yielding {
+            self.timer_deadline = self.timer_deadline.max(Some(until));
+        }
+    }
+
+    /// Returns when the master-down timer expires.
+    pub(crate) fn foreign_expiry(&self) -> Option<Mono> {
+        self.foreign_master.map(|record| record.expires_at)
     }
 
     /// Sets the priority that this node advertises under a lease.
@@ -286,9 +306,7 @@ impl Coexist {
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         match self.state {
-            State::Yielding => {
-                self.foreign_master.map(|record| record.expires_at).max(self.timer_deadline)
-            }
+            State::Yielding => self.foreign_expiry().max(self.timer_deadline),
             State::Contesting | State::Checking => self.timer_deadline,
             State::NoLease | State::Active => None,
         }
@@ -479,7 +497,7 @@ impl Coexist {
     }
 
     fn on_priority_zero_advert(&mut self, now: Mono, leaving: Foreign) -> Option<Effect> {
-        let own_skew = skew_time(self.advert_priority, self.version, leaving.interval);
+        let own_skew = self.skew(leaving.interval);
         let record =
             self.foreign_master.as_mut().filter(|record| record.master.source == leaving.source);
         let was_known = record.is_some();
@@ -576,7 +594,12 @@ impl Coexist {
     /// Returns `Master_Down_Interval` (RFC 5798 §6.1; `Active_Down_Interval` in RFC 9568).
     pub(crate) fn master_down_interval(&self, interval: Duration) -> Duration {
         let interval = clamp_interval(interval);
-        3 * interval + skew_time(self.advert_priority, self.version, interval)
+        3 * interval + self.skew(interval)
+    }
+
+    pub(crate) fn skew(&self, interval: Duration) -> Duration {
+        let priority = if self.is_deferring { 1 } else { self.advert_priority };
+        skew_time(priority, self.version, interval)
     }
 }
 

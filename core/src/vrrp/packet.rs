@@ -275,16 +275,13 @@ impl Advert {
             return Some((Mismatch::Version, text));
         }
         if self.auth != other.auth {
-            let describe_auth =
-                |auth: &Option<Auth>| if auth.is_some() { "a password" } else { "none" };
+            let describe_auth = |auth: &Option<Auth>| {
+                if auth.is_some() { "a password" } else { "no authentication" }
+            };
             let text = match (&self.auth, &other.auth) {
                 (Some(_), Some(_)) => "a different password".to_owned(),
                 (local, remote) => {
-                    format!(
-                        "authentication {} instead of {}",
-                        describe_auth(remote),
-                        describe_auth(local)
-                    )
+                    format!("{} instead of {}", describe_auth(remote), describe_auth(local))
                 }
             };
             return Some((Mismatch::Authentication, text));

@@ -47,6 +47,10 @@ pub(crate) enum Vip {
         /// The VRRP priority to advertise: higher than the external master's.
         #[arg(long, value_name = "N", default_value_t = 254, value_parser = clap::value_parser!(u8).range(1..=254))]
         priority: u8,
+        /// Do not wait for the first health check results, and take over even if a service that works now would have no
+        /// healthy real server.
+        #[arg(long)]
+        force: bool,
     },
     /// Hand a VIP group back to an external VRRP router: advertise a lower priority, and release the VIPs when it becomes master. Sets `vrrp.coexist: yield`
     /// and `vrrp.priority` in the document.
@@ -73,7 +77,9 @@ impl Vip {
                     async |client: &_, format| show_status(client, format, group.as_deref()).await;
                 watch.run_or_watch(options, status).await
             }
-            Self::Take { group, priority } => take::run(&client, format, &group, priority).await,
+            Self::Take { group, priority, force } => {
+                take::run(&client, format, &group, priority, force).await
+            }
             Self::Yield { group, priority } => {
                 let desired = fetch_latest_revision(&client).await?;
                 let priority = priority.unwrap_or_else(|| min_priority(&desired.document));

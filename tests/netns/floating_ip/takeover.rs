@@ -164,11 +164,8 @@ fn guide_stops_at_another_users_script_and_after_the_repair_leads_there_and_back
         Prober::start_with_interval(Duration::from_millis(100), bench.lab.node(CLIENT.0), VIP);
     bench.start_lvsmesh(&DEPLOYED_SCRIPT);
 
-    let walk_through = commands_of("## Walk-through");
-    let after_apply = walk_through.lines().skip_while(|it| !it.starts_with("lvsctl apply")).skip(1);
-    let takeover: Vec<&str> =
-        after_apply.take_while(|it| !it.starts_with("lvsctl service")).collect();
-    let takeover = takeover.join("\n");
+    let takeover =
+        commands_of("### Check the directors") + "\n" + &commands_of("### Take over the VIP");
     for commands in [&takeover, &commands_of("## Stop keepalived instead")] {
         let error = follow(&bench, commands).unwrap_err();
         assert!(

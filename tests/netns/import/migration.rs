@@ -284,3 +284,42 @@ fn keepalived_on_the_directors_is_replaced_one_machine_at_a_time() {
         assert_eq!(answering, [LVS_1.0, LVS_2.0, LVS_1.0], "who answers ARP changes twice");
     }
 }
+
+/// The fleet has the master's priority, as after an import, and would otherwise be faster than the backup.
+#[test]
+fn keepaliveds_own_backup_replaces_its_master_while_the_fleet_yields() {
+    let mut site = Site::start_with([(LVS_1.0, 150), (LVS_2.0, 100)]);
+    site.fleet.apply(&Document::vip_only());
+    site.run_lvsctl(&["vip", "yield", "web", "--priority", "150"]);
+    site.fleet.wait_for_status("the fleet yields", Duration::from_secs(20), |status| {
+        status.all_warnings().contains("yielding to it")
+    });
+    let step_start = site.checkpoint();
+    site.keepalived_pair.remove(0).stop();
+    site.assert_moved_to("the master stopped", LVS_2.0, step_start);
+    site.fleet.wait_for_status("the fleet yields again", Duration::from_secs(20), |status| {
+        status.all_warnings().contains("192.168.3.102 with priority 100; yielding to it")
+    });
+}
+
+#[test]
+fn keepaliveds_master_runs_no_script_of_the_fleet_and_ignores_its_mandatory_items() {
+    let mut site = Site::start_with([(LVS_1.0, 150), (LVS_2.0, 100)]);
+    for name in [LVS_1.0, LVS_2.0] {
+        let calls = site.fleet.lab.directory(name).join("notify-calls");
+        let command = ["/bin/sh", "-c", "echo $* >>$0", &calls.to_string_lossy()];
+        site.fleet.agent(name).append_config(&format!("[notify]\ncommand = {command:?}\n"));
+        site.fleet.set_mandatory_item(name, name == LVS_2.0);
+    }
+    let start = site.checkpoint();
+    site.fleet.apply(&Document { attach: "responder", ..Document::vip_only() });
+    eventually("the backup's script runs", Duration::from_secs(20), || {
+        site.fleet.notify_calls(LVS_2.0).pop()
+    });
+    std::thread::sleep(Duration::from_secs(3));
+    site.fleet.agent_mut(LVS_1.0).restart();
+    site.fleet.wait_until_converged();
+    site.wait_until_answered_by(LVS_1.0, Instant::now());
+    assert_eq!(site.lost_datagrams(start), 0);
+    assert_eq!(site.fleet.notify_calls(LVS_1.0), [""; 0]);
+}

@@ -57,7 +57,7 @@ fn assert_refused(config: &str, extra_vrrp_keys: &str, cause: &str, revisions: u
 #[test]
 fn password_on_one_side() {
     let config = MASTER.replace("auth_type PASS", "").replace("auth_pass 1111", "");
-    assert_refused(&config, "", "authentication none instead of a password", 0);
+    assert_refused(&config, "", "no authentication instead of a password", 0);
 }
 
 #[test]

@@ -45,6 +45,7 @@ impl LeaseThread {
             LeaseCommand::LocalVrrpDaemon(is_running) => {
                 self.step(Input::LocalVrrpDaemon(is_running));
             }
+            LeaseCommand::FoundGroups(groups) => self.step(Input::FoundGroups(groups)),
             LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
             LeaseCommand::SegmentRepaired(groups) => self.step(Input::SegmentRepaired(groups)),
             LeaseCommand::Opened => self.handle_opened_groups(),

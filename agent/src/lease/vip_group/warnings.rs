@@ -57,6 +57,7 @@ impl VipGroup {
         status.unclaimable.extend(self.unclaimable_reason(group).map(|fault| (name(), fault)));
         status.unadvertised.extend(group.is_missing_adverts(now).then(name));
         status.awaiting_first_advert.extend(group.awaits_first_advert().then(name));
+        status.masters.insert(name(), group.master());
         status.learning.extend(group.is_learning().then(name));
         status.awaiting_previous_holder.extend(group.awaits_previous_holder(now).then(name));
         status.local_conflicts.extend(group.local_conflict().map(|_| name()));

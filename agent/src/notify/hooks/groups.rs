@@ -111,10 +111,14 @@ impl GroupScriptDriver {
                 Phase::Running => claim.state(is_eligible),
                 Phase::Stopped => Some((NotifyState::Stop, 0)),
             };
+            let mut scripts = triggers.remove(name.as_str()).unwrap_or_default();
+            if self.inputs.is_held_by_other(name) {
+                scripts.clear();
+            }
             let observation = Observation {
                 state,
                 leased: self.inputs.may_repeat_ensure(&group.set),
-                scripts: &triggers.remove(name.as_str()).unwrap_or_default(),
+                scripts: &scripts,
                 wait: if phase == Phase::Stopped { Duration::ZERO } else { config.notify_wait },
             };
             for action in group.state_machine.step(raw_now(), observation) {

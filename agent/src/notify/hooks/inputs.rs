@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_planner::service_keys;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::notify::hooks::Claim;
+use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
+use lvsmesh_core::vrrp::Master;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -22,6 +25,14 @@ use crate::reconcile::NodeReport;
 /// Maximum time that a starting agent waits to become eligible to hold the VIPs.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The IPVS services for which no script may run.
+#[derive(Default)]
+pub(super) struct MutedServices {
+    pub(super) keys: BTreeSet<ServiceKey>,
+    /// Whether a VIP group is so new that its holder is unknown.
+    pub(super) is_incomplete: bool,
+}
+
 pub(super) struct Inputs {
     pub(super) config: watch::Receiver<Arc<Config>>,
     pub(super) state: watch::Receiver<Applied>,
@@ -30,6 +41,8 @@ pub(super) struct Inputs {
     node_report: watch::Receiver<NodeReport>,
     tracked_items: watch::Receiver<TrackedResults>,
     authority: watch::Receiver<SetAuthority>,
+    /// The VIP groups that another program on this machine holds, or held when they were removed.
+    held_by_others: BTreeSet<String>,
 }
 
 impl Inputs {
@@ -42,6 +55,7 @@ impl Inputs {
             node_report: hooks.node_report.clone(),
             tracked_items: hooks.tracked_items.subscribe(),
             authority: hooks.fleet.serving.authority(),
+            held_by_others: BTreeSet::new(),
         }
     }
 
@@ -92,6 +106,32 @@ impl Inputs {
             return (Claim::Pending, false);
         }
         (claim, tracking_passes && !is_unclaimable && report.ineligible_for(set).is_none())
+    }
+
+    /// Whether another program on this machine holds the group. No script may then run for it, because that program
+    /// runs its own, and one for `BACKUP` or `STOP` could stop what it serves.
+    pub(super) fn is_held_by_other(&mut self, group: &str) -> bool {
+        match self.lease_status.borrow().masters.get(group) {
+            Some(Master::LocalProgram) => _ = self.held_by_others.insert(group.to_owned()),
+            Some(_) => _ = self.held_by_others.remove(group),
+            None => {}
+        }
+        self.held_by_others.contains(group)
+    }
+
+    /// Returns the IPVS services of those `vips` that another program holds.
+    pub(super) fn muted_services(&mut self, vips: &[Vip]) -> MutedServices {
+        let state = Arc::clone(&self.state.borrow().state);
+        let mut muted = MutedServices::default();
+        for vip in vips {
+            let is_known = self.lease_status.borrow().masters.contains_key(&vip.name);
+            if self.is_held_by_other(&vip.name) {
+                let services = state.document().services.iter().filter(|it| it.vip == vip.name);
+                muted.keys.extend(services.flat_map(|service| service_keys(service, vip)));
+            }
+            muted.is_incomplete |= !is_known;
+        }
+        muted
     }
 
     pub(super) fn has_routes(&self, group: &str) -> bool {

@@ -70,7 +70,7 @@ async fn restart_completes_plan_after_crash_at_any_operation() {
 }
 
 impl Machine {
-    fn planned_service_keys(&self, tenure: Tenure) -> std::collections::BTreeSet<ServiceKey> {
+    fn planned_service_keys(&self, tenure: Tenure) -> BTreeSet<ServiceKey> {
         let is_holder = tenure != Tenure::None;
         let plan =
             lvsmesh_core::kernel_planner::plan_node(&self.fleet.state, self.node_id, is_holder);

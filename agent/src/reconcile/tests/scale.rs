@@ -94,7 +94,7 @@ async fn kernel_is_not_read_before_update_when_only_ipvs_table_changes() {
 #[tokio::test]
 async fn periodic_drift_checks_cover_all_services_without_full_table_read() {
     let mut machine = converged_director(100).await;
-    let mut read = std::collections::BTreeSet::new();
+    let mut read = BTreeSet::new();
     for _ in 0..100_u16.div_ceil(32) {
         assert!(
             machine.run_round_with_depth(Tenure::None, ReadDepth::PartialTable).await.converged

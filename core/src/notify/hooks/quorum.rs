@@ -1,6 +1,6 @@
 //! Computes the notify calls for services that lose or regain their quorum, with keepalived's arguments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kernel_planner::Quorum;
 use crate::plan::ServiceKey;
@@ -15,7 +15,9 @@ impl Quorum {
 }
 
 /// Formats a service's name as keepalived does.
-pub(super) fn keepalived_service_name(key: &ServiceKey) -> String {
+#[doc(hidden)]
+#[must_use]
+pub fn keepalived_service_name(key: &ServiceKey) -> String {
     match key {
         ServiceKey::Address { protocol, address, port } => {
             format!("[{address}]:{}:{port}", protocol.name())
@@ -29,6 +31,18 @@ pub(super) fn keepalived_service_name(key: &ServiceKey) -> String {
 pub struct NotifiedQuorums(BTreeMap<ServiceKey, bool>);
 
 impl NotifiedQuorums {
+    /// Like [`Self::next`], but forgets the `muted` services, so that their state is reported when that ends.
+    #[doc(hidden)]
+    pub fn next_except(
+        &mut self,
+        mut quorums: Vec<Quorum>,
+        muted: &BTreeSet<ServiceKey>,
+    ) -> Option<Quorum> {
+        self.0.retain(|service, _| !muted.contains(service));
+        quorums.retain(|quorum| !muted.contains(&quorum.service));
+        self.next(&quorums)
+    }
+
     /// Returns the next quorum change and marks it as sent. DOWN comes before UP. A removed service is reported as
     /// down.
     pub fn next(&mut self, quorums: &[Quorum]) -> Option<Quorum> {

@@ -10,7 +10,7 @@ use crate::plan::addresses_and_sysctls::{
 };
 use crate::plan::desired_kernel_state::{DirectorSettings, RealServerConfig};
 use crate::plan::forwarding::redirect_sysctls;
-use crate::plan::observed_kernel_state::{Observed, Owned};
+use crate::plan::observed_kernel_state::{Found, Observed, Owned};
 
 /// Operations and ownership changes for addresses and sysctls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,6 +36,9 @@ pub struct HostDiff {
     pub settled_sysctls: BTreeMap<Sysctl, SettingChange>,
     /// Desired changes that cannot be made yet, each with the reason.
     pub withheld: Vec<String>,
+    /// The marks of the ownership record, with the addresses that have been found since.
+    #[doc(hidden)]
+    pub found: Found,
 }
 
 /// Lists the operations that set the addresses and sysctls for the real server and director roles, and undo those that
@@ -52,7 +55,7 @@ pub fn diff(
     owned: &Owned,
     source: &str,
 ) -> HostDiff {
-    let mut out = HostDiff::default();
+    let mut out = HostDiff { found: owned.found.clone(), ..HostDiff::default() };
     let director_sysctls = &director.sysctls;
     let real_server_sysctls =
         real_server.sysctls.iter().map(|(name, min)| (name.clone(), Want::AtLeast(*min)));
@@ -72,6 +75,7 @@ pub fn diff(
     let mut needed: BTreeMap<IpAddr, &str> = BTreeMap::new();
     needed.extend(director.addresses.iter().map(|vip| (*vip, "this director may hold")));
     needed.extend(real_server.addresses.iter().map(|vip| (*vip, "this real server serves")));
+    out.found.addresses.retain(|vip| needed.contains_key(vip) || is_on_loopback(observed, *vip));
     plan_vip_additions(&mut out, observed, &needed, &desired, owned, source);
     for address in &observed.addresses {
         let is_needed = address.interface == LOOPBACK && needed.contains_key(&address.address);
@@ -91,7 +95,7 @@ pub fn diff(
 #[must_use]
 #[doc(hidden)]
 pub fn teardown(observed: &Observed, owned: &Owned, source: &str) -> HostDiff {
-    let mut out = HostDiff::default();
+    let mut out = HostDiff { found: owned.found.clone(), ..HostDiff::default() };
     diff_sysctls(&mut out, observed, &BTreeMap::new(), owned, source);
     for address in observed.addresses.iter().filter(|address| is_owned(address, owned)) {
         plan_address_removal(&mut out, address, source);
@@ -185,8 +189,10 @@ fn diff_sysctls(
             out.settled_sysctls.insert(name.clone(), record);
         }
     }
+    let keeps_arp_sysctls = hides_found_address(observed, owned);
     for (name, &change) in owned.sysctls.iter().filter(|(name, _)| !desired.contains_key(name)) {
-        match observed.sysctls.get(name) {
+        let is_kept = keeps_arp_sysctls && is_arp_sysctl(name);
+        match observed.sysctls.get(name).filter(|_| !is_kept) {
             Some(&value) if value == change.ours && value != change.before => {
                 out.record_sysctls.insert(name.clone(), change);
                 out.restores.push(Op {
@@ -209,6 +215,14 @@ fn diff_sysctls(
     for ops in [&mut out.raises, &mut out.restores] {
         order_sync_sysctls(ops, observed);
     }
+}
+
+/// Whether restoring the ARP sysctls could make the kernel answer for a VIP that stays on `lo`. The machine's own
+/// script may have written the same values after the agent.
+fn hides_found_address(observed: &Observed, owned: &Owned) -> bool {
+    let is_global = |name: &Sysctl| is_arp_sysctl(name) && name.0.contains("/all/");
+    owned.sysctls.keys().any(is_global)
+        && owned.found.addresses.iter().any(|vip| vip.is_ipv4() && is_on_loopback(observed, *vip))
 }
 
 /// Moves a write that lowers `sync_threshold` before the write of `sync_period`. The kernel requires the threshold to
@@ -243,7 +257,9 @@ fn plan_vip_additions(
     let unreadable = arp_names.find(|name| !observed.sysctls.contains_key(name));
     for (&vip, purpose) in needed {
         let entry = (LOOPBACK.to_owned(), vip);
-        if !is_on_loopback(observed, vip) {
+        if let Some(existing) = find_on_loopback(observed, vip) {
+            out.found.addresses.extend((!is_owned(existing, owned)).then_some(vip));
+        } else {
             if let Some(name) = unreadable {
                 out.withheld
                     .push(format!("VIP {vip} is not added to {LOOPBACK}: {name} cannot be read"));
@@ -259,8 +275,10 @@ fn plan_vip_additions(
                 },
             });
         }
-        out.record_addresses.insert(entry.clone());
-        out.settled_addresses.insert(entry);
+        if !out.found.addresses.contains(&vip) {
+            out.record_addresses.insert(entry.clone());
+            out.settled_addresses.insert(entry);
+        }
     }
 }
 
@@ -276,15 +294,23 @@ fn plan_address_removal(out: &mut HostDiff, address: &Address, source: &str) {
     });
 }
 
-/// Whether lvsmesh created the address: it is a host address that is marked or in the ownership record.
+/// Whether lvsmesh created the address: it is a host address that is marked or in the ownership record, and
+/// does not stand in for a found one.
 fn is_owned(address: &Address, owned: &Owned) -> bool {
+    let is_found =
+        address.interface == LOOPBACK && owned.found.addresses.contains(&address.address);
     has_host_prefix(address)
+        && !is_found
         && (address.marked
             || owned.addresses.contains(&(address.interface.clone(), address.address)))
 }
 
 fn is_on_loopback(observed: &Observed, vip: IpAddr) -> bool {
-    observed.addresses.iter().any(|address| {
+    find_on_loopback(observed, vip).is_some()
+}
+
+fn find_on_loopback(observed: &Observed, vip: IpAddr) -> Option<&Address> {
+    observed.addresses.iter().find(|address| {
         address.interface == LOOPBACK && address.address == vip && has_host_prefix(address)
     })
 }

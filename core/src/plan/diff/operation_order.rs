@@ -85,6 +85,7 @@ pub fn assemble(
             paths: paths.record,
             marks: marks.record,
             conntrack: false,
+            found: host.found.clone(),
         },
         settled: Owned {
             services: table.settled,
@@ -95,6 +96,7 @@ pub fn assemble(
             paths: paths.settled,
             marks: marks.settled,
             conntrack: false,
+            found: host.found.clone(),
         },
         withheld: [host.withheld, globals.withheld, paths.withheld, marks.withheld].concat(),
         warnings: Vec::new(),

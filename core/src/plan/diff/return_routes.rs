@@ -57,7 +57,11 @@ pub(super) fn diff(
         }
     }
     for route in desired.routes.iter().filter(|route| is_route_needed(route)) {
-        if !observed_paths.routes.contains_key(route) {
+        let is_marked = observed_paths.routes.get(route);
+        if is_marked == Some(&false) && !owned.routes.contains(route) {
+            continue;
+        }
+        if is_marked.is_none() {
             out.prepare.push(Op {
                 action: PathAction::AddRoute(*route).into(),
                 reason: creation_reason(owned.routes.contains(route), source),
@@ -67,7 +71,11 @@ pub(super) fn diff(
         out.settled.routes.insert(*route);
     }
     for rule in desired.rules.iter().filter(|rule| is_rule_needed(rule)) {
-        if !observed_paths.rules.contains_key(rule) {
+        let is_marked = observed_paths.rules.get(rule);
+        if is_marked == Some(&false) && !owned.rules.contains(rule) {
+            continue;
+        }
+        if is_marked.is_none() {
             out.prepare.push(Op {
                 action: PathAction::AddRule(*rule).into(),
                 reason: creation_reason(owned.rules.contains(rule), source),

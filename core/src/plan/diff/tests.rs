@@ -328,6 +328,7 @@ fn arb_owned() -> impl Strategy<Value = Owned> {
         any::<bool>(),
     )
         .prop_map(|(services, addresses, sysctls, timeouts, daemon, marks)| Owned {
+            found: Default::default(),
             marks,
             services,
             addresses,

@@ -15,7 +15,9 @@ pub(super) fn diff_gue_ports(
 ) {
     for &port in &desired.ports {
         match observed.ports.as_ref().and_then(|ports| ports.get(&port)) {
-            Some(true) => {}
+            Some(true) if owned.ports.contains(&port) => {}
+            // Another program's listener works too, and stays that program's.
+            Some(true) => continue,
             Some(false) => {
                 out.withheld.push(format!(
                     "{port} is used by another Foo-over-UDP protocol (`ip fou show`), so it cannot receive GUE"

@@ -83,6 +83,7 @@ impl Group {
                     && self.recognize_member(source, &advert) =>
             {
                 self.coexist.require_probes();
+                self.record_presumed_member(source, advert.priority, packet.marked);
                 self.pass_advert_to_fallback((advert.priority, source), Sender::Member, context);
             }
             Ok(received) => {
@@ -123,6 +124,7 @@ impl Group {
         context.report(Event::ForeignAdvert { source, priority: advert.priority });
         self.strangers.record_foreign_master(context.now);
         self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
+        self.record_served_by_router();
         self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
     }
 
@@ -197,6 +199,7 @@ impl Group {
             }
         }
         if let Some(advert) = advert {
+            self.record_presumed_member(source, advert.priority, packet.marked);
             self.pass_advert_to_fallback((advert.priority, source), Sender::Member, context);
         }
         true

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
+use super::first_claim::FOUND_TABLE_TIMEOUT;
 use crate::model::Attach;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
@@ -69,7 +70,7 @@ pub(super) struct Burst {
 }
 
 impl Claim {
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    fn deadline(&self) -> Option<Mono> {
         match self {
             Self::Released
             | Self::Silent(Awaiting::LeasedClaim | Awaiting::Reclaim | Awaiting::Successor) => None,
@@ -91,6 +92,13 @@ impl Claim {
 }
 
 impl Group {
+    /// Returns when the claim's next effect is due. A new claim waits until found services have been taken over.
+    pub(super) fn claim_deadline(&self) -> Option<Mono> {
+        let awaits_table = self.history.has_found_services && !self.is_claimed();
+        let delay = if awaits_table { FOUND_TABLE_TIMEOUT } else { Duration::ZERO };
+        self.claim.deadline().map(|deadline| deadline.after(delay))
+    }
+
     /// Starts to serve, or registers and announces a claimed group again.
     pub(super) fn serve(&mut self, now: Mono) {
         if self.link.is_some() {
@@ -192,7 +200,9 @@ impl Group {
         let mut sending = match self.claim {
             Claim::Released | Claim::Silent(_) => return,
             Claim::Serving(sending) => sending,
+            Claim::Starting { .. } if self.claim_deadline() > Some(now) => return,
             Claim::Starting { is_renewal, .. } => {
+                self.record_served_by_fleet();
                 context.emit(GroupEffect::Claim);
                 self.survey.postpone(now, is_renewal);
                 let needs_refresh = self.vip.attach != Attach::Responder;

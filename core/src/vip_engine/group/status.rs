@@ -11,6 +11,7 @@ use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::Effect;
 use crate::vip_engine::holder_signs::HolderSign;
 use crate::vip_engine::input::AddressClaim;
+use crate::vrrp::Master;
 use crate::vrrp::foreign_master_coexistence::State as LeasedState;
 use crate::vrrp::no_quorum_fallback::State as UnleasedState;
 use crate::vrrp::{Coexist, Fallback};
@@ -35,6 +36,7 @@ pub enum GroupState {
 struct Summary {
     state: GroupState,
     is_claimed: bool,
+    master: Master,
     leased_state: LeasedState,
     claim_number: u64,
     rival: Option<Rival>,
@@ -178,6 +180,7 @@ impl Group {
         Summary {
             state: self.state(),
             is_claimed: self.is_claimed(),
+            master: self.master(),
             leased_state: self.coexist.state(),
             claim_number: self.claim_number(),
             rival: self.rival(now),

@@ -242,6 +242,7 @@ impl Group {
     pub(in crate::vip_engine) fn apply_settings(&mut self, context: &mut Context<'_>) {
         let (now, settings, old_priority) = (context.now, context.settings, self.advert_priority());
         self.update_local_conflict(settings);
+        self.follow_local_daemon(settings, now);
         self.leased_priority = settings.leased_priority(&self.vip);
         self.coexist.set_priority(self.leased_priority);
         self.step_fallback(Input::Stance(settings.takeover_policy(&self.vip)), context);

@@ -238,7 +238,7 @@ fn mismatch_describes_why_keepalived_drops_an_advert() {
         (Advert { priority: 1, ..local.clone() },                            None),
         (Advert { addresses: vec![VIP_2.into(), VIP.into()], ..local.clone() },            None),
         (v3.clone(),                                                     Some("version 3 instead of 2")),
-        (Advert { auth: None, ..local.clone() },                             Some("authentication none instead of a password")),
+        (Advert { auth: None, ..local.clone() },                             Some("no authentication instead of a password")),
         (Advert { auth: Some(Auth::Pass("2".into())), ..local.clone() },     Some("a different password")),
         (Advert { interval: Duration::from_secs(3), ..local.clone() },       Some("advert interval 3 s instead of 1 s")),
         (Advert { addresses: vec![VIP.into()], ..local.clone() },                   Some("addresses 10.88.0.100 instead of 10.88.0.100, 10.88.0.101")),

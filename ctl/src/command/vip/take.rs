@@ -20,7 +20,7 @@ const MASTER_DOWN_INTERVALS: u32 = 4;
 const OBSTACLE_MARGIN: Duration = Duration::from_secs(2);
 /// Further time for the claim. It covers an election, and the 10 s after which a failed contest is repeated.
 const CLAIM_MARGIN: Duration = Duration::from_secs(16);
-/// Maximum wait for a director that has yet to apply the document, or to run a mandatory item.
+/// Maximum wait for a director that has yet to apply the document, or to run a mandatory item or a health check.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(
@@ -28,9 +28,13 @@ pub(super) async fn run(
     format: Format,
     group: &str,
     priority: u8,
+    force: bool,
 ) -> Result<Outcome, Failure> {
     let document = fetch_latest_revision(client).await?.document;
     check_can_take(client, find_vrrp_group(&document, group)?, priority).await?;
+    if !force {
+        check_services_survive(client, group).await?;
+    }
 
     // The check may have taken seconds.
     let desired = fetch_latest_revision(client).await?;
@@ -65,9 +69,36 @@ async fn check_can_take(client: &Client, vip: &Vip, priority: u8) -> Result<(), 
     let Some(obstacle) = vip.takeover_obstacle.as_ref().filter(|_| status.quorum) else {
         return check_priority(&vip, priority);
     };
-    let message =
-        format!("cannot take VIP group {}: {}; nothing was changed", vip.name, obstacle.message);
-    Err(Failure { hint: obstacle.fix.clone(), ..Failure::new(Exit::Failed, message) })
+    Err(refusal(&vip.name, obstacle))
+}
+
+/// Waits for the first health check results, and fails if a service that works now would have no healthy server.
+async fn check_services_survive(client: &Client, group: &str) -> Result<(), Failure> {
+    let started_at = Instant::now();
+    let mut pending_at = started_at;
+    loop {
+        let status = fetch_status(client).await?;
+        let vip = status.vips.iter().find(|it| it.name == group);
+        let risk = vip.and_then(|it| it.takeover_risk.as_ref());
+        let is_pending = risk.is_some_and(|it| it.kind == "checks-pending");
+        // A real server with an agent is left out of the table until it has applied the document.
+        let is_behind = status.nodes.iter().any(|it| it.reachable && it.revision < status.revision);
+        if !status.quorum || (risk.is_none() && !is_behind) {
+            return Ok(());
+        }
+        if is_pending && started_at.elapsed() < STARTUP_TIMEOUT {
+            pending_at = Instant::now();
+        }
+        if pending_at.elapsed() >= OBSTACLE_MARGIN {
+            return risk.map_or(Ok(()), |risk| Err(refusal(group, risk)));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn refusal(group: &str, reason: &v1::Reason) -> Failure {
+    let message = format!("cannot take VIP group {group}: {}; nothing was changed", reason.message);
+    Failure { hint: reason.fix.clone(), ..Failure::new(Exit::Failed, message) }
 }
 
 fn check_priority(vip: &v1::VipStatus, priority: u8) -> Result<(), Failure> {

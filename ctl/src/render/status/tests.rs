@@ -42,6 +42,7 @@ fn healthy_status() -> StatusResponse {
         vips: vec![VipStatus {
             external_priority: 0,
             takeover_obstacle: None,
+            takeover_risk: None,
             failover_set: String::new(),
             unclaimed_reason: String::new(),
             name: "web".into(),

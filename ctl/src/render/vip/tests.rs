@@ -21,6 +21,7 @@ fn status_with_holder(holder: &str) -> StatusResponse {
     let vip = VipStatus {
         external_priority: 0,
         takeover_obstacle: None,
+        takeover_risk: None,
         failover_set: String::new(),
         unclaimed_reason: String::new(),
         name: "web".into(),

@@ -60,14 +60,14 @@ fn new_vip_is_added_before_old_vip_is_removed() {
 }
 
 #[test]
-fn manually_added_vip_is_adopted_but_manually_set_sysctl_is_left_alone() {
+fn manually_added_vip_and_manually_set_sysctl_are_left_alone() {
     let plan =
         NodePlan { revision: 3, real_server: sample_real_server_config(), ..NodePlan::default() };
     let by_hand = observed_host(2, 2, [unmarked_address("lo", ip(100))]);
 
     let adopted = diff(&by_hand, &plan, &Owned::default());
     assert_eq!(adopted.ops, vec![], "a higher value and an unmarked VIP are right already");
-    assert_eq!(adopted.record.addresses, BTreeSet::from([("lo".to_owned(), ip(100))]));
+    assert_eq!(adopted.record.addresses, BTreeSet::new());
     assert_eq!(adopted.record.sysctls, BTreeMap::new(), "what was not raised is not given back");
 
     let changed = Owned {
@@ -75,8 +75,8 @@ fn manually_added_vip_is_adopted_but_manually_set_sysctl_is_left_alone() {
         ..adopted.settled
     };
     let cleanup = teardown(&by_hand, &changed);
-    assert_eq!(cleanup.ops.len(), 1, "only the VIP goes: arp_ignore is 2, which we never wrote");
-    assert_eq!(cleanup.settled, Owned::default());
+    assert_eq!(cleanup.ops, vec![], "arp_ignore is 2, which we never wrote");
+    assert_eq!(cleanup.settled, changed, "ARP settings stay recorded while they hide the VIP");
 }
 
 #[test]

@@ -1,0 +1,161 @@
+//! Reports the IPVS services that are left to another VRRP daemon, and what taking them over would do.
+
+use std::collections::BTreeSet;
+
+use lvsmesh_core::kernel_planner::found_services::Preview;
+use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
+use lvsmesh_proto::v1;
+
+use super::Severity;
+use super::warnings::{Topic, Warnings};
+use crate::fleet::node_status::{NodeResponses, format_service_key, successful_responses};
+
+/// Maximum number of services that a line names, and of changes that are listed for a VIP group.
+const MAX_LISTED: usize = 16;
+
+pub(super) fn to_proto(preview: Preview) -> v1::FoundService {
+    v1::FoundService {
+        service: format_service_key(&preview.key),
+        vip: preview.group,
+        exists: preview.exists,
+        usable: preview.is_usable,
+        changes: preview.changes,
+    }
+}
+
+/// Returns the director on which another program has the group's addresses.
+fn master_node<'a>(group: &str, responses: &'a NodeResponses) -> Option<&'a v1::NodeStatus> {
+    let mut responses = successful_responses(responses).map(|(_, response)| response);
+    responses.find(|it| it.local_conflicts.iter().any(|name| name == group))?.status.as_ref()
+}
+
+fn found_in<'a>(
+    node: &'a v1::NodeStatus,
+    group: &'a str,
+) -> impl Iterator<Item = &'a v1::FoundService> {
+    node.found.iter().filter(move |it| it.vip == group)
+}
+
+fn is_part_of(found: &v1::FoundService, view: &ServiceView) -> bool {
+    view.listens.iter().any(|key| format_service_key(key) == found.service)
+}
+
+/// Says why a drain has no effect on the service, if clients use a table that no agent programs.
+pub(crate) fn drain_warning(view: &ServiceView, responses: &NodeResponses) -> Option<String> {
+    let place = match master_node(&view.vip, responses) {
+        Some(node) => {
+            found_in(node, &view.vip).find(|it| is_part_of(it, view))?;
+            format!("on {}", node.name)
+        }
+        None => {
+            successful_responses(responses)
+                .find(|(_, it)| it.external_priorities.contains_key(&view.vip))?;
+            "outside the fleet".to_owned()
+        }
+    };
+    Some(format!(
+        "no effect on service {} yet: another VRRP daemon serves it {place}, until `lvsctl vip take {}`",
+        view.name, view.vip
+    ))
+}
+
+pub(super) fn set_takeover_risks(
+    status: &mut v1::StatusResponse,
+    views: &[ServiceView],
+    responses: &NodeResponses,
+) {
+    for vip in status.vips.iter_mut().filter(|it| it.holder.is_empty() || it.silent) {
+        let master = master_node(&vip.name, responses);
+        if master.is_none() && vip.external_priority == 0 {
+            continue;
+        }
+        let pending = status.services.iter().find(|it| it.vip == vip.name && it.pending_checks > 0);
+        vip.takeover_risk = match pending {
+            Some(service) => Some(v1::Reason {
+                kind: "checks-pending".to_owned(),
+                message: format!(
+                    "the health checks of service {} have no result yet",
+                    service.name
+                ),
+                fix: Some(format!("see `lvsctl explain {}`, or use --force", service.name)),
+            }),
+            None => lost_service(&vip.name, views, master).map(|message| v1::Reason {
+                kind: "no-server".to_owned(),
+                message,
+                fix: Some(
+                    "leave keepalived running and correct the document, or use --force".to_owned(),
+                ),
+            }),
+        };
+    }
+}
+
+/// Describes a service that would lose its last server. The table of a `master` without an agent is assumed to work.
+fn lost_service(
+    group: &str,
+    views: &[ServiceView],
+    master: Option<&v1::NodeStatus>,
+) -> Option<String> {
+    let passes = |server: &RealServerView| server.is_ready() && !server.failing;
+    let views = || views.iter().filter(|view| view.vip == group);
+    let usable = || master.into_iter().flat_map(|it| found_in(it, group)).filter(|it| it.usable);
+    let is_lost = |view: &&ServiceView| {
+        // Both sides may agree that only the sorry server is left.
+        let differs =
+            |it: &v1::FoundService| !it.changes.is_empty() || view.active_sorry_pool().is_none();
+        !view.real_servers.iter().any(passes)
+            && (master.is_none() || usable().any(|it| is_part_of(it, view) && differs(it)))
+    };
+    if let Some(view) = views().find(is_lost) {
+        let cause = view
+            .real_servers
+            .iter()
+            .find_map(|server| Some(format!(" ({}: {})", server.address, server.reason.as_ref()?)));
+        let cause = cause.unwrap_or_default();
+        return Some(format!("service {} would have no healthy real server{cause}", view.name));
+    }
+    let listed: BTreeSet<String> =
+        views().flat_map(|it| &it.listens).map(format_service_key).collect();
+    let unlisted = usable().find(|it| !listed.contains(&it.service))?;
+    Some(format!("{} is served now, but the document has no such service", unlisted.service))
+}
+
+pub(super) fn add_warnings(
+    warnings: &mut Warnings,
+    status: &v1::StatusResponse,
+    responses: &NodeResponses,
+) {
+    for node in status.nodes.iter().filter(|node| !node.found.is_empty()) {
+        let mut names: Vec<String> =
+            node.found.iter().take(MAX_LISTED).map(|it| it.service.clone()).collect();
+        if node.found.len() > MAX_LISTED {
+            names.push(format!("and {} more", node.found.len() - MAX_LISTED));
+        }
+        warnings.set_context(Severity::Note, format!("lvsctl ipvs list --node {}", node.name));
+        let line = format!(
+            "{}: found IPVS services are left to another VRRP daemon until the takeover: {}",
+            node.name,
+            names.join(", ")
+        );
+        warnings.push_about(Topic::Node(node.name.clone()), line);
+    }
+    for vip in &status.vips {
+        let Some(node) = master_node(&vip.name, responses) else { continue };
+        warnings.set_context(Severity::Trouble, format!("lvsctl ipvs list --node {}", node.name));
+        let missing = found_in(node, &vip.name).filter(|it| !it.exists).take(MAX_LISTED);
+        warnings.extend(missing.map(|it| {
+            format!(
+                "{}: the VRRP daemon on {} has the VIP, but no such IPVS service",
+                it.service, node.name
+            )
+        }));
+        let mut changes = found_in(node, &vip.name).flat_map(|found| {
+            found.changes.iter().map(|change| format!("{}: a takeover {change}", found.service))
+        });
+        warnings.extend(changes.by_ref().take(MAX_LISTED));
+        if changes.next().is_some() {
+            warnings.set_context(Severity::Trouble, "lvsctl status -o json");
+            warnings.push(format!("VIP group {}: a takeover would make more changes", vip.name));
+        }
+    }
+}

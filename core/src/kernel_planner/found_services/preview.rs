@@ -1,0 +1,106 @@
+//! What a takeover would change in found services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use crate::kernel_planner::holdings::vip_group_of;
+use crate::kernel_planner::{ServiceView, explain, plan_node};
+use crate::model::NodeId;
+use crate::plan::diff::ipvs_table;
+use crate::plan::{Action, Extent, Op, ServiceKey, Table, TableAction};
+use crate::state::State;
+
+/// Maximum number of changes that are listed for one service.
+const MAX_LISTED_CHANGES: usize = 8;
+
+/// A found service on one of the document's VIPs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Preview {
+    pub key: ServiceKey,
+    pub group: String,
+    /// Whether the kernel has the service.
+    pub exists: bool,
+    /// Whether it has a real server that gets new connections.
+    pub is_usable: bool,
+    /// For example, "would remove 192.0.2.3:443: TLS handshake failed".
+    pub changes: Vec<String>,
+}
+
+/// Compares the `found` services with the table that `node` would have as holder.
+#[must_use]
+pub fn preview(
+    state: &State,
+    node: NodeId,
+    observed: &Table,
+    found: &BTreeSet<ServiceKey>,
+) -> Vec<Preview> {
+    let groups: Vec<(ServiceKey, String)> = found
+        .iter()
+        .filter_map(|key| Some((*key, vip_group_of(state.document(), key)?.name.clone())))
+        .collect();
+    if groups.is_empty() {
+        return Vec::new();
+    }
+    let desired = plan_node(state, node, true).table;
+    let views = explain(state);
+    let views: BTreeMap<&ServiceKey, &ServiceView> =
+        views.iter().flat_map(|view| view.listens.iter().map(move |key| (key, view))).collect();
+    let preview_one = |(key, group): (ServiceKey, String)| {
+        let existing = observed.get(&key);
+        let changes = match (existing, views.get(&key)) {
+            (None, None) => return None,
+            (None, Some(_)) => Vec::new(),
+            (Some(_), None) => {
+                vec!["would not serve it: the document has no such service".to_owned()]
+            }
+            (Some(_), Some(view)) => list_changes(key, observed, &desired, view),
+        };
+        let is_usable = existing.is_some_and(|it| it.destinations.values().any(|it| it.weight > 0));
+        Some(Preview { key, group, exists: existing.is_some(), is_usable, changes })
+    };
+    groups.into_iter().filter_map(preview_one).collect()
+}
+
+fn list_changes(
+    key: ServiceKey,
+    observed: &Table,
+    desired: &Table,
+    view: &ServiceView,
+) -> Vec<String> {
+    let extent = Extent::Only([key].into());
+    let diff = ipvs_table::diff(&extent, Some(observed), desired, &BTreeSet::new(), "the document");
+    let ops = [diff.reductions, diff.services, diff.removals, diff.additions].concat();
+    let mut changes: Vec<String> =
+        ops.iter().take(MAX_LISTED_CHANGES).map(|op| describe(op, view)).collect();
+    if ops.len() > MAX_LISTED_CHANGES {
+        changes.push(format!("would make {} more changes", ops.len() - MAX_LISTED_CHANGES));
+    }
+    changes
+}
+
+fn describe(op: &Op, view: &ServiceView) -> String {
+    let cause = |address: &SocketAddr| {
+        let sorry_servers = view.sorry.iter().flat_map(|sorry| &sorry.real_servers);
+        let mut servers = view.real_servers.iter().chain(sorry_servers);
+        servers.find(|it| it.address == *address)?.reason.as_deref()
+    };
+    let Action::Table(action) = &op.action else { return format!("would {}", op.action) };
+    match action {
+        TableAction::RemoveDestination(_, address) => {
+            format!("would remove {address}: {}", cause(address).unwrap_or(&op.reason))
+        }
+        TableAction::AddDestination(_, address, _) => {
+            let default = "it is in the pool, and has not failed the fleet's health checks";
+            format!("would add {address}: {}", cause(address).unwrap_or(default))
+        }
+        TableAction::SetDestination(_, address, _) => {
+            let cause = cause(address).map(|it| format!(" ({it})")).unwrap_or_default();
+            format!("would change {address}: {}{cause}", op.reason)
+        }
+        TableAction::AddService(..)
+        | TableAction::SetService(..)
+        | TableAction::RemoveService(_) => {
+            format!("would change the service: {}", op.reason)
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Lets the VRRP daemon that the fleet is to replace go first, until the fleet has served the group (ADR 0007).
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::Group;
+use super::claim::Claim;
+use crate::model::Coexist as CoexistPolicy;
+use crate::time::Mono;
+use crate::vip_engine::settings::NodeSettings;
+use crate::vrrp::{Master, PRIORITY_GOODBYE};
+
+/// Maximum time for which a claim waits for found services. It is shorter than a VRRP backup's default timeout, and
+/// keeps a hung disk from preventing the claim.
+pub(super) const FOUND_TABLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct History {
+    /// Who served the group last: [`Master::Unknown`], [`Master::Member`] or [`Master::Router`].
+    last_master: Master,
+    /// Whether the fleet has served the group since the agent's start or the last `vip yield`.
+    was_served_by_fleet: bool,
+    /// Whether this machine's IPVS table has found services of the group.
+    pub(super) has_found_services: bool,
+    has_daemon: bool,
+    /// Whether a VRRP daemon on this machine has the addresses. It may exit before their removal is noticed.
+    is_daemon_master: bool,
+}
+
+impl Group {
+    /// Returns who serves the group, or served it last.
+    pub const fn master(&self) -> Master {
+        match self.claim {
+            Claim::Starting { .. } | Claim::Serving(_) | Claim::Silent(_) => Master::ThisAgent,
+            Claim::Released if self.is_vetoed_locally() => Master::LocalProgram,
+            Claim::Released => self.history.last_master,
+        }
+    }
+
+    /// Whether the group waits like the backup with the lowest priority.
+    fn defers(&self) -> bool {
+        self.vip.vrrp.coexist == CoexistPolicy::Yield && !self.history.was_served_by_fleet
+    }
+
+    pub(super) fn inherit_history(&mut self, old: History, is_yielded: bool) {
+        self.history = old;
+        if is_yielded {
+            self.history.last_master = Master::Router;
+            self.history.was_served_by_fleet = false;
+        }
+        self.coexist.set_deferring(self.defers());
+    }
+
+    pub(super) const fn record_served_by_fleet(&mut self) {
+        self.history.last_master = Master::Member;
+        self.history.was_served_by_fleet = true;
+        self.coexist.set_deferring(false);
+    }
+
+    /// Records an advert that looks like a member's. After an import, only the mark tells it from that of a keepalived
+    /// on a director.
+    pub(super) fn record_presumed_member(&mut self, source: IpAddr, priority: u8, is_marked: bool) {
+        // A holder that hands the group back advertises priority 0.
+        if priority == PRIORITY_GOODBYE {
+            return;
+        }
+        if is_marked || (source.is_ipv6() && !self.history.has_daemon) {
+            self.record_served_by_fleet();
+        } else if source.is_ipv4() {
+            self.record_served_by_router();
+        }
+    }
+
+    /// Call it after the coexistence state machine has seen the router's advert.
+    pub(super) fn record_served_by_router(&mut self) {
+        if self.master() != Master::ThisAgent {
+            self.history.last_master = Master::Router;
+        }
+        if let Some(expiry) = self.coexist.foreign_expiry().filter(|_| self.defers()) {
+            self.fallback.delay_takeover(expiry);
+        }
+    }
+
+    /// Waits in place of the adverts of a daemon on this machine, which the agent does not receive.
+    pub(super) fn follow_local_daemon(&mut self, settings: &NodeSettings, now: Mono) {
+        let before = self.history;
+        let is_held_locally = self.is_vetoed_locally();
+        let history = &mut self.history;
+        history.has_found_services = settings.found_groups.contains(&self.vip.name);
+        history.has_daemon = settings.has_local_vrrp_daemon;
+        history.is_daemon_master =
+            is_held_locally && (history.has_daemon || before.is_daemon_master);
+        if is_held_locally {
+            history.last_master = Master::Router;
+        }
+        let may_be_starting = history.has_found_services
+            && !is_held_locally
+            && (!before.has_found_services || (history.has_daemon && !before.has_daemon));
+        let has_resigned = before.is_daemon_master && !history.is_daemon_master;
+
+        self.coexist.set_deferring(self.defers());
+        if self.defers() && (may_be_starting || has_resigned) {
+            let interval = self.vip.vrrp.advert_interval;
+            let delay = if may_be_starting {
+                self.coexist.master_down_interval(interval)
+            } else {
+                self.coexist.skew(interval)
+            };
+            self.coexist.wait_until(now.after(delay));
+            self.fallback.delay_takeover(now.after(delay));
+        }
+    }
+}

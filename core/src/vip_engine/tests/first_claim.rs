@@ -1,0 +1,113 @@
+//! The first claim of a group that another VRRP daemon has served.
+
+use super::*;
+use crate::model::Coexist;
+use crate::vrrp::Master;
+
+/// The skew time of keepalived's backup, which has priority 100.
+const BACKUP_SKEW_MS: u64 = 610;
+
+/// Returns the group as the import of a pair with the priorities 150 and 100 has it.
+fn imported(coexist: Coexist) -> Vip {
+    let mut vip = web();
+    vip.vrrp.priority = 150;
+    vip.vrrp.coexist = coexist;
+    vip
+}
+
+fn found() -> Input {
+    Input::FoundGroups(["web".to_owned()].into())
+}
+
+#[track_caller]
+fn assert_claims_only_after(director: &mut Director, ms: u64) {
+    director.run(ms + 200);
+    assert!(!director.group().is_claimed());
+    director.run(1000);
+    assert!(director.group().is_claimed());
+}
+
+#[test]
+fn backup_of_a_foreign_master_goes_first_with_and_without_a_lease() {
+    for (has_lease, resigns) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut director = Director::standby(Policy::Vrrp, imported(Coexist::Yield));
+        director.receive_advert(FOREIGN_ADDRESS, advert(150));
+        if has_lease {
+            director.elect();
+        }
+        director.run(1000);
+        director.receive_advert(FOREIGN_ADDRESS, advert(if resigns { 0 } else { 150 }));
+        assert_eq!(director.group().master(), Master::Router);
+        assert_claims_only_after(&mut director, BACKUP_SKEW_MS + if resigns { 0 } else { 3000 });
+    }
+}
+
+#[test]
+fn backup_of_a_master_on_this_machine_goes_first() {
+    let mut director = Director::standby(Policy::Strict, imported(Coexist::Yield));
+    director.send(Input::LocalVrrpDaemon(true));
+    director.send(Input::LocalAddresses([("eth0".to_owned(), VIP)].into()));
+    director.elect();
+    director.run(5000);
+    assert_eq!(director.group().master(), Master::LocalProgram);
+    director.send(Input::LocalVrrpDaemon(false));
+    director.send(Input::LocalAddresses([].into()));
+    assert_claims_only_after(&mut director, BACKUP_SKEW_MS);
+}
+
+#[test]
+fn group_that_the_fleet_has_served_waits_by_its_own_priority() {
+    let mut director = Director::holder(Policy::Strict, imported(Coexist::Yield));
+    director.receive_advert(FOREIGN_ADDRESS, advert(200));
+    assert!(!director.group().is_claimed());
+    director.receive_advert(FOREIGN_ADDRESS, advert(0));
+    director.run(500);
+    assert!(director.group().is_claimed());
+}
+
+#[test]
+fn after_a_reboot_the_daemon_of_found_services_goes_first() {
+    let mut director = Director::standby(Policy::Strict, imported(Coexist::Yield));
+    director.send(found());
+    director.elect();
+    director.run(2000);
+    director.send(Input::LocalVrrpDaemon(true));
+    director.run(3200 + BACKUP_SKEW_MS);
+    assert_eq!(director.group().master(), Master::Unknown);
+    director.run(500);
+    assert_eq!(director.group().master(), Master::ThisAgent);
+}
+
+#[test]
+fn claim_waits_for_found_services_but_not_for_ever() {
+    for is_reconciler_running in [true, false] {
+        let mut director = Director::standby(Policy::Strict, imported(Coexist::Contest));
+        director.send(found());
+        director.elect();
+        director.run(1000);
+        assert_eq!(director.group().master(), Master::ThisAgent);
+        assert!(!director.take_effects().contains(&GroupEffect::Claim));
+        if is_reconciler_running {
+            director.send(Input::FoundGroups([].into()));
+        } else {
+            director.run(1500);
+        }
+        assert!(director.take_effects().contains(&GroupEffect::Claim));
+    }
+}
+
+#[test]
+fn keepalived_on_another_director_is_not_the_fleet_even_with_its_priority() {
+    let mut director = Director::standby(Policy::Strict, imported(Coexist::Yield));
+    let packet = ReceivedAdvert {
+        source: PEER_ADDRESS,
+        destination: GROUP.into(),
+        ttl: TTL,
+        marked: false,
+        decoded: Ok(Received { advert: advert(150), checksum: Checksum::Pseudo, hmac: false }),
+    };
+    director.send(Input::Packet(ID, Packet::Advert(packet)));
+    assert_eq!(director.group().master(), Master::Router);
+    director.receive_advert(PEER_ADDRESS, advert(150));
+    assert_eq!(director.group().master(), Master::Member);
+}
