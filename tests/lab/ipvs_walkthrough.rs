@@ -74,7 +74,7 @@ fn go_back_to_keepalived(site: &Site) {
 fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
     Lab::require_ipvs();
     let steps = section(MIGRATION_GUIDE, "## Walk-through").expect("the page has a walk-through");
-    let [install, import, check, take, stop, discover, watch] =
+    let [install, import, check, apply, take, stop, discover, watch] =
         &fenced_blocks(steps, Some("sh"))[..]
     else {
         panic!("the page has commands that nobody runs")
@@ -86,9 +86,10 @@ fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
 
     site.run_commands(install);
     site.run_commands(import);
+    site.run_commands(check);
+    site.run_commands(apply);
     wait_for_command_output(&site, "lvsctl status", |status| status.contains("yielding"));
     wait_until_served(&site, "keepalived, beside the fleet,");
-    site.run_commands(check);
     site.run_commands(take);
     wait_for_command_output(&site, "lvsctl status -o json", |status| {
         status.contains(r#""holder": "lvs-2""#) && !status.contains("yielding")

@@ -32,6 +32,7 @@ mod ipvs_repair;
 mod ipvs_routed;
 mod ipvs_suspects;
 mod ipvs_table;
+mod ipvs_trial;
 mod ipvs_views;
 mod ipvs_walkthrough;
 #[path = "../tidy/manual/markdown.rs"]
