@@ -35,6 +35,9 @@ const MAX_PACKETS_WHILE_SILENT: u64 = 100;
 /// Number of unanswered rounds with frames from other directors that show a port that receives but cannot send. The
 /// repair of a split can cause one.
 const ONE_WAY_ROUNDS: u8 = 2;
+/// Time for which a client's packet counts if it arrived before the members were declared silent. It may have been the
+/// last one of a dying port.
+const EARLY_PACKET_LIFETIME: Duration = Duration::from_millis(2800);
 
 /// The hosts that a director probes on one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,8 +64,11 @@ pub struct Traffic {
 /// What has arrived since the members stopped replying.
 #[derive(Clone, Copy, Debug, Default)]
 struct TrafficWatch {
-    /// Stays set, because clients that pause have not moved to the other part of the segment.
+    /// Whether a client's packet has arrived since the members were declared silent. Stays set, because clients that
+    /// pause have not moved to the other part of the segment.
     has_seen_clients: bool,
+    /// When the last one arrived before that, unless it has expired.
+    early_packet_at: Option<Mono>,
     heard_director_at: Option<Mono>,
     one_way_rounds: u8,
 }
@@ -128,7 +134,8 @@ impl Uplink {
             && self.recognises_a_director()
             && self
                 .traffic_watch
-                .is_some_and(|it| it.has_seen_clients && it.one_way_rounds < ONE_WAY_ROUNDS)
+                .filter(|it| it.one_way_rounds < ONE_WAY_ROUNDS)
+                .is_some_and(|it| it.has_seen_clients || it.early_packet_at.is_some())
     }
 
     /// Whether [`Traffic::from_directors`] can reveal a port that cannot send. An IPv4 director's ARP requests show its
@@ -146,7 +153,12 @@ impl Uplink {
     /// Records what has arrived since the last step.
     pub fn record_traffic(&mut self, now: Mono, traffic: Traffic) {
         if let Some(watch) = &mut self.traffic_watch {
-            watch.has_seen_clients |= traffic.from_clients;
+            if self.connected == Some(false) {
+                watch.has_seen_clients |= traffic.from_clients;
+            } else if traffic.from_clients {
+                watch.early_packet_at = Some(now);
+            }
+            watch.early_packet_at.take_if(|at| now.since(*at) >= EARLY_PACKET_LIFETIME);
             watch.heard_director_at =
                 traffic.from_directors.then_some(now).or(watch.heard_director_at);
         }
