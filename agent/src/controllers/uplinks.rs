@@ -194,8 +194,9 @@ impl Uplinks {
         inquiries: (NodeId, &Inquiries),
     ) -> Inquiry {
         let mut inquiry = Inquiry { addresses: self.own_addresses.clone(), ..Inquiry::default() };
-        for ((interface, _), probe) in &mut self.probes {
+        for ((interface, arbiters), probe) in &mut self.probes {
             probe.uplink.promise = promise;
+            probe.uplink.has_arbiters = !arbiters.is_empty();
             probe.step(interface, is_round, inquiries);
             inquiry.merge(probe.uplink.inquiry());
         }

@@ -4,7 +4,10 @@
 //! without a reply from a reference. If all of them fall silent at once, it probes faster for a moment and asks the
 //! other directors. It is disconnected at once if one of them reaches a reference, but no longer reaches this director.
 //! It asks so late that no cut or delay that is shorter than its promise can be confirmed.
-//! While any neighbour replies, a slow or rate-limiting router gets no extra probe.
+//! While any neighbour replies, a slow or rate-limiting router gets no fast probe.
+//!
+//! An interface that keeps receiving many packets may lose the gateway's replies to overload, which would follow the
+//! VIPs. It gets more rounds, with two probes in each.
 //!
 //! The silence of members may also mean that they have lost the clients' part of the segment. So it is never confirmed,
 //! and the director uses the unanswered rounds to watch for its clients' traffic.
@@ -21,6 +24,12 @@ use crate::time::Mono;
 /// dead gateway before one of them acts.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 const MAX_UNANSWERED_ROUNDS: u8 = 3;
+/// The same on a busy interface.
+const MAX_BUSY_ROUNDS: u8 = 7;
+/// A busy interface repeats its probe for this many unanswered rounds, which includes the wait before a handover.
+const MAX_REPEATED_ROUNDS: u8 = MAX_BUSY_ROUNDS + 2;
+/// An interface is busy if it receives more packets than this in an unanswered round.
+const MAX_IDLE_PACKETS: u64 = 50;
 /// Time after which a reply counts as missed, and the interval between fast probes.
 const FAST_INTERVAL: Duration = Duration::from_millis(40);
 /// Number of probes with which a director tests its own silence, and another director's.
@@ -100,8 +109,15 @@ pub struct Uplink {
     pub neighbours: Neighbours,
     /// This director's promise, which is the shortest cut that may count.
     pub promise: Duration,
+    /// Whether the references are the group's `arbiters`. They fence a holder, so load does not excuse their silence.
+    pub has_arbiters: bool,
     connected: Option<bool>,
     unanswered_rounds: u8,
+    /// The interface's packet counter at the start of this round, if the gateway left the last one unanswered.
+    packets_before_round: Option<u64>,
+    repeats_probe_at: Option<Mono>,
+    /// Whether the last step only repeats the gateway's probe.
+    is_repeating: bool,
     replied_at: BTreeMap<IpAddr, Mono>,
     round_at: Mono,
     /// The directors of the current round, and those that have left the one before unanswered.
@@ -121,7 +137,7 @@ pub struct Uplink {
 }
 
 impl Uplink {
-    /// Returns whether a reference replies, or `None` until there is a result.
+    /// Returns whether a reference replies, or `None` while there is no result.
     #[must_use]
     pub const fn is_connected(&self) -> Option<bool> {
         self.connected
@@ -174,6 +190,9 @@ impl Uplink {
     #[must_use]
     pub fn targets(&self) -> BTreeSet<IpAddr> {
         let Neighbours { references, has_gateway, directors, .. } = &self.neighbours;
+        if self.is_repeating {
+            return references.clone();
+        }
         match *has_gateway || directors.is_subset(&self.silent_directors) {
             true => references | directors,
             false => directors.clone(),
@@ -184,7 +203,8 @@ impl Uplink {
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         let asks_at = self.silence.and_then(|it| it.asks_at);
-        [self.replies_due_at, self.next_fast_probe_at, asks_at].into_iter().flatten().min()
+        let times = [self.replies_due_at, self.next_fast_probe_at, self.repeats_probe_at, asks_at];
+        times.into_iter().flatten().min()
     }
 
     /// Records the senders of the replies since the last step. Call it before each step.
@@ -197,6 +217,7 @@ impl Uplink {
             (self.silence, self.traffic_watch) = (None, None);
             if self.neighbours.references.contains(&sender) {
                 (self.unanswered_rounds, self.connected) = (0, Some(true));
+                self.repeats_probe_at = None;
             }
         }
     }
@@ -236,18 +257,37 @@ impl Uplink {
         if probes {
             self.next_fast_probe_at = Some(now.after(FAST_INTERVAL));
         }
+        let repeats = self.repeats_probe_at.take_if(|at| *at <= now).is_some();
+        self.is_repeating = repeats && !probes && !is_round;
         if is_round {
-            self.start_round(now);
+            let is_busy = self.was_round_busy(received_packets);
+            self.start_round(now, is_busy);
         }
-        probes || is_round
+        probes || repeats || is_round
     }
 
-    fn start_round(&mut self, now: Mono) {
+    /// Returns whether many packets, but no reply from the gateway, arrived in the round that ends. The first such
+    /// round does not count, because its packets may precede a cut.
+    fn was_round_busy(&mut self, received_packets: impl Fn() -> u64) -> bool {
+        let is_in_doubt = self.neighbours.has_gateway
+            && !self.has_arbiters
+            && (1..MAX_REPEATED_ROUNDS).contains(&self.unanswered_rounds);
+        let after = is_in_doubt.then(received_packets);
+        let before = std::mem::replace(&mut self.packets_before_round, after);
+        before.zip(after).is_some_and(|(old, new)| new.saturating_sub(old) > MAX_IDLE_PACKETS)
+    }
+
+    fn start_round(&mut self, now: Mono, is_busy: bool) {
         let is_tolerated = !self.neighbours.has_gateway
             && PROBE_INTERVAL * u32::from(self.unanswered_rounds) < self.promise;
         if self.unanswered_rounds >= MAX_UNANSWERED_ROUNDS && !is_tolerated {
-            self.connected = Some(false);
+            // A busy director must not look connected meanwhile, or a dead gateway would move the VIPs to it.
+            let is_undecided = is_busy
+                && self.unanswered_rounds < MAX_BUSY_ROUNDS
+                && self.connected != Some(false);
+            self.connected = if is_undecided { None } else { Some(false) };
         }
+        self.repeats_probe_at = is_busy.then(|| now.after(PROBE_INTERVAL / 2));
         if let Some(watch) = &mut self.traffic_watch {
             watch.one_way_rounds = match watch.heard_director_at {
                 Some(at) if at > self.round_at => watch.one_way_rounds.saturating_add(1),
