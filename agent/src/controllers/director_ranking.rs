@@ -181,7 +181,9 @@ impl RankingDriver {
         let Handover { fleet, observer, config, .. } = &self.handover;
         let (leader, track_interval) =
             (fleet.raft.status.borrow().leader, config.borrow().track.interval);
-        let local = Local { leader, rival: fleet.lease.outlook.borrow().rival, deaf: false };
+        let rival = fleet.lease.outlook.borrow().rival;
+        let promise = fleet.lease.counters.promise.get();
+        let local = Local { leader, rival, deaf: false, promise };
         let (deaf_groups, mut postures) = (observer.deaf_groups.borrow().clone(), BTreeMap::new());
         for (set, decision) in self.controllers.step(
             (now, fleet.identity.id, track_interval),

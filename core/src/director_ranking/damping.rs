@@ -31,6 +31,8 @@ struct BetterDirector {
     node: NodeId,
     criterion: Criterion,
     better_since: Mono,
+    /// Since when the holder has needed its spare paths, if the difference began with that.
+    on_spares_since: Option<Mono>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +46,8 @@ struct MoveAttempt {
 pub struct Damping {
     /// Interval between runs of a tracked item.
     pub(crate) track_interval: Duration,
+    /// This director's promise, which is the longest cut that its profile tolerates.
+    pub(crate) promise: Duration,
     holding_since: Option<Mono>,
     /// The director that has outranked this holder without interruption, if any.
     better_director: Option<BetterDirector>,
@@ -60,6 +64,7 @@ impl Damping {
     pub const fn new(track_interval: Duration) -> Self {
         Self {
             track_interval,
+            promise: Duration::ZERO,
             holding_since: None,
             better_director: None,
             last_move_attempt: None,
@@ -102,6 +107,18 @@ impl Damping {
         let Some((node, criterion)) = better else { return false };
         let unchanged = previous.filter(|it| it.node == node && it.criterion == criterion);
         let better_since = unchanged.map_or(now, |it| it.better_since);
+        let on_spares_since = match criterion {
+            Criterion::Voters => Some(better_since),
+            // The loss of a registered network that carries VIPs shows in the paths first, and is still one fault.
+            Criterion::AnyGroup | Criterion::Groups => {
+                previous.filter(|it| it.node == node).and_then(|it| it.on_spares_since)
+            }
+            Criterion::Programs
+            | Criterion::Drained
+            | Criterion::Weights
+            | Criterion::RealServers
+            | Criterion::Log => None,
+        };
         let since_last_attempt =
             self.last_move_attempt.map_or(Duration::MAX, |it| now.since(it.attempted_at));
         let penalty = self
@@ -113,18 +130,18 @@ impl Damping {
             .recovered_at
             .get(&node)
             .is_none_or(|at| now.since(*at) >= penalty.min(MAX_PROBATION));
-        let has_persisted = |delay: Duration| {
-            probation_passed
-                && now.since(better_since) >= delay * u32::from(!is_confirmed) + backoff
+        let has_persisted = |since: Mono, delay: Duration| {
+            probation_passed && now.since(since) >= delay * u32::from(!is_confirmed) + backoff
         };
+        let has_lost_registered_paths = on_spares_since
+            .is_some_and(|since| has_persisted(since, CONFIRM_DELAY.max(self.promise)));
         let due = match criterion {
-            Criterion::AnyGroup
-            | Criterion::Groups
-            | Criterion::Drained
-            | Criterion::Log
-            | Criterion::Voters => has_persisted(CONFIRM_DELAY),
+            Criterion::Voters => has_lost_registered_paths,
+            Criterion::AnyGroup | Criterion::Groups | Criterion::Drained | Criterion::Log => {
+                has_lost_registered_paths || has_persisted(better_since, CONFIRM_DELAY)
+            }
             Criterion::Programs | Criterion::Weights => {
-                has_persisted(CONFIRM_DELAY + self.track_interval)
+                has_persisted(better_since, CONFIRM_DELAY + self.track_interval)
             }
             Criterion::RealServers => {
                 held_for >= HEALTH_CHECK_WARMUP
@@ -136,7 +153,8 @@ impl Damping {
             let next_penalty = (penalty * 2).clamp(MIN_PENALTY, MAX_PENALTY);
             self.last_move_attempt = Some(MoveAttempt { attempted_at: now, next_penalty });
         } else {
-            self.better_director = Some(BetterDirector { node, criterion, better_since });
+            self.better_director =
+                Some(BetterDirector { node, criterion, better_since, on_spares_since });
         }
         due
     }

@@ -115,6 +115,24 @@ fn each_failed_move_doubles_the_backoff() {
 }
 
 #[test]
+fn holder_on_its_spares_waits_for_the_promise() {
+    for (promise_ms, expected_ms) in [(200, 700), (1600, 1600)] {
+        let mut damping = Damping::new(Duration::ZERO);
+        damping.promise = Duration::from_millis(promise_ms);
+        assert_eq!(ms_until_move(&mut damping, 0, Criterion::Voters), expected_ms);
+    }
+}
+
+#[test]
+fn only_the_wait_for_lost_paths_continues_when_a_group_fails() {
+    for (first, expected_ms) in [(Criterion::Voters, 200), (Criterion::RealServers, 700)] {
+        let mut damping = Damping::new(Duration::ZERO);
+        assert!(!damping.should_move_with(Mono(0), Some((NodeId(2), first)), false));
+        assert_eq!(ms_until_move(&mut damping, 500, Criterion::Groups), expected_ms);
+    }
+}
+
+#[test]
 fn transient_difference_does_not_trigger_a_move() {
     let mut damping = Damping::new(Duration::ZERO);
     for step in 0..100 {

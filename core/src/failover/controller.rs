@@ -63,6 +63,9 @@ pub struct Local {
     pub rival: Option<Rival>,
     /// Whether an interface whose gateway does not answer also receives no frames at all.
     pub deaf: bool,
+    /// This node's current promise.
+    #[doc(hidden)]
+    pub promise: Duration,
 }
 
 /// The result of [`Controller::step`].
@@ -134,6 +137,7 @@ impl Controller {
     pub fn step(&mut self, now: Mono, view: &FleetView, local: Local) -> Decision {
         let unknown = NodeView::default();
         let own_node = view.nodes.get(&self.local_id).unwrap_or(&unknown);
+        self.damping.promise = local.promise;
         self.record_director_states(now, view);
         let is_in_charge = view.is_in_charge(own_node);
         if is_in_charge {

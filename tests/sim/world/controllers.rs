@@ -180,7 +180,8 @@ impl World {
             senders: Some(senders.into()),
             ..NodeView::default()
         };
-        (own_view, Local { leader, rival, deaf: false })
+        let promise = self.engine(node).lease().span().promise;
+        (own_view, Local { leader, rival, deaf: false, promise })
     }
 
     pub(super) fn step_failover_controller(&mut self, node: usize) {
