@@ -254,6 +254,10 @@ impl RankingDriver {
             .as_ref()
             .map(|links| node_ids(&links.uncalled))
             .unwrap_or_default();
+        let is_on_spare = |id: &NodeId| {
+            state.member(*id).is_some_and(|it| fleet.channels.routes().uses_spare(it.grpc))
+        };
+        own.on_spares = voters.iter().copied().filter(is_on_spare).collect();
         own.unheard = self.fitness_reports.unheard(fleet.identity.id, voters);
         let holding = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
         {

@@ -40,7 +40,7 @@ impl FleetView {
             .map(describe)
     }
 
-    /// Returns why `holder` cannot hand a named set to `target` right now. The view must come from the fitness reports.
+    /// Returns why `holder` cannot hand the set to `target` right now. The view must come from the fitness reports.
     #[must_use]
     pub fn handover_obstacle(&self, holder: NodeId, target: NodeId) -> Option<&'static str> {
         let is_unsettled = self.nodes.iter().any(|(id, node)| match *id == holder {
@@ -48,7 +48,8 @@ impl FleetView {
             false => node.hold != Hold::No,
         });
         if self.set.is_default() {
-            None
+            let is_on_spare = self.nodes.get(&holder)?.on_spares.contains(&target);
+            is_on_spare.then_some("it is reachable only at its spare address")
         } else if is_unsettled {
             Some("the failover set has not settled on one director")
         } else if self.can_hand_over(holder, target) {

@@ -41,6 +41,9 @@ pub struct NodeView {
     pub unreachable: BTreeSet<NodeId>,
     /// Voters whose lease datagrams the node does not receive.
     pub unheard: BTreeSet<NodeId>,
+    /// Voters that the node calls at their spare addresses. Only the node itself knows them.
+    #[doc(hidden)]
+    pub on_spares: BTreeSet<NodeId>,
     /// VIP groups whose adverts the node does not receive.
     pub unadvertised: BTreeSet<String>,
     /// The reason why the node would not serve the current document, such as a lagging log.
@@ -258,13 +261,17 @@ impl FleetView {
     }
 
     fn route(&self, from: NodeId, to: NodeId) -> Route {
-        if self.has_grpc_link(from, to) {
+        // The link tests take seconds to notice that a node without its registered network reaches only spares.
+        let needs_spares =
+            |it: &&NodeView| it.fitness.reaches_voters == Some(false) && !it.on_spares.is_empty();
+        let spares = self.nodes.get(&from).filter(needs_spares).map(|it| &it.on_spares);
+        let can_call =
+            |id: NodeId| self.has_grpc_link(from, id) && spares.is_none_or(|it| it.contains(&id));
+        if can_call(to) {
             return Route::Direct;
         }
         let can_relay = |id: &&NodeId| {
-            self.can_write_log(**id)
-                && self.has_grpc_link(from, **id)
-                && self.has_grpc_link(**id, to)
+            self.can_write_log(**id) && can_call(**id) && self.has_grpc_link(**id, to)
         };
         self.voters.iter().find(can_relay).map_or(Route::Election, |id| Route::Via(*id))
     }

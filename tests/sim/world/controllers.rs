@@ -16,6 +16,7 @@ use lvsmesh_core::failover::{
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::peer_paths::internal::PeerPaths;
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::internal::{Group, GroupId, GroupState, Input as EngineInput};
 use raft::Storage as _;
@@ -139,6 +140,7 @@ impl World {
         let learning =
             engine.groups().filter(|it| it.is_learning()).map(|it| it.vip().name.clone()).collect();
         let reaches_voters = self.peer_paths(node).and_then(|it| it.reaches_voters(local));
+        let spares = self.peer_paths(node).map(PeerPaths::chosen_spares).unwrap_or_default();
         let mut fitness = Fitness { log: log_error, reaches_voters, ..Fitness::default() };
         let Machine { agent, kernel, .. } = &self.machines[node];
         for (group, (_, link)) in
@@ -175,6 +177,7 @@ impl World {
                 })
                 .collect(),
             unheard: failover.reports.unheard(id, &voters),
+            on_spares: spares.into_keys().collect(),
             fitness,
             commit,
             senders: Some(senders.into()),
