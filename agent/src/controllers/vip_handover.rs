@@ -43,6 +43,9 @@ use crate::reconcile::NodeReport;
 const LINK_RETEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum wait for the lease thread to release the lease. It normally does so within milliseconds.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a voter is called again, so that a change of its path does not fail a handover.
+const PATH_CHANGE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Interval between status queries to the target.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum part of the caller's timeout that is reserved for finding out who holds the VIPs after a failed handover.
@@ -220,7 +223,10 @@ async fn prepare_handover(
             }
             Step::Wait(until) => tokio::select! {
                 () = &mut event_recorded, if !progress.explained => progress.explained = true,
-                Some((voter, written)) = writes.next() => drop(progress.synced.insert(voter, written)),
+                Some((voter, written)) = writes.next() => match written {
+                    Some(written) => drop(progress.synced.insert(voter, written)),
+                    None => drop(progress.unreachable.insert(voter)),
+                },
                 changed = statuses.changed() => changed.map_err(|_| CallError::Stopping)?,
                 () = sleep(until.remaining(raw_now())) => {}
             },
@@ -324,19 +330,30 @@ fn withdraw_handover_reason(fleet: &FleetHandle) {
     }
 }
 
-async fn probe_voter_log_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, bool) {
+/// Returns whether the voter's test write succeeded, or `None` if it is unreachable.
+async fn probe_voter_log_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, Option<bool>) {
     let written = match fleet.applied_state().member(voter) {
-        _ if voter == fleet.identity.id => fleet.raft.sync().await,
-        Some(member) => {
-            match fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
-                Ok(response) => response.into_inner().written,
-                // An older agent does not implement the test, and counts as passing.
-                Err(status) => status.code() == Code::Unimplemented,
-            }
-        }
-        None => false,
+        _ if voter == fleet.identity.id => Some(fleet.raft.sync().await),
+        Some(member) => request_log_write(fleet, member).await,
+        None => None,
     };
     (voter, written)
+}
+
+async fn request_log_write(fleet: &FleetHandle, member: &Member) -> Option<bool> {
+    let mut first_failure = None;
+    loop {
+        match fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
+            Ok(response) => return Some(response.into_inner().written),
+            // An older agent does not implement the test, and counts as passing.
+            Err(status) if status.code() == Code::Unimplemented => return Some(true),
+            Err(_) => {}
+        }
+        if first_failure.get_or_insert_with(Instant::now).elapsed() >= PATH_CHANGE_TIMEOUT {
+            return None;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Releases the lease, and transfers Raft leadership to `successor`. The lease thread does both in this order: it stops

@@ -1,7 +1,7 @@
 //! State machine for a planned handover. The holder releases its lease only after checking that the successor can be
 //! elected at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::view::Route;
@@ -22,6 +22,9 @@ pub struct Progress {
     pub explained: bool,
     /// For each voter that has responded: whether its test write succeeded.
     pub synced: BTreeMap<NodeId, bool>,
+    /// The voters that could not be asked for a test write.
+    #[doc(hidden)]
+    pub unreachable: BTreeSet<NodeId>,
     /// The leader's commit index.
     pub commit: u64,
     /// Each node's match index.
@@ -42,6 +45,12 @@ pub enum Refusal {
     /// The successor's log lacks the entry with this index.
     #[error("its Raft log has not caught up to entry {0}")]
     Behind(u64),
+    /// The successor, or a voter that it needs, could not be asked for a test write.
+    #[doc(hidden)]
+    #[error(
+        "it or a majority of the voters is unreachable; `lvsctl status` names the broken links"
+    )]
+    Unreachable,
 }
 
 /// The caller's next action in a handover.
@@ -120,11 +129,12 @@ impl Handover {
                 Phase::Committing
             }
             Phase::TestingDisks
-                if elapsed < TEST_WRITE_TIMEOUT && progress.synced.len() < self.voter_count =>
+                if elapsed < TEST_WRITE_TIMEOUT
+                    && progress.synced.len() + progress.unreachable.len() < self.voter_count =>
             {
                 return wait(TEST_WRITE_TIMEOUT);
             }
-            Phase::TestingDisks => return Step::Refuse(Refusal::Disks),
+            Phase::TestingDisks => return Step::Refuse(self.refusal(progress)),
             Phase::Committing if !progress.explained && elapsed < self.slow_disk_allowance => {
                 return wait(self.slow_disk_allowance);
             }
@@ -143,6 +153,13 @@ impl Handover {
         };
         (self.phase, self.phase_started_at) = (next, now);
         self.step(now, progress)
+    }
+
+    /// Blames the disks only if the unreachable voters would not have made the difference.
+    fn refusal(&self, progress: &Progress) -> Refusal {
+        let mut at_best = progress.clone();
+        at_best.synced.extend(progress.unreachable.iter().map(|id| (*id, true)));
+        if self.can_elect_next_leader(&at_best) { Refusal::Unreachable } else { Refusal::Disks }
     }
 
     fn can_elect_next_leader(&self, Progress { synced, .. }: &Progress) -> bool {

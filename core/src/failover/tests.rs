@@ -273,6 +273,25 @@ fn a_handover_needs_working_disks_and_a_complete_log() {
 }
 
 #[test]
+fn unreachable_voter_has_not_written_and_its_disk_is_not_blamed() {
+    let witness = NodeId(9);
+    let cases = [
+        (STANDBY, (witness, true), Refusal::Unreachable),
+        (witness, (STANDBY, false), Refusal::Disks),
+    ];
+    for (unreachable, response, expected) in cases {
+        let mut handover = Handover::new(at_ms(0), STANDBY, Route::Direct, 3);
+        let progress = Progress {
+            synced: [(HOLDER, true), response].into(),
+            unreachable: [unreachable].into(),
+            ..Progress::default()
+        };
+        let steps = [500, 600].map(|ms| handover.step(at_ms(ms), &progress));
+        assert_eq!(steps, [Step::SyncLogs, Step::Refuse(expected)]);
+    }
+}
+
+#[test]
 fn report_is_ignored_when_its_sequence_number_is_older() {
     let mut reports = Reports::default();
     reports.insert(at_ms(0), STANDBY, 5, false, "new");

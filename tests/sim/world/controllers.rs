@@ -55,6 +55,8 @@ struct PendingHandover {
     machine: Handover,
     /// Index of the log entry that records the reason for the handover.
     reason_index: u64,
+    /// The voters that the request for a test write has not reached yet.
+    uncalled: BTreeSet<NodeId>,
     /// Completion time of each voter's test write.
     test_write_ends_at: BTreeMap<NodeId, Time>,
 }
@@ -360,7 +362,7 @@ impl World {
             self.machines[node].agent.as_ref().expect("it runs").raft.store().last_index().unwrap()
                 + 1;
         self.tasks_mut(node).failover.handover =
-            Some(PendingHandover { machine, reason_index, test_write_ends_at: BTreeMap::new() });
+            Some(PendingHandover { machine, reason_index, uncalled: BTreeSet::new(), test_write_ends_at: BTreeMap::new() });
     }
 
     pub(super) fn step_handover(&mut self, node: usize) {
@@ -375,21 +377,14 @@ impl World {
         let progress = Progress {
             explained: commit >= handover.reason_index,
             synced,
+            unreachable: BTreeSet::new(),
             commit,
             matched,
             log_failed: self.has_log_failed(node),
         };
         match handover.machine.step(self.local_time(node), &progress) {
             Step::Wait(_) => {}
-            Step::SyncLogs => {
-                for id in voters {
-                    if self.can_reach(Plane::Raft, node, node_index(id)) {
-                        handover
-                            .test_write_ends_at
-                            .extend(self.start_test_write(node_index(id)).map(|end| (id, end)));
-                    }
-                }
-            }
+            Step::SyncLogs => handover.uncalled = voters,
             end @ (Step::Abdicate(_) | Step::Refuse(_)) => {
                 self.trace_event(node, || format!("{end:?}"));
                 if let Step::Abdicate(next) = end {
@@ -397,6 +392,12 @@ impl World {
                 }
                 return self.tasks_mut(node).failover.controllers.move_ended(&SetName::DEFAULT);
             }
+        }
+        let is_reached = |id: &NodeId| self.can_reach(Plane::Raft, node, node_index(*id));
+        let reached: Vec<NodeId> = handover.uncalled.extract_if(.., is_reached).collect();
+        for id in reached {
+            let ends_at = self.start_test_write(node_index(id));
+            handover.test_write_ends_at.extend(ends_at.map(|end| (id, end)));
         }
         self.tasks_mut(node).failover.handover = Some(handover);
     }
