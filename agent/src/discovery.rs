@@ -4,6 +4,7 @@
 //! A source only fetches, and [`lvsmesh_core::discovery`] interprets the result. Changes are proposed as
 //! [`Command::Discovered`].
 
+mod bridges;
 mod consul;
 mod dns;
 mod etcd;
@@ -47,7 +48,9 @@ use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::passing_servers::PassingServers;
 use crate::fleet::served_state::ServedState;
+use crate::health::on_demand::OnDemandChecks;
 use crate::raft::Applied;
+use bridges::Bridges;
 use consul::Consul;
 use dns::Dns;
 use etcd::Etcd;
@@ -76,6 +79,7 @@ struct SourceContext<U> {
     secrets: Secrets,
     push_queues: PushQueues,
     passing: PassingServers,
+    checks: OnDemandChecks,
     connection_tracker: U,
 }
 
@@ -87,11 +91,25 @@ pub async fn run(
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
+    let checks = OnDemandChecks::default();
+    run_with_checks(fleet, warnings, push_queues, secrets, checks, shutdown).await;
+}
+
+/// Like [`run`], and probes the real servers that keep serving after they have left their source.
+pub(crate) async fn run_with_checks(
+    fleet: FleetHandle,
+    warnings: SourceWarnings,
+    push_queues: PushQueues,
+    secrets: Secrets,
+    checks: OnDemandChecks,
+    shutdown: CancellationToken,
+) {
     let context = SourceContext {
         warnings,
         secrets,
         push_queues,
         passing: fleet.serving.passing.clone(),
+        checks,
         connection_tracker: fleet.clone(),
     };
     let (fleet, context) = (&fleet, &context);
@@ -147,7 +165,9 @@ async fn supervise_sources<P: Proposer, U: ConnectionTracker>(
             }
             let safeguards = Safeguards::new(config.1);
             let (proposer, state, context) = (proposer.clone(), state.clone(), context.clone());
-            let syncer = PoolSyncer { pool: pool.clone(), safeguards, proposer, state, context };
+            let bridges = Bridges::new(&pool, &config.0, context.checks.clone());
+            let syncer =
+                PoolSyncer { pool: pool.clone(), safeguards, bridges, proposer, state, context };
             let source = config.0.clone();
             let task = tasks.spawn(async move { run_source(&source, syncer).await });
             running.insert(pool, (config, task));
@@ -194,6 +214,7 @@ async fn run_source<P: Proposer, U: ConnectionTracker>(
 struct PoolSyncer<P, U> {
     pool: String,
     safeguards: Safeguards,
+    bridges: Bridges,
     proposer: P,
     state: watch::Receiver<Applied>,
     context: SourceContext<U>,
@@ -283,9 +304,17 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         let (pool, previous) = (&self.pool, state.discovered(&self.pool));
         let unhealthy =
             last_reported_unhealthy(result.as_deref().unwrap_or_default(), unhealthy, previous);
+        let current = previous.map_or(&[][..], |it| &it.real_servers);
+        self.bridges.record_listed(result.as_deref().unwrap_or_default(), current);
+        let mut bridging = BTreeSet::new();
         let still_needed = |listed: &[RealServer], retiring: &[RealServer]| {
             let has_passed = |address| self.context.passing.contains(pool, address);
-            servers_still_needed(&state, pool, listed, retiring, &unhealthy, has_passed)
+            let mut needed =
+                servers_still_needed(&state, pool, listed, retiring, &unhealthy, has_passed);
+            let listed: BTreeSet<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
+            needed.retain(|it| listed.contains(it) || self.bridges.allows(*it));
+            bridging = &needed - &listed;
+            needed
         };
         let mut outcome =
             self.safeguards.evaluate(pool, result, previous, in_use.as_ref(), still_needed, now);
@@ -314,6 +343,8 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         if has_changed {
             self.propose(outcome.discovered).await?;
         }
+        self.bridges.probe(&bridging);
+        self.context.warnings.set_bridging(&self.pool, bridging);
         self.report_warnings(&warnings);
         Ok((has_changed, again))
     }

@@ -408,11 +408,12 @@ impl<'a> Wiring<'a> {
         let push_queues = self.handles.pool_sync.push_queues.clone();
         spawn.spawn_task(
             "discovery",
-            discovery::run(
+            discovery::run_with_checks(
                 self.fleet(),
                 discovery_warnings.clone(),
                 push_queues,
                 secrets(),
+                self.handles.on_demand_checks.clone(),
                 self.shutdown_token(),
             ),
         );

@@ -105,6 +105,7 @@ async fn run_discovery(
         secrets,
         push_queues: PushQueues::default(),
         passing: PassingServers::default(),
+        checks: OnDemandChecks::default(),
         connection_tracker: NoConnections,
     };
     run_in_each_leader_term(log, state, raft_status, |proposer, state| {

@@ -1,14 +1,23 @@
 //! Warnings about ignored parts of discovery results, shown in the status of the node that runs the sources.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lvsmesh_core::model::{Document, PoolSource};
+use lvsmesh_proto::internal::v1::BridgingServer;
 use tokio::sync::watch;
 
 /// The warning lines of each pool for which this node has submitted a result. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, Vec<String>>>>);
+pub struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, PoolReport>>>);
+
+#[derive(Debug, Default)]
+struct PoolReport {
+    lines: Vec<String>,
+    /// The real servers whose removal waits for their replacements.
+    bridging: BTreeSet<SocketAddr>,
+}
 
 impl Default for SourceWarnings {
     fn default() -> Self {
@@ -20,8 +29,22 @@ impl SourceWarnings {
     /// Replaces the warnings of `pool`. Returns whether they changed.
     pub(crate) fn set(&self, pool: &str, lines: &[String]) -> bool {
         self.0.send_if_modified(|by_pool| {
-            by_pool.insert(pool.to_owned(), lines.to_vec()).unwrap_or_default() != lines
+            let report = by_pool.entry(pool.to_owned()).or_default();
+            std::mem::replace(&mut report.lines, lines.to_vec()) != lines
         })
+    }
+
+    pub(crate) fn set_bridging(&self, pool: &str, servers: BTreeSet<SocketAddr>) {
+        self.0.send_modify(|all| all.entry(pool.to_owned()).or_default().bridging = servers);
+    }
+
+    pub(crate) fn bridging_servers(&self) -> Vec<BridgingServer> {
+        let mut servers = Vec::new();
+        for (pool, report) in self.0.borrow().iter() {
+            let addresses = report.bridging.iter().map(SocketAddr::to_string);
+            servers.extend(addresses.map(|address| BridgingServer { pool: pool.clone(), address }));
+        }
+        servers
     }
 
     /// Whether this node has submitted a result for each pool of `document` that uses discovery.
@@ -39,7 +62,7 @@ impl SourceWarnings {
     /// Returns one summary line for each pool that has warnings.
     #[must_use]
     pub fn summary_lines(&self) -> Vec<String> {
-        let summarize = |(pool, lines): (&String, &Vec<String>)| {
+        let summarize = |(pool, PoolReport { lines, .. }): (&String, &PoolReport)| {
             let first = lines.first()?;
             Some(match lines.len() - 1 {
                 0 => format!("pool `{pool}`: ignored in the discovery result: {first}"),

@@ -21,13 +21,20 @@ pub(crate) struct OnDemandChecks(watch::Sender<Option<mpsc::Sender<CheckRequest>
 impl OnDemandChecks {
     /// Runs all checks of a real server, and returns the first failure.
     pub(crate) async fn check(&self, pool: &str, real_server: SocketAddr) -> Result<(), String> {
-        let (queue, (reply, result)) = (self.0.borrow().clone(), oneshot::channel());
-        let request = CheckRequest { pool: pool.to_owned(), real_server, reply };
-        let answer = async {
-            queue?.send(request).await.ok()?;
-            result.await.ok()
-        };
-        answer.await.unwrap_or_else(|| Err("the health checks have not started yet".to_owned()))
+        let result = self.check_if_started(pool, real_server).await;
+        result.unwrap_or_else(|| Err("the health checks have not started yet".to_owned()))
+    }
+
+    /// Returns `None` if this node does not run the health checks.
+    pub(crate) async fn check_if_started(
+        &self,
+        pool: &str,
+        real_server: SocketAddr,
+    ) -> Option<Result<(), String>> {
+        let queue = self.0.borrow().clone()?;
+        let (reply, result) = oneshot::channel();
+        queue.send(CheckRequest { pool: pool.to_owned(), real_server, reply }).await.ok()?;
+        result.await.ok()
     }
 
     pub(super) fn open_queue(&self) -> mpsc::Receiver<CheckRequest> {

@@ -214,6 +214,7 @@ impl LocalStatus for LocalNode {
         SelfResponse {
             status: Some(node),
             has_read_sources,
+            bridging: self.discovery_warnings.bridging_servers(),
             claimed_groups: lease_status.claimed_groups().cloned().collect(),
             blocked_groups: lease_status.blocked.into_iter().collect(),
             external_priorities: lease_status

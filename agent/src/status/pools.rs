@@ -1,11 +1,15 @@
 //! The status of pools, of their discovery sources and of their real servers, whether or not a service uses them.
 
+use std::collections::BTreeSet;
+
 use lvsmesh_core::command::{SourceStatus, Verdict};
 use lvsmesh_core::kernel_planner::internal::discovery_pause;
 use lvsmesh_core::model::{Pool, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::SyncState;
 use lvsmesh_proto::v1;
+
+use crate::fleet::node_status::{NodeResponses, successful_responses};
 
 pub(super) fn statuses(state: &State, has_leader: bool, has_holder: bool) -> Vec<v1::PoolStatus> {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
@@ -38,10 +42,24 @@ pub(super) fn statuses(state: &State, has_leader: bool, has_holder: bool) -> Vec
 }
 
 /// Adds the real servers to the result of [`statuses`].
-pub(super) fn add_servers(statuses: &mut [v1::PoolStatus], state: &State) {
+pub(super) fn add_servers(
+    statuses: &mut [v1::PoolStatus],
+    state: &State,
+    responses: &NodeResponses,
+) {
+    let reported = successful_responses(responses).flat_map(|(_, it)| &it.bridging);
+    let bridging: BTreeSet<(&str, &str)> = reported.map(|it| (&*it.pool, &*it.address)).collect();
     for (status, pool) in statuses.iter_mut().zip(&state.document().pools) {
         status.servers =
             state.real_servers(pool).iter().map(|it| server(state, pool, it)).collect();
+        for server in &mut status.servers {
+            let serves = matches!(server.state.as_str(), "up" | "unchecked");
+            if serves && bridging.contains(&(&pool.name, &server.address)) {
+                "bridging".clone_into(&mut server.state);
+                "it has left the source, and the listed servers cannot serve yet"
+                    .clone_into(&mut server.reason);
+            }
+        }
     }
 }
 

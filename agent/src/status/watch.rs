@@ -40,7 +40,7 @@ pub(crate) async fn query_status(fleet: &FleetHandle, with_pool_servers: bool) -
         fleet_status_at(&state, &raft, &responses, &fleet.identity.name, Some(unix_ms()));
     clear_converged_if_outdated(&mut status, &before_queries, &state);
     if with_pool_servers {
-        super::pools::add_servers(&mut status.pools, &state);
+        super::pools::add_servers(&mut status.pools, &state, &responses);
     }
     // A holder without a quorum records events only in the state that it serves.
     set_unreachable_times(&mut status.nodes, &fleet.serving.state());

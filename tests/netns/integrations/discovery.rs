@@ -1,5 +1,6 @@
 //! Service discovery. The same tests run for every kind of source, against its real implementation.
 
+mod bridging;
 mod healed_split;
 mod pair;
 mod registries;
