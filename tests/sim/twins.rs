@@ -2,7 +2,7 @@
 //! shortcuts must do no worse, apart from [`TOLERANCE`] and the trades that the manual lists.
 //!
 //! [`pools`] compares with `suspect: false`, [`crate::world::twins`] with cluster version 6, and
-//! [`second_path::scenarios`] with a single network.
+//! [`second_path::twins`] with a single network.
 
 mod pools;
 mod schedulers;
@@ -94,15 +94,51 @@ fn lasting_fault_of_a_director() {
 
 #[test]
 fn faults_with_a_second_path_that_works_or_is_dead_slow_filtered_or_flapping() {
-    let saved = assert_no_worse(500, second_path::scenarios::compare);
+    let saved = assert_no_worse(500, second_path::twins::compare);
     assert!(saved > 0 || selected_seeds().1, "the second path has never helped");
+}
+
+#[test]
+fn last_packet_of_a_dying_port_does_not_keep_the_vips() {
+    assert_no_worse(20, second_path::bounds::dying_port);
+}
+
+#[test]
+fn management_cut_that_the_profile_tolerates_moves_nothing() {
+    assert_no_worse(20, second_path::bounds::tolerated_management_cut);
+}
+
+#[test]
+fn failback_waits_while_its_target_is_reached_only_on_a_spare() {
+    assert_no_worse(20, second_path::bounds::failback_to_an_isolated_director);
+}
+
+#[test]
+fn holder_that_loses_its_registered_vip_network_is_replaced_within_two_seconds() {
+    assert_no_worse(20, second_path::bounds::lost_vip_network);
+}
+
+#[test]
+fn handover_avoids_a_blocked_spare() {
+    assert_no_worse(20, second_path::bounds::blocked_spare_between_directors);
+}
+
+#[test]
+fn overload_that_follows_the_vip_moves_nothing() {
+    assert_no_worse(20, second_path::bounds::overload);
+}
+
+#[test]
+fn busy_holder_that_cannot_send_hands_over() {
+    assert_no_worse(20, second_path::bounds::busy_holder_that_cannot_send);
 }
 
 #[test]
 fn manual_lists_every_trade() {
     let (_, list) =
         include_str!("../../docs/reference/failover.md").split_once("## Trades").unwrap();
-    for trade in Trade::ALL {
-        assert!(list.contains(&format!("| {}", trade.situation())), "{trade:?}");
+    let of_second_path = second_path::twins::Trade::ALL.map(second_path::twins::Trade::situation);
+    for situation in Trade::ALL.map(Trade::situation).into_iter().chain(of_second_path) {
+        assert!(list.contains(&format!("| {situation}")), "{situation}");
     }
 }

@@ -8,14 +8,15 @@ use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failback::{self, Observation, Verdict};
 use lvsmesh_core::failover::internal::{Controllers, PeerSenders, SenderId};
 use lvsmesh_core::failover::{
     DISK_TEST_INTERVAL, Decision, FleetView, Handover, Hold, Local, NodeView, Posture, Progress,
-    Reports, Step,
+    Reports, Route, Step,
 };
 use lvsmesh_core::lease::{Input, Standing};
-use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Failback, NodeId};
 use lvsmesh_core::peer_paths::internal::PeerPaths;
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::internal::{Group, GroupId, GroupState, Input as EngineInput};
@@ -45,6 +46,7 @@ pub(super) struct FailoverState {
     /// The node's response to a status request.
     status: NodeView,
     handover: Option<PendingHandover>,
+    failback: failback::Machine,
     last_received_at: [Time; NETWORK_COUNT],
     peer_reached_at: [Time; NODE_COUNT],
     disk_tested_at: Time,
@@ -70,6 +72,7 @@ impl FailoverState {
             peer_senders: PeerSenders::new(),
             status: NodeView::default(),
             handover: None,
+            failback: failback::Machine::default(),
             last_received_at: [now; NETWORK_COUNT],
             peer_reached_at: [now; NODE_COUNT],
             disk_tested_at: now,
@@ -252,6 +255,31 @@ impl World {
             .values()
             .filter(|view| !view.set.is_default())
             .for_each(|view| self.step_failback(node, view));
+        self.step_default_failback(node, &views[&SetName::DEFAULT]);
+    }
+
+    fn step_default_failback(&mut self, node: usize, view: &FleetView) {
+        let preferred = self.liveness_state().conditions.preferred;
+        let Some(preferred) = preferred.filter(|it| *it != node && self.has_lease(node)) else {
+            return self.tasks_mut(node).failover.failback.released();
+        };
+        let now = self.local_time(node);
+        let own_id = self.machines[node].id;
+        let target = self.machines[preferred].id;
+        let observation = Observation {
+            node: target,
+            run: self.machines[preferred].incarnation,
+            fit: self.status_view(node).check_failback_target(own_id, target),
+        };
+        let RaftStatus { term, commit, matched, .. } = self.raft_status(node).clone();
+        let is_ready = matched.get(&target) >= Some(&commit)
+            && view.handover_obstacle(own_id, target).is_none();
+        let failover = &mut self.tasks_mut(node).failover;
+        let verdict =
+            failover.failback.decide(now, Failback::Immediate, term, &[observation], false);
+        if matches!(verdict, Verdict::Move(_)) && is_ready && failover.handover.is_none() {
+            self.begin_handover(node, Handover::new(now, target, Route::Direct, view.voters.len()));
+        }
     }
 
     fn step_controllers(
@@ -361,8 +389,12 @@ impl World {
         let reason_index =
             self.machines[node].agent.as_ref().expect("it runs").raft.store().last_index().unwrap()
                 + 1;
-        self.tasks_mut(node).failover.handover =
-            Some(PendingHandover { machine, reason_index, uncalled: BTreeSet::new(), test_write_ends_at: BTreeMap::new() });
+        self.tasks_mut(node).failover.handover = Some(PendingHandover {
+            machine,
+            reason_index,
+            uncalled: BTreeSet::new(),
+            test_write_ends_at: BTreeMap::new(),
+        });
     }
 
     pub(super) fn step_handover(&mut self, node: usize) {

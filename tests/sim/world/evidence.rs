@@ -37,6 +37,10 @@ pub(super) struct Conditions {
     pub(super) link_delays: [Time; NODE_COUNT],
     /// Time between two packets of the clients, if they send any.
     pub(super) request_interval: Option<Time>,
+    /// Whether the clients' traffic on the first network displaces half of the replies to its holder.
+    pub(super) is_overloaded: bool,
+    /// The director to which the default set fails back.
+    pub(super) preferred: Option<usize>,
     /// For each node: how long its item's `fall` and `rise` take.
     pub(super) fall_and_rise: [(Time, Time); NODE_COUNT],
 }
@@ -195,13 +199,17 @@ impl World {
         let (now, local, id) = (self.now, self.local_time(node), self.machines[node].id);
         let (neighbours, promise) =
             (self.neighbours(node, network), self.engine(node).lease().span().promise);
-        let state = self.liveness_state_mut();
+        let state = self.liveness_state.as_mut().expect("this run has a site");
+        let is_lossy = state.conditions.is_overloaded
+            && network == 0
+            && state.cached_holders[network] == Some(node);
         let evidence = &mut state.agents[node].as_mut().expect("it runs").evidence;
         let (uplink, received) =
             (&mut evidence.uplinks[network], &mut evidence.received_packets[network]);
         let before = (uplink.is_connected(), uplink.inquiry());
         (uplink.neighbours, uplink.promise) = (neighbours, promise);
         let arrived = evidence.replies.extract_if(.., |(at, on, _)| *at <= now && *on == network);
+        let arrived = arrived.filter(|_| !is_lossy || self.rng.chance_permille(500));
         uplink
             .record_replies(local, arrived.inspect(|_| *received += 1).map(|(.., sender)| sender));
         uplink.record_traffic(local, std::mem::take(&mut evidence.traffic[network]));

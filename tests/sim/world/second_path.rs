@@ -2,7 +2,10 @@
 //!
 //! In runs with lasting accidents, that network is the first client network. Every message between agents is sent here.
 
+pub(crate) mod bounds;
 pub(crate) mod scenarios;
+mod schedule;
+pub(crate) mod twins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,17 +1,9 @@
-//! Runs with two networks: random faults of both with a clone, and twin runs that compare two paths with one.
-
-use lvsmesh_core::lease::{Profile, Timing};
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+//! Runs with two networks: random faults of both, and clones.
 
 use super::SecondPath;
 use crate::faults::{Fault, random_fault};
 use crate::fleet;
-use crate::rng::Rng;
-use crate::site::{Accident, NETWORK_COUNT, Site};
-use crate::twins::compare_downtime;
-use crate::world::evidence::Conditions;
-use crate::world::groups::vip_group;
-use crate::world::segments::Transition;
+use crate::site::NETWORK_COUNT;
 use crate::world::{Event, MS, RunConfig, Time, Violation, World};
 
 const SECOND: Time = 1_000 * MS;
@@ -23,7 +15,7 @@ const fn cut(from: u8, to: u8) -> Fault {
     Fault::Cut { from, to, lease: true, raft: true }
 }
 
-const WHOLE_NETWORK: Fault = cut(u8::MAX, u8::MAX);
+pub(super) const WHOLE_NETWORK: Fault = cut(u8::MAX, u8::MAX);
 
 impl World {
     /// Starts three voters under `strict`, and waits until they have their spares.
@@ -154,138 +146,4 @@ pub(crate) fn restarts_during_an_outage(config: RunConfig) -> Result<(), Violati
         world.run_until(world.now + 4 * SECOND)?;
     }
     world.checker.check_final_state(&world.machines[..VOTERS], world.now)
-}
-
-/// The faults of a twin run, which last for `duration`.
-#[derive(Debug)]
-struct Schedule {
-    site: Site,
-    timing: Timing,
-    variant: usize,
-    spare_fault: Option<Fault>,
-    is_spare_flapping: bool,
-    duration: Time,
-}
-
-impl Schedule {
-    fn random(seed: u64) -> Self {
-        let rng = &mut Rng::new(seed);
-        let sites = [
-            (2, 3, Policy::Strict),
-            (3, 3, Policy::Strict),
-            (2, 2, Policy::Vrrp),
-            (2, 3, Policy::Vrrp),
-        ];
-        let (directors, voters, policy) = sites[rng.index(sites.len())];
-        let partial_cut = |lease, raft| Fault::Cut { from: u8::MAX, to: u8::MAX, lease, raft };
-        let spare_faults = [
-            WHOLE_NETWORK,
-            partial_cut(true, false),
-            partial_cut(false, true),
-            Fault::Delay { delay: rng.in_range(50 * MS..900 * MS) },
-            Fault::Loss { permille: 300 },
-        ];
-        Self {
-            site: Site { directors, voters, policy, accidents: [].into() },
-            timing: Timing { grows_under_load: true, ..Profile::Default.timing() },
-            variant: usize::try_from(seed % 10).unwrap(),
-            spare_fault: spare_faults.get(rng.index(2 * spare_faults.len())).copied(),
-            is_spare_flapping: rng.chance_permille(300),
-            duration: rng.in_range(SECOND..10 * SECOND),
-        }
-    }
-
-    fn accidents(&self, holder: usize) -> Vec<Accident> {
-        let standby = usize::from(holder == 0);
-        let isolated = |node| Accident::Isolated { node };
-        match self.variant {
-            0 => vec![],
-            1 => (0..self.site.voters).map(isolated).collect(),
-            2 => vec![isolated(holder)],
-            3 => vec![isolated(standby)],
-            4 => vec![Accident::Off { node: holder }],
-            5 => vec![Accident::CutOff { node: holder, network: 0 }],
-            6 => vec![Accident::Program { node: holder }],
-            7 => vec![Accident::UdpBlocked { node: holder }],
-            8 => vec![Accident::TcpBlocked { node: holder }],
-            _ => {
-                let third = (0..self.site.voters).filter(|it| ![holder, standby].contains(it));
-                third
-                    .map(isolated)
-                    .chain([Accident::Apart { node: holder, other: standby }])
-                    .collect()
-            }
-        }
-    }
-
-    /// Returns the downtime in each step, and the number of claims.
-    fn run(
-        &self,
-        config: RunConfig,
-        has_second_path: bool,
-    ) -> Result<(Vec<Time>, usize), Violation> {
-        let mut world = World::new(config);
-        world.second_path = has_second_path.then(SecondPath::new);
-        world.segments.vips = (0..NETWORK_COUNT).map(vip_group).collect();
-        world.start_site(self.site.clone(), self.timing, None)?;
-        world.liveness_state_mut().conditions = Conditions {
-            has_witness: self.site.voters > 2,
-            request_interval: Some(50 * MS),
-            ..Conditions::default()
-        };
-        world.measure_downtime(12 * SECOND)?;
-        let holder = world.sole_holder(0).ok_or(Violation::new("nobody holds at the start"))?;
-        world.liveness_state_mut().transitions.clear();
-        if let Some(fault) = self.spare_fault.filter(|_| has_second_path) {
-            let period = if self.is_spare_flapping { 700 * MS } else { 60 * SECOND };
-            for step in 0..40 {
-                let event = Event::SpareFault { fault, is_active: step % 2 == 0 };
-                world.schedule(world.now + step * period, event);
-            }
-        }
-        let mut downtime = world.measure_downtime(SECOND)?;
-        let accidents = self.accidents(holder).into_iter().collect();
-        world.trace_event(holder, || format!("two paths: {has_second_path}: {accidents:?}"));
-        world.apply_accidents(Site { accidents, ..self.site.clone() })?;
-        downtime.extend(world.measure_downtime(self.duration)?);
-        world.apply_accidents(self.site.clone())?;
-        downtime.extend(world.measure_downtime(8 * SECOND)?);
-        let transitions = world.liveness_state().transitions.iter();
-        Ok((downtime, transitions.filter(|(_, it)| *it == Transition::Claimed).count()))
-    }
-
-    fn compare(&self, config: RunConfig) -> Result<Time, Violation> {
-        let ((with, claims), (without, claims_without)) =
-            (self.run(config, true)?, self.run(config, false)?);
-        let is_outage_on_slow_spare =
-            matches!((self.variant, self.spare_fault), (1 | 9, Some(Fault::Delay { .. })));
-        let comparison = compare_downtime(&with, &without);
-        let [with, without] = [with, without].map(|it| it.iter().sum::<Time>());
-        // The three exceptions are listed trades. gRPC stays on a slow spare for 3 s after the repair.
-        if !is_outage_on_slow_spare || with > without + 3 * SECOND {
-            comparison?;
-        }
-        // A spare that works only at times turns one long outage into several short ones.
-        let is_interrupted_outage = self.spare_fault.is_some() && with < without;
-        // A holder with a blocked port hands over once.
-        let excused_claims = if matches!(self.variant, 7 | 8) { NETWORK_COUNT } else { 0 };
-        if claims > claims_without + excused_claims && !is_interrupted_outage {
-            return Err(Violation(format!(
-                "{claims} groups are claimed instead of {claims_without}"
-            )));
-        }
-        if self.variant == 1 && self.spare_fault.is_none() && (with, claims) != (0, 0) {
-            return Err(Violation(format!(
-                "the outage costs {} ms and {claims} claims",
-                with / MS
-            )));
-        }
-        Ok(without.saturating_sub(with))
-    }
-}
-
-/// Runs the twins with two paths and with one, and returns the downtime that the second path saved.
-pub(crate) fn compare(config: RunConfig) -> Result<Time, Violation> {
-    let schedule = Schedule::random(config.seed);
-    schedule.compare(config).map_err(|violation| Violation(format!("{violation}: {schedule:?}")))
 }
