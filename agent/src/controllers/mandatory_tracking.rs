@@ -151,9 +151,9 @@ async fn block_while_excluded(
             *exclusion = exclusion.step(raw_now(), true, awaits_takeover);
             if *exclusion == Exclusion::Blocking {
                 let mut vips = blocked_vips(&state, own_id, &set);
-                // That daemon serves these clients, or is about to. A new group's master is not known yet.
+                // That daemon serves these clients, or is about to. After a start, the master is not known yet.
                 let yielded = state.document().groups_in(&set).filter(|vip| {
-                    has_daemon && masters.get(&vip.name).is_none_or(|it| it.is_foreign())
+                    has_daemon && !masters.get(&vip.name).is_some_and(|it| it.is_fleet())
                 });
                 for address in yielded.flat_map(|vip| &vip.addresses) {
                     vips.remove(address);

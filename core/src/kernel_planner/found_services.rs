@@ -133,8 +133,7 @@ impl Marker {
         found.taken.retain(|key| groups.groups.contains_key(key) && !found.services.contains(key));
         recorded.retain(|key| !found.services.contains(key));
 
-        let fleet_serves =
-            groups.masters.values().any(|it| matches!(it, Master::ThisAgent | Master::Member));
+        let fleet_serves = groups.masters.values().any(|it| it.is_fleet());
         if fleet_serves && !has_daemon {
             found.services.retain(|key| table.contains_key(key) || groups.groups.contains_key(key));
         }

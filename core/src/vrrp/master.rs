@@ -21,4 +21,9 @@ impl Master {
     pub const fn is_foreign(self) -> bool {
         matches!(self, Self::Router | Self::LocalProgram)
     }
+
+    #[must_use]
+    pub const fn is_fleet(self) -> bool {
+        matches!(self, Self::ThisAgent | Self::Member)
+    }
 }
