@@ -1,6 +1,7 @@
 //! The gRPC server. Operators and agents share one port and one authorization table.
 
 mod admission;
+mod anonymous_callers;
 mod apply;
 pub mod authorization;
 mod backup;
@@ -38,7 +39,7 @@ mod tokens;
 mod upgrade;
 mod vip_interface_check;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -147,22 +148,26 @@ impl Api {
         };
         let control = ControlServer::new(ControlService::new(handles.clone()))
             .max_decoding_message_size(MAX_CONTROL_REQUEST_LEN);
-        let peer = PeerServer::new(PeerService::new(handles.clone()))
-            .max_decoding_message_size(MAX_PEER_REQUEST_LEN);
+        let peer = PeerServer::new(PeerService::new(handles.clone()));
         let readiness = handles.doctor.failover_readiness.subscribe();
         let check_path = move |request: tonic::Request<()>| {
             let own_incarnation = || readiness.borrow().paths.offer.as_ref()?.incarnation;
             check_spare_call(request.metadata(), own_incarnation).map(|()| request)
         };
         let control = InterceptedService::new(control, check_path.clone());
-        let peer = InterceptedService::new(peer, check_path);
+        let peer_with_limit = |max_request_len: usize| {
+            InterceptedService::new(
+                peer.clone().max_decoding_message_size(max_request_len),
+                check_path.clone(),
+            )
+        };
         let health = HealthServer::new(HealthService::new(fleet.clone(), shutdown.clone()));
         let (reflection_v1, reflection_v1alpha) =
             (reflection::v1_service(shutdown)?, reflection::v1alpha_service(shutdown)?);
-        let server = |authorization: Authorization| {
+        let builder = || Server::builder().max_concurrent_streams(MAX_CONCURRENT_STREAMS);
+        let server = |builder: Server, authorization: Authorization| {
             let peers = fleet.authenticator();
-            Server::builder()
-                .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
+            builder
                 .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
                 .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
                 .layer(tower::layer::layer_fn(move |inner| {
@@ -185,23 +190,42 @@ impl Api {
                 state: fleet.raft.state.clone(),
             };
             let stopping = shutdown.cancelled();
-            server(authorization).serve_with_incoming_shutdown(socket.connections(), stopping).await
+            server(builder(), authorization)
+                .serve_with_incoming_shutdown(socket.connections(), stopping)
+                .await
         };
         let serve_tcp = async {
-            let server = server(authorization).add_service(peer);
-            let stopping = shutdown.cancelled();
-            match credentials {
-                Some(credentials) => {
-                    let incoming =
-                        incoming_connections::tls_connections(self.listener, credentials.clone());
-                    server.serve_with_incoming_shutdown(incoming, stopping).await
-                }
-                None => {
-                    let incoming = incoming_connections::connections(self.listener);
-                    server.serve_with_incoming_shutdown(incoming, stopping).await
-                }
+            let main_server = server(builder(), authorization.clone())
+                .add_service(peer_with_limit(MAX_PEER_REQUEST_LEN));
+            let Some(credentials) = credentials else {
+                let incoming = incoming_connections::connections(self.listener);
+                return main_server
+                    .serve_with_incoming_shutdown(incoming, shutdown.cancelled())
+                    .await;
+            };
+            let anonymous_server = server(anonymous_callers::server_builder(), authorization)
+                .add_service(peer_with_limit(anonymous_callers::MAX_REQUEST_LEN.into()));
+            let incoming = incoming_connections::tls_connections_with_reserve(
+                self.listener,
+                credentials.clone(),
+                |from| is_member_address(&handles, from),
+            );
+            let (certified, anonymous) = anonymous_callers::split(incoming);
+            let serve_anonymous =
+                anonymous_server.serve_with_incoming_shutdown(anonymous, shutdown.cancelled());
+            // A shutdown does not wait for anonymous callers.
+            tokio::select! {
+                result = main_server.serve_with_incoming_shutdown(certified, shutdown.cancelled()) => result,
+                Err(error) = serve_anonymous => Err(error),
             }
         };
         tokio::try_join!(serve_tcp, serve_local).map(drop).map_err(ServerError::Serve)
     }
+}
+
+/// Whether `address` is a member's registered or spare address.
+fn is_member_address(handles: &Handles, address: IpAddr) -> bool {
+    let state = handles.fleet.applied_state();
+    state.members().any(|it| it.grpc.ip() == address || it.addresses.contains(&address))
+        || handles.doctor.failover_readiness.borrow().paths.spare_addresses.contains(&address)
 }

@@ -2,6 +2,7 @@
 
 mod address_checks;
 pub mod bootstrap;
+mod busy_agent;
 mod config_edits;
 pub mod doctor;
 pub mod enrol;

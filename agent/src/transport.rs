@@ -2,10 +2,13 @@
 
 pub(crate) mod authenticator;
 pub mod channels;
+pub(crate) mod closable;
+pub(crate) mod connection_slots;
 pub mod dial;
 pub mod incoming_connections;
 pub mod lease_hmac;
 pub(crate) mod peer_routes;
+pub(crate) mod plain_http;
 pub mod rate_limit;
 mod routed_channel;
 pub mod trailers;

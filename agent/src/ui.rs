@@ -97,6 +97,11 @@ async fn security_middleware(
         let message = "open the web UI by IP address, or by a host name without dots\n";
         return (StatusCode::MISDIRECTED_REQUEST, message).into_response();
     }
+    if let Some(listener::Authenticated(connection)) = request.extensions().get()
+        && ui_state.authenticate(request.headers()).is_some()
+    {
+        connection.notify_one();
+    }
     let mut response = next.run(request).await;
     let headers: [(HeaderName, &str); 5] = [
         (CONTENT_SECURITY_POLICY, CSP),

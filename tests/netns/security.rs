@@ -1,5 +1,6 @@
 //! Certificates, authentication and secrets.
 
+mod anonymous;
 mod certificates;
 mod identity;
 mod secrets;

@@ -21,6 +21,7 @@ use crate::node::identity::{Identity, IdentityError};
 use crate::setup::bootstrap::{self, BootstrapError};
 use crate::setup::enrol;
 use crate::setup::machine_config::{Machine, MachineOptions, lock};
+use crate::transport::plain_http;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Delay after a refused join. A fleet blocks an address after ten failures in a minute.
@@ -55,8 +56,9 @@ async fn serve_health_endpoints(config: &Config) -> Infallible {
         .route("/healthz", routing::get("ok\n"))
         .route("/readyz", routing::get((StatusCode::SERVICE_UNAVAILABLE, "not in a fleet yet\n")));
     // `run` reports an address that is in use.
-    let _failed =
-        async { axum::serve(TcpListener::bind(config.listen.metrics).await?, router).await }.await;
+    if let Ok(listener) = TcpListener::bind(config.listen.metrics).await {
+        plain_http::serve(listener, router).await;
+    }
     std::future::pending().await
 }
 

@@ -144,6 +144,7 @@ impl Task {
                 })
                 .collect(),
             reaches_voters: self.paths.reaches_voters(now),
+            spare_addresses: self.paths.known_spares().values().map(|it| it.address).collect(),
             spare_count: self.copied.1.len(),
         };
         self.readiness.send_if_modified(|it| std::mem::replace(&mut it.paths, status) != it.paths);

@@ -1,5 +1,7 @@
 //! Results of this node's failover readiness checks.
 
+use std::net::IpAddr;
+
 use lvsmesh_core::doctor::internal::OwnInterface;
 use lvsmesh_core::doctor::{Finding, Severity};
 use lvsmesh_core::peer_paths::internal::Offer;
@@ -39,6 +41,8 @@ pub(crate) struct PathStatus {
     pub(crate) reaches_voters: Option<bool>,
     /// The number of peers whose spare is verified.
     pub(crate) spare_count: usize,
+    /// The peers' spares, verified or not.
+    pub(crate) spare_addresses: Vec<IpAddr>,
 }
 
 impl PathStatus {

@@ -2,11 +2,14 @@
 //! text format if the client prefers it.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use axum::extract::State;
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, routing};
 use opentelemetry::trace::TraceId;
@@ -18,13 +21,20 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::CounterWithExemplar;
 use prometheus_client::registry::{Registry, Unit};
 use tokio::net::TcpListener;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::{Kind, Sample, Sources, all};
+use crate::transport::plain_http;
 
 const OPEN_METRICS_CONTENT_TYPE: &str =
     "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Further scrapes wait, because the text of a large fleet takes megabytes.
+const MAX_UNSENT_SCRAPES: usize = 4;
+/// Up to this size, a response does not count, so that its slow reader delays nobody.
+const MAX_SMALL_SCRAPE_LEN: usize = 256 << 10;
 
 /// The metrics address cannot be bound.
 #[derive(Debug, thiserror::Error)]
@@ -62,14 +72,37 @@ impl Endpoint {
 
     /// Serves the metrics and the health probes until `shutdown` is cancelled.
     pub async fn serve(self, sources: Sources, shutdown: CancellationToken) {
-        let router = router(sources.clone()).merge(super::probes::router(sources));
-        let stop = async move {
-            shutdown.cancelled().await;
-        };
-        if let Err(error) = axum::serve(self.listener, router).with_graceful_shutdown(stop).await {
-            tracing::error!(%error, "the metrics endpoint failed");
-        }
+        let permits = Arc::new(Semaphore::new(MAX_UNSENT_SCRAPES));
+        let router = router(sources.clone())
+            .route_layer(from_fn_with_state(permits, limit_unsent_scrapes))
+            .merge(super::probes::router(sources));
+        shutdown.run_until_cancelled(plain_http::serve(self.listener, router)).await;
     }
+}
+
+/// A response body that keeps its permit until the last byte has been written.
+struct UnsentScrape {
+    text: Bytes,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for UnsentScrape {
+    fn as_ref(&self) -> &[u8] {
+        &self.text
+    }
+}
+
+async fn limit_unsent_scrapes(
+    State(permits): State<Arc<Semaphore>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let request = request.map(|_unread| Body::empty());
+    let permit = permits.acquire_owned().await.ok();
+    let (head, body) = next.run(request).await.into_parts();
+    let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let permit = permit.filter(|_| text.len() > MAX_SMALL_SCRAPE_LEN);
+    Response::from_parts(head, Bytes::from_owner(UnsentScrape { text, _permit: permit }).into())
 }
 
 /// Returns the router for `/metrics`.

@@ -16,6 +16,7 @@ use super::bootstrap::{
     self, candidate, prepare_data_dir_for_join, remove_if_exists, remove_old_identity,
     send_join_request,
 };
+use super::busy_agent::retry_while_busy;
 use super::error::BootstrapError;
 use super::machine_config::Machine;
 use crate::config::{Config, derived_keys_path};
@@ -83,7 +84,8 @@ async fn join_with_token(
 ) -> Result<Identity, BootstrapError> {
     let tls_config = anonymous_client::with_pin(token.pin)
         .map_err(|error| BootstrapError::Answer { address, reason: error.to_string() })?;
-    let handshake = connect_tls(tls_config.clone(), address, JOIN_TIMEOUT).await;
+    let handshake =
+        retry_while_busy(|| connect_tls(tls_config.clone(), address, JOIN_TIMEOUT)).await;
     handshake.map_err(|error| connect_error(address, &error))?;
 
     let key = KeyPair::generate().map_err(IssueError::Sign)?;
@@ -101,10 +103,19 @@ async fn join_with_token(
         automatic: machine.joins_automatically,
         replace: machine.replaces,
     };
-    let mut agent = Channels::new(Connector::anonymous(tls_config).for_joining()).peer(address);
+    let connector = Connector::anonymous(tls_config).for_joining();
+    let enrol = async |request: tonic::Request<EnrolRequest>| {
+        let (metadata, extensions, message) = request.into_parts();
+        retry_while_busy(|| {
+            let mut agent = Channels::new(connector.clone()).peer(address);
+            let request =
+                tonic::Request::from_parts(metadata.clone(), extensions.clone(), message.clone());
+            async move { agent.enrol(request).await }
+        })
+        .await
+    };
     let EnrolResponse { joined, papers: bundle } =
-        send_join_request(address, request, async |request| agent.enrol(request).await).await?;
-
+        send_join_request(address, request, enrol).await?;
     let invalid_response = |reason: String| BootstrapError::Answer { address, reason };
     let incomplete_response = || invalid_response("it is incomplete".to_owned());
     let (joined, bundle) =

@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::authenticator::{Authenticator, Callee, PeerChannel};
-use super::peer_routes::{ANY_INCARNATION, Closable, PeerRoutes, Route, route_closed_error};
+use super::peer_routes::{ANY_INCARNATION, PeerRoutes, Route, route_closed_error};
 use super::routed_channel::RoutedChannel;
 use crate::tls::credentials::{Credentials, SERVER_NAME};
 
@@ -159,7 +159,7 @@ impl Connector {
                 let connecting = connect_tls(config?, addr, handshake_timeout);
                 let connected = route.closed.run_until_cancelled(connecting).await;
                 let connected = connected.ok_or_else(route_closed_error)?;
-                let wrap = |stream| TokioIo::new(Closable::new(stream, &route));
+                let wrap = |stream| TokioIo::new(route.bind(stream));
                 let Some(authenticator) = authenticator else { return connected.map(wrap) };
                 let stream = connected.map_err(add_untrusted_ca_hint)?;
                 let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, future, stream};
@@ -11,10 +11,11 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::connection_slots::{ConnectionSlots, Slot};
 use super::dial::HANDSHAKE_TIMEOUT;
 use crate::tls::credentials::Credentials;
 
-/// Maximum number of TLS handshakes in progress. Further connections wait until one finishes.
+/// Maximum number of TLS handshakes in progress. As many again are reserved for the members' addresses.
 const MAX_CONCURRENT_HANDSHAKES: usize = 256;
 /// Delay before retrying `accept` after an error such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -49,19 +50,42 @@ pub fn tls_connections(
     listener: TcpListener,
     credentials: Credentials,
 ) -> impl Stream<Item = Result<TlsStream<TcpStream>, Infallible>> {
+    tls_connections_with_reserve(listener, credentials, |_| false)
+}
+
+/// Like [`tls_connections`], with reserved handshakes for the addresses that pass `is_member`.
+pub(crate) fn tls_connections_with_reserve(
+    listener: TcpListener,
+    credentials: Credentials,
+    is_member: impl Fn(IpAddr) -> bool,
+) -> impl Stream<Item = Result<TlsStream<TcpStream>, Infallible>> {
+    let mut shared = ConnectionSlots::new(MAX_CONCURRENT_HANDSHAKES);
+    let mut reserved = ConnectionSlots::new(MAX_CONCURRENT_HANDSHAKES);
+    let mut start_handshake = move |connection: TcpStream| {
+        let from = connection.peer_addr().ok()?.ip().to_canonical();
+        let slot = if is_member(from) { reserved.acquire(from) } else { None };
+        let slot = slot.or_else(|| shared.acquire(from))?;
+        Some(tokio::spawn(handshake(credentials.clone(), connection, slot)))
+    };
     connections(listener)
-        .map(move |Ok(connection)| tokio::spawn(handshake(credentials.clone(), connection)))
-        .buffer_unordered(MAX_CONCURRENT_HANDSHAKES)
+        .filter_map(move |Ok(connection)| future::ready(start_handshake(connection)))
+        // More than there are slots, so that accepting never waits for a slow client.
+        .buffer_unordered(3 * MAX_CONCURRENT_HANDSHAKES)
         .filter_map(|result| future::ready(result.ok().flatten().map(Ok)))
 }
 
 async fn handshake(
     credentials: Credentials,
     connection: TcpStream,
+    slot: Slot,
 ) -> Option<TlsStream<TcpStream>> {
     let from = connection.peer_addr().ok();
     let accepted = TlsAcceptor::from(credentials.server_config()).accept(connection);
-    match timeout(HANDSHAKE_TIMEOUT, accepted).await {
+    let result = tokio::select! {
+        result = timeout(HANDSHAKE_TIMEOUT, accepted) => result,
+        () = slot.revoked() => return None,
+    };
+    match result {
         Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
             log_handshake_failure(from, &error);
@@ -171,5 +195,25 @@ mod tests {
         };
         let (_connected, accepted) = tokio::join!(attempts, incoming.next());
         assert!(accepted.is_some());
+    }
+
+    #[tokio::test]
+    async fn member_connects_while_many_sources_stall_all_shared_handshakes() {
+        let authority = TestCa::new();
+        let load =
+            |name: &str| Credentials::load(&authority.issue_node("web", name), name).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let member = load("lvs-2").client_config();
+        let incoming =
+            tls_connections_with_reserve(listener, load("lvs-1"), move |from| from == address.ip());
+        tokio::spawn(incoming.collect::<Vec<_>>());
+        let mut stalled = Vec::new();
+        for source in 0..MAX_CONCURRENT_HANDSHAKES {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 1, u8::try_from(source).unwrap(), 1], 0).into()).unwrap();
+            stalled.push(socket.connect(address).await.unwrap());
+        }
+        assert!(connect_tls(member, address, HANDSHAKE_TIMEOUT).await.is_ok());
     }
 }

@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
 
 use lvsmesh_core::peer_paths::internal::VerifiedSpare;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::closable::Closable;
 use super::trailers;
 
 /// Marks a call on a spare path. Its value is the callee's incarnation, or [`ANY_INCARNATION`].
@@ -26,6 +24,13 @@ pub(super) struct Route {
     /// `None` for the registered path.
     pub(super) spare: Option<VerifiedSpare>,
     pub(super) closed: CancellationToken,
+}
+
+impl Route {
+    /// Makes `stream` fail as soon as this route is closed.
+    pub(super) fn bind<T>(&self, stream: T) -> Closable<T> {
+        Closable::new(stream, self.closed.clone().cancelled_owned(), route_closed_error)
+    }
 }
 
 /// The current route for each registered gRPC address. All clones share one table.
@@ -84,55 +89,6 @@ pub(super) fn route_closed_error() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the path to this member has changed")
 }
 
-/// A connection that fails as soon as its route is closed. HTTP/2 always has a read pending.
-pub(super) struct Closable<T> {
-    stream: T,
-    closed: Pin<Box<WaitForCancellationFutureOwned>>,
-}
-
-impl<T> Closable<T> {
-    pub(super) fn new(stream: T, route: &Route) -> Self {
-        Self { stream, closed: Box::pin(route.closed.clone().cancelled_owned()) }
-    }
-}
-
-impl<T: AsyncRead + Unpin> AsyncRead for Closable<T> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.closed.as_mut().poll(cx) {
-            Poll::Ready(()) => Poll::Ready(Err(route_closed_error())),
-            Poll::Pending => Pin::new(&mut self.stream).poll_read(cx, buffer),
-        }
-    }
-}
-
-impl<T: AsyncWrite + Unpin> AsyncWrite for Closable<T> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match self.closed.as_mut().poll(cx) {
-            Poll::Ready(()) => Poll::Ready(Err(route_closed_error())),
-            Poll::Pending => Pin::new(&mut self.stream).poll_write(cx, bytes),
-        }
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.closed.as_mut().poll(cx) {
-            Poll::Ready(()) => Poll::Ready(Err(route_closed_error())),
-            Poll::Pending => Pin::new(&mut self.stream).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncReadExt as _;
@@ -146,7 +102,7 @@ mod tests {
         let spare = VerifiedSpare { address: [192, 0, 2, 1].into(), incarnation: 7 };
         let (registered, other) = (routes.current(first), routes.current(second));
         let (stream, _peer) = tokio::io::duplex(1);
-        let mut connection = Closable::new(stream, &registered);
+        let mut connection = registered.bind(stream);
         let change = async { routes.set_spares(&[(first, spare)].into()) };
         let (read, ()) = tokio::join!(biased; connection.read_u8(), change);
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);

@@ -51,7 +51,7 @@ impl RateLimiter {
 }
 
 /// Returns the rate limit key: the IPv4 address, or the /64 prefix for IPv6, because one machine may own a whole /64.
-fn source_key(address: IpAddr) -> IpAddr {
+pub(super) fn source_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),
         v4 @ IpAddr::V4(_) => v4,

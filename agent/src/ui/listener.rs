@@ -11,13 +11,15 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::access_control::WebUi;
 use super::{ClientAddress, router};
+use crate::transport::connection_slots::{ANONYMOUS_LIFETIME, ConnectionSlots, Slot};
+use crate::transport::plain_http::MAX_BUFFER_LEN;
 
 /// Maximum number of connections. Each browser keeps one for the event stream, and briefly opens up to five more.
 const MAX_CONNECTIONS: usize = 256;
@@ -34,6 +36,10 @@ pub struct ListenError {
     #[source]
     source: io::Error,
 }
+
+/// Notified by a request with a session, which lifts its connection's deadline.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Authenticated(pub(super) Arc<Notify>);
 
 /// The web UI's bound TCP listener.
 #[derive(Debug)]
@@ -54,7 +60,7 @@ impl UiListener {
     pub async fn serve(self, ui: WebUi) {
         let certificate = ui.sessions.as_ref().and_then(|sessions| sessions.shown.clone());
         let router = router(ui.clone());
-        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let mut slots = ConnectionSlots::new(MAX_CONNECTIONS);
         let mut connection_tasks = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -67,11 +73,15 @@ impl UiListener {
                 continue;
             };
             // Drop the connection if the limit is reached.
-            let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
-            let router = router.clone().layer(Extension(ClientAddress(from.ip().to_canonical())));
+            let Some(slot) = slots.acquire(from.ip()) else { continue };
+            let authenticated = Authenticated::default();
+            let router = router
+                .clone()
+                .layer(Extension(ClientAddress(from.ip().to_canonical())))
+                .layer(Extension(authenticated.clone()));
             let (certificate, stopping) =
                 (certificate.clone(), Box::pin(ui.shutdown.clone().cancelled_owned()));
-            connection_tasks.spawn(async move {
+            let serving = async move {
                 match certificate {
                     Some(certificate) => {
                         let acceptor = TlsAcceptor::from(certificate.config());
@@ -84,10 +94,30 @@ impl UiListener {
                     }
                     None => serve_http(connection, router, stopping).await,
                 }
-                drop(slot);
+            };
+            let limit = reach_limit(slot, authenticated, ui.requires_login);
+            connection_tasks.spawn(async move {
+                tokio::select! {
+                    () = serving => {}
+                    () = limit => {}
+                }
             });
         }
         while connection_tasks.join_next().await.is_some() {}
+    }
+}
+
+/// Completes when a connection must be closed. Without logins, everybody is authenticated, but still counts.
+async fn reach_limit(slot: Slot, authenticated: Authenticated, requires_login: bool) {
+    let is_authenticated = tokio::select! {
+        () = slot.revoked() => false,
+        result = timeout(ANONYMOUS_LIFETIME, authenticated.0.notified()) => result.is_ok(),
+    };
+    if is_authenticated && requires_login {
+        drop(slot);
+        std::future::pending::<()>().await;
+    } else if is_authenticated {
+        slot.revoked().await;
     }
 }
 
@@ -100,6 +130,7 @@ where
     let mut serving = std::pin::pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
+            .max_buf_size(MAX_BUFFER_LEN.into())
             .header_read_timeout(CLIENT_TIMEOUT)
             .serve_connection(TokioIo::new(connection), service)
     );
