@@ -2,7 +2,7 @@
 
 pub(crate) mod by_set;
 pub(crate) mod item_status;
-mod process;
+pub(crate) mod process;
 pub mod results;
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ use super::track::item_status::{ItemDetails, result_of};
 use super::track::results::Reading;
 use super::track::results::TrackedResults;
 use crate::config::Config;
-use crate::config::{Target, Tracker};
+use crate::config::{Process, Target, Tracker};
 use crate::fleet::evidence::Evidence;
 use crate::raft::Applied;
 use crate::reconcile::Links;
@@ -72,6 +72,7 @@ pub(crate) async fn monitor_items(
                     tracker: tracker.clone(),
                     runner_unreachable_since: None,
                     matching_pids: Vec::new(),
+                    scan_failed_at: None,
                     weighted_value: 0,
                 };
                 let (future, handle) = abortable(monitor.run());
@@ -117,6 +118,8 @@ struct ItemMonitor<'a> {
     runner_unreachable_since: Option<Instant>,
     /// The processes that matched in the last check.
     matching_pids: Vec<u32>,
+    /// The end of the last scan, if it missed the quorum.
+    scan_failed_at: Option<Instant>,
     /// A tracked file's value times its weight.
     weighted_value: i32,
 }
@@ -261,6 +264,24 @@ impl ItemMonitor<'_> {
         }
     }
 
+    async fn check_process(&mut self, wanted: Process) -> Result<(), String> {
+        let has_failed = result_of(self.tracked.borrow().0.get(&self.name)).1.is_some();
+        let is_recent = |at: Instant| at.elapsed() < process::FAILED_SCAN_INTERVAL;
+        if !(has_failed && self.scan_failed_at.is_some_and(is_recent)) {
+            let process = wanted.clone();
+            let known_pids = self.matching_pids.clone();
+            let scan = spawn_blocking(move || process::find_matching(&process, known_pids));
+            self.matching_pids = scan.await.unwrap_or_default();
+            self.scan_failed_at = None;
+        }
+        let count = u32::try_from(self.matching_pids.len()).unwrap_or(u32::MAX);
+        if wanted.quorum.contains(&count) {
+            return Ok(());
+        }
+        self.scan_failed_at.get_or_insert_with(Instant::now);
+        Err(format!("`{}`: {count} `{}` processes are running", self.name, wanted.name))
+    }
+
     async fn check_once(&mut self) -> Result<(), String> {
         let name = &self.name;
         // A program that cannot start counts as failed.
@@ -276,18 +297,7 @@ impl ItemMonitor<'_> {
                     matches!(exit, Err(ScriptError::Unreachable { .. })).then(Instant::now);
                 to_result(exit_to_result(name, exit.map_err(|error| error.to_string()), false))
             }
-            Target::Process(wanted) => {
-                let (process, known_pids) =
-                    (wanted.clone(), std::mem::take(&mut self.matching_pids));
-                self.matching_pids =
-                    spawn_blocking(move || process::find_matching(&process, known_pids))
-                        .await
-                        .unwrap_or_default();
-                let count = u32::try_from(self.matching_pids.len()).unwrap_or(u32::MAX);
-                wanted.quorum.contains(&count).then_some(()).ok_or_else(|| {
-                    format!("`{name}`: {count} `{}` processes are running", wanted.name)
-                })
-            }
+            Target::Process(wanted) => self.check_process(wanted.clone()).await,
             Target::File(path) => {
                 let (value, weight) =
                     (file::read_number(&path.as_path().into()).await?, self.tracker.weight);

@@ -1,34 +1,49 @@
 //! Finds tracked processes in `/proc`, using blocking I/O.
 
 use std::fs;
+use std::io::Read as _;
+use std::time::Duration;
 
 use crate::config::Process;
 
 /// Maximum length in bytes of a process name in the kernel.
 const MAX_COMM_LEN: usize = 15;
 
-/// Returns the PIDs of matching processes. Skips the scan of `/proc` if enough of `known_pids` still run and the quorum
-/// has no upper limit.
-pub(super) fn find_matching(wanted: &Process, mut known_pids: Vec<u32>) -> Vec<u32> {
-    known_pids.retain(|pid| process_matches(wanted, *pid));
-    if *wanted.quorum.end() == u32::MAX
-        && u32::try_from(known_pids.len()).is_ok_and(|count| wanted.quorum.contains(&count))
-    {
-        return known_pids;
+/// Minimum time between two scans of `/proc` for an item that has failed.
+pub(super) const FAILED_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the PIDs of matching processes. Without an upper limit, it returns only as many as the quorum needs, and
+/// skips the scan of `/proc` while `known_pids` has them.
+pub(crate) fn find_matching(wanted: &Process, mut known_pids: Vec<u32>) -> Vec<u32> {
+    let mut needed = usize::MAX;
+    if *wanted.quorum.end() == u32::MAX {
+        needed = usize::try_from(*wanted.quorum.start()).unwrap_or(usize::MAX);
+        known_pids.retain(|pid| process_matches(wanted, *pid));
+        if known_pids.len() >= needed {
+            return known_pids;
+        }
     }
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .filter(|pid| process_matches(wanted, *pid))
+        .take(needed)
         .collect()
+}
+
+/// Uses a single read, because a scan calls it for every process.
+fn has_name(pid: u32, name: &[u8]) -> bool {
+    let mut buffer = [0; 64];
+    let length =
+        fs::File::open(format!("/proc/{pid}/comm")).and_then(|mut it| it.read(&mut buffer));
+    length.is_ok_and(|length| {
+        buffer[..length].trim_ascii_end() == &name[..name.len().min(MAX_COMM_LEN)]
+    })
 }
 
 fn process_matches(wanted: &Process, pid: u32) -> bool {
     let read = |file: &str| fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let name = wanted.name.as_bytes();
-    if !wanted.full_command
-        && read("comm").trim_ascii_end() != &name[..name.len().min(MAX_COMM_LEN)]
-    {
+    if !wanted.full_command && !has_name(pid, wanted.name.as_bytes()) {
         return false;
     }
     let line = String::from_utf8_lossy(&read("cmdline")).into_owned();
@@ -81,7 +96,7 @@ mod tests {
         let pid = child.id();
         let wait_until_found_is = |found: bool| {
             (0..500).any(|_| {
-                std::thread::sleep(std::time::Duration::from_millis(10));
+                std::thread::sleep(Duration::from_millis(10));
                 finds(pid, &["600.731", "12"], "exact") == found
             })
         };
@@ -108,5 +123,31 @@ mod tests {
             process_matches(&wanted, 2),
             fs::read_to_string("/proc/2/comm").is_ok_and(|name| name == "kthreadd\n")
         );
+    }
+
+    #[test]
+    fn only_an_upper_quorum_needs_all_processes() {
+        let argument = format!("60.{}", std::process::id());
+        let spawn = |()| std::process::Command::new("sleep").arg(&argument).spawn().unwrap();
+        let children = [(); 4].map(spawn);
+        let count = |quorum| {
+            let wanted = Process {
+                name: "sleep".into(),
+                full_command: false,
+                arguments: Some(vec![argument.clone()]),
+                matching: "exact".into(),
+                quorum,
+            };
+            find_matching(&wanted, vec![u32::MAX]).len()
+        };
+        assert!((0..500).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            count(1..=2) == 4
+        }));
+        assert_eq!([1, 3, 9].map(|lower| count(lower..=u32::MAX)), [1, 3, 4]);
+        for mut child in children {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
     }
 }
