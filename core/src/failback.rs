@@ -324,6 +324,24 @@ pub fn check_sync_ratio(synced: usize, sampled: usize) -> Result<(), String> {
     Err(format!("it has synchronized {synced} of {total} established connections, and needs 95 %"))
 }
 
+/// Like [`check_sync_ratio`], from each service's number of active connections. A service that the standby lacks does
+/// not count: a standby that is also a real server has the connections, but no counters.
+///
+/// # Errors
+///
+/// As [`check_sync_ratio`].
+#[doc(hidden)]
+pub fn check_sync_counters(
+    holder: &BTreeMap<String, u64>,
+    standby: &BTreeMap<String, u64>,
+) -> Result<(), String> {
+    let pairs = holder.iter().filter_map(|(service, own)| Some((*own, *standby.get(service)?)));
+    let synced: u64 = pairs.clone().map(|(own, other)| own.min(other)).sum();
+    let total: u64 = pairs.map(|(own, _)| own).sum();
+    let narrow = |count: u64| usize::try_from(count).unwrap_or_default();
+    check_sync_ratio(narrow(synced), narrow(total))
+}
+
 fn wait_verdict(to: NodeId, until: Until) -> Verdict {
     Verdict::Wait(Waiting { to, until })
 }

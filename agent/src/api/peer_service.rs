@@ -469,7 +469,11 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::CompareResponse>, Status> {
         let digests = parse_connection_digests(request.get_ref())?;
         let doing = "compare the IPVS connections";
-        let result = failback::handle_compare_request(digests).await;
+        let result = failback::synced_connections::handle_compare_request(
+            digests,
+            request.get_ref().accepts_partial,
+        )
+        .await;
         Ok(Response::new(
             result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
         ))

@@ -4,40 +4,33 @@
 //! tables, starts the handover, and publishes what the next failback is waiting for.
 
 mod candidates;
+pub(crate) mod synced_connections;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lvsmesh_core::failback::{
-    self as core, Machine, Observation, POLL_INTERVAL, Sample, Until, Verdict, Waiting,
-};
+use lvsmesh_core::failback::{Machine, Observation, POLL_INTERVAL, Until, Verdict, Waiting};
 use lvsmesh_core::model::Member;
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::plan::SyncRole;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
+use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::ipvs::{Connections, Ipvs};
-use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::internal::status::FailbackCondition;
-use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse};
 use lvsmesh_proto::v1::FailbackStatus;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use self::candidates::Candidate;
+use self::synced_connections::check_connections_synced;
 use super::vip_handover::Handover;
 use super::vip_handover::{self, Trigger};
 use crate::fleet::handle::FleetHandle;
-use crate::transport::channels::one_line;
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Minimum time between comparisons of two nodes' IPVS connection tables, because each reads both tables in full.
+/// Minimum time between comparisons of two nodes' IPVS connection tables.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
-/// Timeout of a comparison request. A node with millions of connections needs a second or two to read them.
-const COMPARE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(handover: Handover, shutdown: CancellationToken) {
@@ -236,81 +229,6 @@ async fn fail_back_default_set(handover: &Handover, name: &str) -> bool {
         Err(error) => tracing::warn!(to = name, error = chain(error), "failback failed"),
     }
     result.is_ok()
-}
-
-/// Checks that `director` has this node's IPVS connections in `set`, so that a handover breaks none.
-async fn check_connections_synced(
-    fleet: &FleetHandle,
-    set: &SetName,
-    director: &Member,
-) -> Result<(), String> {
-    let state = fleet.applied_state();
-    let other_groups = state.document().held().filter(|vip| vip.failover_set != *set);
-    let other_vips: BTreeSet<IpAddr> = other_groups.flat_map(|vip| vip.addresses.clone()).collect();
-    let digests = tokio::task::spawn_blocking(move || sample_established_connections(&other_vips))
-        .await
-        .map_err(|error| error.to_string())?
-        .map_err(|error| format!("cannot read the holder's connections: {}", chain(&error)))?;
-    let sample_len = digests.len();
-    let mut peer = fleet.channels.peer_client(director);
-    let response = match timeout(COMPARE_TIMEOUT, peer.compare(CompareRequest { digests })).await {
-        Ok(Ok(response)) => response.into_inner(),
-        Ok(Err(status)) => {
-            return Err(format!(
-                "cannot check whether IPVS connections are synced to it: {}",
-                one_line(&status)
-            ));
-        }
-        Err(_) => return Err("cannot compare its connections: request timed out".to_owned()),
-    };
-    if !response.receiving {
-        return Err("its IPVS sync daemon is not running".to_owned());
-    }
-    core::check_sync_ratio(usize::try_from(response.known).unwrap_or(usize::MAX), sample_len)
-}
-
-/// Returns the digests of a sample of the established connections that a failover would break, which excludes those to
-/// `other_vips`. Blocking.
-fn sample_established_connections(other_vips: &BTreeSet<IpAddr>) -> Result<Vec<u64>, KernelError> {
-    let mut sample = Sample::default();
-    for connection in Connections::open()? {
-        let connection = connection?;
-        if connection.state == "ESTABLISHED"
-            && !other_vips.contains(&connection.virtual_address.ip())
-        {
-            let (client, address) = (connection.client, connection.virtual_address);
-            sample.insert(core::digest(&connection.protocol, client, address));
-        }
-    }
-    Ok(sample.digests())
-}
-
-/// Handles a `Compare` request: counts how many of the given connections this node's IPVS has.
-///
-/// # Errors
-///
-/// If the kernel has no IPVS, or the query fails.
-pub(crate) async fn handle_compare_request(
-    digests: BTreeSet<u64>,
-) -> Result<CompareResponse, KernelError> {
-    let daemons = Ipvs::open().await?.daemons().await?;
-    let receiving = daemons.iter().any(|daemon| daemon.role == SyncRole::Backup);
-    let known = tokio::task::spawn_blocking(move || count_connections_in_local_ipvs(digests)).await;
-    let known = known.unwrap_or_else(|error| {
-        tracing::error!(%error, "comparing connections panicked");
-        Ok(0)
-    })?;
-    Ok(CompareResponse { known: u32::try_from(known).unwrap_or(u32::MAX), receiving })
-}
-
-fn count_connections_in_local_ipvs(mut digests: BTreeSet<u64>) -> Result<usize, KernelError> {
-    let requested_count = digests.len();
-    for connection in Connections::open()? {
-        let connection = connection?;
-        let (client, address) = (connection.client, connection.virtual_address);
-        digests.remove(&core::digest(&connection.protocol, client, address));
-    }
-    Ok(requested_count - digests.len())
 }
 
 /// Builds the failback status that `lvsctl status` shows for a wait condition.

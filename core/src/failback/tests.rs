@@ -437,3 +437,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn surplus_of_one_service_does_not_hide_the_missing_connections_of_another() {
+    let counters =
+        |web: u64, mail: u64| [("web".to_owned(), web), ("mail".to_owned(), mail)].into();
+    let holder = counters(100_000, 50_000);
+    assert_eq!(check_sync_counters(&holder, &counters(99_000, 50_010)), Ok(()));
+    let reason = check_sync_counters(&holder, &counters(200_000, 0)).unwrap_err();
+    assert!(reason.contains("100000 of 150000"), "{reason}");
+    assert_eq!(check_sync_counters(&holder, &BTreeMap::new()), Ok(()));
+}
