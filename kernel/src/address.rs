@@ -6,6 +6,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::net::UnixDatagram;
+use std::sync::Arc;
 
 pub use events::{Event, Events};
 use futures_util::StreamExt;
@@ -20,7 +21,8 @@ use netlink_packet_route::address::{
 };
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, State};
 use rtnetlink::{AddressMessageBuilder, Handle};
-use tokio::task::JoinHandle;
+use tokio::sync::Mutex;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::error::{Errno, KernelError};
@@ -69,6 +71,8 @@ pub struct Addresses {
     connection_task: JoinHandle<()>,
     /// Socket for ioctls in the connection's network namespace.
     ioctl_socket: UnixDatagram,
+    /// Blocking socket for link dumps, which the connection would queue whole.
+    link_socket: Arc<Mutex<netlink_sys::Socket>>,
 }
 
 impl Drop for Addresses {
@@ -86,13 +90,16 @@ impl Addresses {
     pub fn open() -> Result<Self, KernelError> {
         let (mut connection, handle, _) = rtnetlink::new_connection()
             .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
+        let link_socket = netlink_sys::Socket::new(netlink_sys::protocols::NETLINK_ROUTE)
+            .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
+        let link_socket = Arc::new(Mutex::new(link_socket));
         // Makes the kernel apply the filters of a dump request. Before Linux 4.20 it returns everything.
         let _filters = netlink_sys::AsyncSocket::socket_mut(connection.socket_mut())
             .set_netlink_get_strict_chk(true)
             .is_ok();
         let ioctl_socket = UnixDatagram::unbound()
             .map_err(|error| KernelError::from_io("open", "a Unix socket", &error))?;
-        Ok(Self { handle, connection_task: tokio::spawn(connection), ioctl_socket })
+        Ok(Self { handle, connection_task: tokio::spawn(connection), ioctl_socket, link_socket })
     }
 
     /// Lists the network interfaces by name.
@@ -101,7 +108,7 @@ impl Addresses {
     ///
     /// If the request fails or times out, or if concurrent changes interrupt every dump attempt.
     pub async fn links(&self) -> Result<BTreeMap<String, Link>, KernelError> {
-        let links = self.dump_links().await?;
+        let links = self.dump_links(parse_link).await?;
         Ok(links.into_iter().map(|link| (link.name.clone(), link)).collect())
     }
 
@@ -195,7 +202,7 @@ impl Addresses {
         interface: &str,
         address: IpAddr,
     ) -> Result<AddressMessage, KernelError> {
-        let links = self.dump_links().await?;
+        let links = self.dump_links(parse_link).await?;
         let index = links.iter().find(|link| link.name == interface).map(|link| link.index);
         let Some(index) = index else {
             let object = format!("{address} on {interface}");
@@ -227,16 +234,35 @@ impl Addresses {
         }
     }
 
-    async fn dump_links(&self) -> Result<Vec<Link>, KernelError> {
-        let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
-        let messages = self.dump("list", "links", request).await?;
-        Ok(messages
-            .into_iter()
-            .filter_map(|message| {
-                let RouteNetlinkMessage::NewLink(message) = message else { return None };
-                parse_link(&message)
-            })
-            .collect())
+    /// Lists what `reduce` keeps of each link, and retries if a concurrent change interrupts the dump.
+    pub(crate) async fn dump_links<T: Send + 'static>(
+        &self,
+        reduce: fn(&LinkMessage) -> Option<T>,
+    ) -> Result<Vec<T>, KernelError> {
+        const OPERATION: &str = "list";
+        const OBJECT: &str = "links";
+        for _ in 0..MAX_DUMP_ATTEMPTS {
+            let dump = async {
+                let socket = Arc::clone(&self.link_socket).lock_owned().await;
+                spawn_blocking(move || crate::interface::dump_links(&socket, reduce)).await?
+            };
+            let Ok(result) = timeout(TIMEOUT, dump).await else {
+                return Err(KernelError::TimedOut {
+                    operation: OPERATION,
+                    object: OBJECT.into(),
+                    after: TIMEOUT,
+                });
+            };
+            let links = result.map_err(|error| KernelError::from_io(OPERATION, OBJECT, &error))?;
+            if !links.is_interrupted {
+                return Ok(links.items);
+            }
+        }
+        Err(KernelError::Unsteady {
+            operation: OPERATION,
+            object: OBJECT.into(),
+            attempts: MAX_DUMP_ATTEMPTS,
+        })
     }
 
     /// Sends a dump request, and retries if a concurrent change interrupts the dump.

@@ -11,7 +11,9 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{
+    NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
@@ -19,6 +21,9 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::{if_indextoname, if_nametoindex};
+
+/// The kernel fills a dump's datagrams up to the reader's buffer, or 32 KiB. A link that fits in none ends the dump.
+const MAX_DATAGRAM_LEN: usize = 64 << 10;
 
 /// An interface with its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,28 +165,66 @@ fn send_request(
     request: RouteNetlinkMessage,
     dump_flag: u16,
 ) -> io::Result<Vec<RouteNetlinkMessage>> {
+    Ok(exchange(socket, request, dump_flag, Some)?.items)
+}
+
+pub(crate) struct Responses<T> {
+    pub(crate) items: Vec<T>,
+    /// Whether a concurrent change may have made a dump inconsistent.
+    pub(crate) is_interrupted: bool,
+}
+
+/// Reduces each link as it arrives, because its parsed message takes kilobytes.
+pub(crate) fn dump_links<T>(
+    socket: &Socket,
+    mut reduce: impl FnMut(&LinkMessage) -> Option<T>,
+) -> io::Result<Responses<T>> {
+    exchange(socket, RouteNetlinkMessage::GetLink(LinkMessage::default()), NLM_F_DUMP, |message| {
+        let RouteNetlinkMessage::NewLink(link) = message else { return None };
+        reduce(&link)
+    })
+}
+
+fn exchange<T>(
+    socket: &Socket,
+    request: RouteNetlinkMessage,
+    dump_flag: u16,
+    mut reduce: impl FnMut(RouteNetlinkMessage) -> Option<T>,
+) -> io::Result<Responses<T>> {
     let mut request = NetlinkMessage::from(request);
     request.header.flags = NLM_F_REQUEST | dump_flag;
     request.finalize();
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
     socket.send(&bytes, 0)?;
-
-    let mut responses = Vec::new();
+    let mut responses = Responses { items: Vec::new(), is_interrupted: false };
+    let mut datagram = Vec::with_capacity(MAX_DATAGRAM_LEN);
     loop {
-        let (datagram, _) = socket.recv_from_full()?;
+        datagram.clear();
+        socket.recv(&mut datagram, 0)?;
         let mut rest = datagram.as_slice();
-        while !rest.is_empty() {
-            let message = NetlinkMessage::deserialize(rest).map_err(io::Error::other)?;
-            let length = (message.header.length as usize).next_multiple_of(4);
-            rest = rest.get(length..).unwrap_or_default();
+        while let Some(length) = rest.first_chunk().map(|it| u32::from_ne_bytes(*it) as usize) {
+            let parsed = NetlinkMessage::deserialize(rest);
+            rest = rest.get(length.max(1).next_multiple_of(4)..).unwrap_or_default();
+            let message = match parsed {
+                Ok(message) => message,
+                Err(error) if dump_flag == 0 => return Err(io::Error::other(error)),
+                // One device of an unknown kind must not hide the others.
+                Err(_) => continue,
+            };
+            responses.is_interrupted |= message.header.flags & NLM_F_DUMP_INTR != 0;
             if let NetlinkPayload::Error(error) = message.payload {
                 return Err(error.to_io());
+            }
+            if let NetlinkPayload::Done(done) = &message.payload
+                && done.code < 0
+            {
+                return Err(io::Error::from_raw_os_error(-done.code));
             }
             let NetlinkPayload::InnerMessage(response) = message.payload else {
                 return Ok(responses);
             };
-            responses.push(response);
+            responses.items.extend(reduce(response));
         }
         if dump_flag == 0 {
             return Ok(responses);

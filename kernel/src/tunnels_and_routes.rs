@@ -147,15 +147,7 @@ fn new_tunnel_message(tunnel: &Tunnel) -> LinkMessage {
 }
 
 async fn list_tunnels(addresses: &Addresses) -> Result<BTreeMap<String, SeenTunnel>, KernelError> {
-    let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
-    let messages = addresses.dump("list", "links", request).await?;
-    Ok(messages
-        .into_iter()
-        .filter_map(|message| {
-            let RouteNetlinkMessage::NewLink(message) = message else { return None };
-            parse_tunnel(&message)
-        })
-        .collect())
+    Ok(addresses.dump_links(parse_tunnel).await?.into_iter().collect())
 }
 
 fn parse_tunnel(message: &LinkMessage) -> Option<(String, SeenTunnel)> {

@@ -11,7 +11,7 @@ use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use super::{Interface, hardware_address, local_address, send_request};
+use super::{Interface, dump_links, hardware_address, local_address, send_request};
 
 /// Lists all addresses in the calling thread's network namespace, each with the index of its interface. getifaddrs(3)
 /// cannot do that, because it reports an address's label in place of its interface.
@@ -39,16 +39,13 @@ pub fn machine_interfaces() -> io::Result<BTreeMap<String, Interface>> {
     for (index, address) in machine_addresses()? {
         by_index.entry(index).or_default().push(address);
     }
-    let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
-    let messages = send_request(&Socket::new(NETLINK_ROUTE)?, request, NLM_F_DUMP)?;
-    let parse = |message: RouteNetlinkMessage| {
-        let RouteNetlinkMessage::NewLink(link) = message else { return None };
+    let parse = |link: &LinkMessage| {
         let name = link.attributes.iter().find_map(|attribute| {
             if let LinkAttribute::IfName(name) = attribute { Some(name.clone()) } else { None }
         })?;
         let index = link.header.index;
         let addresses = by_index.remove(&index).unwrap_or_default();
-        Some((name, Interface { index, mac: hardware_address(&link), addresses }))
+        Some((name, Interface { index, mac: hardware_address(link), addresses }))
     };
-    Ok(messages.into_iter().filter_map(parse).collect())
+    Ok(dump_links(&Socket::new(NETLINK_ROUTE)?, parse)?.items.into_iter().collect())
 }

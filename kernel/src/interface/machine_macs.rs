@@ -2,13 +2,11 @@
 
 use std::io;
 
-use netlink_packet_core::NLM_F_DUMP;
-use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use super::{hardware_address, send_request};
+use super::{dump_links, hardware_address};
 
 /// Lists the MAC addresses in the calling thread's network namespace. Those of veth devices come last, because a
 /// container host has many. By default, Linux answers ARP for any local address on every interface.
@@ -17,17 +15,14 @@ use super::{hardware_address, send_request};
 ///
 /// If the process has no file descriptors left, or the request fails.
 pub fn machine_macs() -> io::Result<Vec<[u8; 6]>> {
-    let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
-    let messages = send_request(&Socket::new(NETLINK_ROUTE)?, request, NLM_F_DUMP)?;
-    let parse = |message: RouteNetlinkMessage| {
-        let RouteNetlinkMessage::NewLink(link) = message else { return None };
+    let parse = |link: &LinkMessage| {
         let is_veth = link.attributes.iter().any(|attribute| {
             matches!(attribute, LinkAttribute::LinkInfo(info) if info.contains(&LinkInfo::Kind(InfoKind::Veth)))
         });
         let uses_arp = !link.header.flags.intersects(LinkFlags::Loopback | LinkFlags::Noarp);
-        uses_arp.then_some((is_veth, hardware_address(&link)?))
+        uses_arp.then_some((is_veth, hardware_address(link)?))
     };
-    let mut macs: Vec<_> = messages.into_iter().filter_map(parse).collect();
+    let mut macs = dump_links(&Socket::new(NETLINK_ROUTE)?, parse)?.items;
     macs.sort_by_key(|(is_veth, _)| *is_veth);
     Ok(macs.into_iter().map(|(_, mac)| mac).collect())
 }
