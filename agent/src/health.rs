@@ -7,6 +7,7 @@
 mod checks;
 mod command;
 mod connect;
+mod conntrack_drops;
 mod hinted_probes;
 pub(crate) mod hints;
 pub(crate) mod on_demand;

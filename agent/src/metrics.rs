@@ -239,6 +239,9 @@ const METRICS: &[Measure] = &[
         |s| s.status.samples(fleet_status::cause_samples)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked_item_samples),
     gauge("single_points_of_failure", "Nodes whose failure would take VIPs down, in a fleet with several directors or what is left of a pair; only on the holder and the leader", |s| s.survival.borrow().single_points.map(count_sample).unwrap_or_default()),
+    gauge("conntrack.full", "1 while this machine's connection tracking table is full", |s| {
+        bool_sample(s.survival.borrow().is_conntrack_full)
+    }),
     gauge("paths.spares", "Other voters that this node can also reach at a spare address", |s| count_sample(s.survival.borrow().paths.spare_count)),
     gauge("paths.down", "Other voters to which one of two paths has stopped working", |s| count_sample(s.survival.borrow().paths.warnings().count())),
     gauge("takeover.obstacles", "Programs, files and kernel modules that this director lacks and would need as the holder", |s| { let found = s.survival.borrow(); count_sample(found.lacks.len() + found.missing_modules.len()) }),

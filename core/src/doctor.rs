@@ -6,6 +6,8 @@
 
 mod addressing;
 pub mod clocks;
+#[doc(hidden)]
+pub mod connection_tables;
 pub mod disk;
 mod finding;
 mod firewall;
@@ -45,7 +47,8 @@ pub mod internal {
         MisplacedVip, OwnInterface, UnmanagedServers, check_addressing, interface_of,
         lost_address_findings, missing_addresses,
     };
-    pub use super::firewall::{FirewallReport, check_conntrack_table, check_firewall};
+    pub use super::connection_tables::check_conntrack_table;
+    pub use super::firewall::{FirewallReport, check_firewall};
     pub use super::former_member::former_member_hint;
     pub use super::leftovers::check_leftovers;
     pub use super::operator_expiry::LongLivedCertificate;

@@ -210,6 +210,12 @@ groups:
         annotations:
           summary: "Another program changed lvsmesh's kernel state on {{ $labels.instance }}"
           description: "The agent reverted it; `lvsctl status` shows the last change."
+      - alert: LvsmeshConntrackFull
+        expr: max_over_time(lvsmesh_conntrack_full[5m]) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The connection tracking table of {{ $labels.instance }} is full"
+          description: "New connections may be dropped. Raise net.netfilter.nf_conntrack_max."
       - alert: LvsmeshCertificateEnds
         expr: lvsmesh_certificate_expiring == 1
         labels: { severity: warning }

@@ -18,6 +18,8 @@
 
 pub mod address;
 pub mod clock;
+#[doc(hidden)]
+pub mod conntrack;
 pub mod datagram_error_queue;
 pub mod dummy_devices;
 pub mod egress_filter;

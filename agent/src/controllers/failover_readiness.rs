@@ -9,9 +9,10 @@ mod voter_connectivity;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::doctor::connection_tables::is_conntrack_full;
 use lvsmesh_core::kernel_planner::internal::is_forwarded_to;
 use lvsmesh_core::model::Role;
-use lvsmesh_kernel::socket_listing;
+use lvsmesh_kernel::{conntrack, socket_listing};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -55,6 +56,7 @@ pub async fn run(prober: Prober, shutdown: CancellationToken) {
         () = monitor_voter_links(&prober) => {}
         () = monitor_log_writability(&prober.fleet) => {}
         () = monitor_files_and_modules(&prober) => {}
+        () = monitor_conntrack_table(&prober) => {}
         () = monitor_addresses(&prober) => {}
         () = monitor_script_availability(&prober) => {}
         () = monitor_other_vrrp_daemon(&prober), if is_director => {}
@@ -136,6 +138,18 @@ async fn monitor_firewall(prober: &Prober) {
         let pause =
             (FIREWALL_INTERVAL - CHECK_INTERVAL).max(started_at.elapsed() * FIREWALL_PAUSE_FACTOR);
         drop(timeout(pause, applied.wait_for(|now| now.state.revision() != revision)).await);
+    }
+}
+
+async fn monitor_conntrack_table(prober: &Prober) {
+    let mut previous_drops = None;
+    loop {
+        let drops = conntrack::drops();
+        let has_dropped = previous_drops.is_some() && drops != previous_drops;
+        previous_drops = drops;
+        let is_full = is_conntrack_full(conntrack::entries(), conntrack::capacity(), has_dropped);
+        prober.readiness.send_modify(|readiness| readiness.is_conntrack_full = is_full);
+        sleep(CHECK_INTERVAL).await;
     }
 }
 

@@ -14,7 +14,7 @@ use lvsmesh_core::plan::internal::CONNTRACK_SYSCTL;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::internal::list_firewall_rules;
-use lvsmesh_kernel::{macvlan, sysctl};
+use lvsmesh_kernel::{conntrack, macvlan, sysctl};
 use nix::net::if_::if_nametoindex;
 
 use super::Doctor;
@@ -27,12 +27,7 @@ const DISTANT_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 
 impl Doctor {
     /// Checks the firewall, and updates its warnings in this node's status.
     pub(super) async fn firewall_findings(&self) -> Vec<Finding> {
-        let read = |name: &str| {
-            let text =
-                std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"));
-            text.ok().and_then(|it| it.trim().parse().ok()).unwrap_or(0)
-        };
-        let table = check_conntrack_table(read("count"), read("max"));
+        let table = check_conntrack_table(conntrack::entries(), conntrack::capacity());
         let FirewallReport { findings, certain_drops } =
             self.firewall_report().await.unwrap_or_default();
         self.failover_readiness.send_modify(|it| it.firewall_drops = certain_drops);

@@ -26,6 +26,7 @@ pub struct FailoverReadiness {
     pub vrrp_daemon: Option<String>,
     /// How this director's firewall certainly drops packets of services.
     pub(crate) firewall_drops: Vec<String>,
+    pub(crate) is_conntrack_full: bool,
     pub(crate) paths: PathStatus,
     pub(crate) interfaces: Vec<OwnInterface>,
 }

@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::command::AllowedPrograms;
 use super::connect::{ProbeResult, Target, VipPath, connect_with_optional_tls};
+use super::conntrack_drops::DropCount;
 use super::remote_probe::RemoteProbe;
 use super::source_address::ProbeSource;
 use super::tcp_probe::TcpConnect;
@@ -176,11 +177,15 @@ impl Probe {
 
     pub(super) async fn run(&self) -> ProbeResult {
         // Boxed because the future is large, and each enclosing future would reserve its size twice.
-        self.with_timeout(Box::pin(self.kind.run(&self.target))).await
+        self.with_timeout(DropCount::read(), Box::pin(self.kind.run(&self.target))).await
     }
 
     /// Awaits `probing` with the probe's timeout.
-    async fn with_timeout(&self, probing: impl Future<Output = ProbeResult>) -> ProbeResult {
+    async fn with_timeout(
+        &self,
+        drops: DropCount,
+        probing: impl Future<Output = ProbeResult>,
+    ) -> ProbeResult {
         let Self { ref kind, ref target, timeout: probe_timeout } = *self;
         let result = match timeout(probe_timeout, probing).await {
             Ok(result) => result,
@@ -189,6 +194,11 @@ impl Probe {
             }
             Err(_) if matches!(kind, ProbeKind::Udp(udp_probe) if udp_probe.is_reply_optional()) => {
                 ProbeResult::Healthy
+            }
+            Err(_) if !matches!(kind, ProbeKind::File(_)) && drops.has_risen() => {
+                ProbeResult::NotRun(
+                    "timed out while the local connection tracking table was full".to_owned(),
+                )
             }
             Err(_) => ProbeResult::Failed(format!(
                 "{}: no response within {probe_timeout:?}",
@@ -215,7 +225,8 @@ pub(super) async fn run_probe(probe: Probe) -> ProbeResult {
 
 /// Completes a probe whose TCP connect is already in progress.
 pub(super) async fn finish_tcp_probe(probe: Probe, tcp_connect: TcpConnect) -> ProbeResult {
-    discard_late_failure(probe.timeout, probe.with_timeout(tcp_connect.finish())).await
+    discard_late_failure(probe.timeout, probe.with_timeout(tcp_connect.drops, tcp_connect.finish()))
+        .await
 }
 
 /// Discards a failure that took more than twice the timeout: this machine was overloaded, so the real server may be

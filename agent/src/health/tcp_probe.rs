@@ -13,6 +13,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 
 use super::connect::{ProbeResult, Target, classify_connect_error, error_text};
+use super::conntrack_drops::DropCount;
 use super::tcp_self_connect;
 
 /// A non-blocking TCP connect in progress. Dropping it closes the connection with a FIN, because servers log resets.
@@ -20,6 +21,7 @@ use super::tcp_self_connect;
 pub(super) struct TcpConnect {
     socket: Socket,
     address: SocketAddr,
+    pub(super) drops: DropCount,
 }
 
 impl TcpConnect {
@@ -39,8 +41,9 @@ impl TcpConnect {
                 }
             }
         };
+        let drops = DropCount::read();
         open_socket()
-            .map(|socket| Self { socket, address })
+            .map(|socket| Self { socket, address, drops })
             .map_err(|error| classify_connect_error(address, &error))
     }
 

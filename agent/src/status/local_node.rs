@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::director_ranking::{Fitness, disconnected};
+use lvsmesh_core::doctor::connection_tables::FULL_CONNTRACK_TABLE;
 use lvsmesh_core::failover::internal::SetReport;
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
@@ -190,6 +191,9 @@ impl LocalStatus for LocalNode {
                 readiness.warnings(&checks),
                 readiness.paths.warnings().collect(),
                 readiness.firewall_drops.clone(),
+                Vec::from_iter(
+                    readiness.is_conntrack_full.then(|| FULL_CONNTRACK_TABLE.to_owned()),
+                ),
                 self.clone_warnings(&applied),
                 if status.leading { self.joins.warnings(&applied, Instant::now()) } else { vec![] },
                 self.config_differences.to_vec(),

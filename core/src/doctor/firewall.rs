@@ -136,14 +136,6 @@ fn input_problems<'a>(
     affected
 }
 
-/// Reports a connection tracking table that is nearly full. A full one drops new connections.
-#[must_use]
-pub fn check_conntrack_table(count: u64, max: u64) -> Option<Finding> {
-    let problem = format!("the connection tracking table has {count} of at most {max} entries");
-    let remedy = "raise net.netfilter.nf_conntrack_max, because a full table drops new connections";
-    (max > 0 && count >= max - max / 10).then(|| Finding::warning(Check::Firewall, problem, remedy))
-}
-
 /// The rules of one listing that matter here.
 struct Firewall {
     drops_invalid: bool,
@@ -401,12 +393,6 @@ mod tests {
             );
             assert_eq!(findings(&listing, Forwarding::Dr, true, true), "");
         }
-    }
-
-    #[test]
-    fn connection_tracking_table_is_reported_from_nine_tenths() {
-        let is_reported = |(count, max)| check_conntrack_table(count, max).is_some();
-        assert_eq!([(899, 1000), (900, 1000), (5, 0)].map(is_reported), [false, true, false]);
     }
 
     #[test]

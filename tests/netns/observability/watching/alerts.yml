@@ -72,6 +72,7 @@ tests:
       - { series: 'lvsmesh_drift_repaired_total{fleet="Drift",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_operator_certificate_expiring{fleet="a",operator="p"}', values: 0+0x20 }
       - { series: 'lvsmesh_operator_certificate_expiring{fleet="Operator",operator="p"}', values: 1+0x20 }
+      - { series: 'lvsmesh_conntrack_full{fleet="ConntrackFull",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_certificate_expiring{fleet="CertificateEnds",instance="n1"}', values: 1+0x20 }
       - { series: 'up{fleet="NodeDown",instance="n2",job="lvsmesh"}', values: 1+0x20 }
       - { series: 'up{fleet="FleetUnreachable",instance="n1",job="lvsmesh"}', values: 0+0x20 }
@@ -134,6 +135,7 @@ tests:
           - { labels: '{alertname="LvsmeshAddressConflict",fleet="AddressConflict"}', value: 1 }
           - { labels: '{alertname="LvsmeshDrift",fleet="Drift"}', value: 1 }
           - { labels: '{alertname="LvsmeshOperatorCertificateEnds",fleet="Operator"}', value: 1 }
+          - { labels: '{alertname="LvsmeshConntrackFull",fleet="ConntrackFull"}', value: 1 }
           - { labels: '{alertname="LvsmeshCertificateEnds",fleet="CertificateEnds"}', value: 1 }
           - { labels: '{alertname="LvsmeshServiceUnknown",fleet="ServiceUnknown"}', value: 1 }
           - { labels: '{alertname="LvsmeshSinglePointOfFailure",fleet="SinglePointOfFailure"}', value: 1 }

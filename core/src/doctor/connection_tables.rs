@@ -1,0 +1,44 @@
+//! Checks the sizes of the kernel's connection tables.
+
+use super::finding::{Check, Finding};
+
+pub const FULL_CONNTRACK_TABLE: &str = "the connection tracking table is full, so new connections may be dropped; \
+     raise net.netfilter.nf_conntrack_max";
+
+const fn is_nearly_full(count: u64, max: u64) -> bool {
+    max > 0 && count >= max - max / 10
+}
+
+/// Whether the connection tracking table is at its limit, or has just been. The kernel counts drops for other reasons
+/// too, so `has_dropped` alone is no evidence.
+#[must_use]
+pub const fn is_conntrack_full(count: u64, max: u64, has_dropped: bool) -> bool {
+    is_nearly_full(count, max) && (has_dropped || count >= max - max / 100)
+}
+
+/// Reports a connection tracking table that is nearly full. A full one drops new connections.
+#[must_use]
+pub fn check_conntrack_table(count: u64, max: u64) -> Option<Finding> {
+    let problem = format!("the connection tracking table has {count} of at most {max} entries");
+    let remedy = "raise net.netfilter.nf_conntrack_max, because a full table drops new connections";
+    is_nearly_full(count, max).then(|| Finding::warning(Check::Firewall, problem, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connection_tracking_table_is_reported_from_nine_tenths() {
+        let is_reported = |(count, max)| check_conntrack_table(count, max).is_some();
+        assert_eq!([(899, 1000), (900, 1000), (5, 0)].map(is_reported), [false, true, false]);
+    }
+
+    #[test]
+    fn nearly_full_table_counts_as_full_only_after_drops() {
+        let is_full =
+            |has_dropped| [10, 950, 999].map(|count| is_conntrack_full(count, 1000, has_dropped));
+        assert_eq!(is_full(false), [false, false, true]);
+        assert_eq!(is_full(true), [false, true, true]);
+    }
+}
