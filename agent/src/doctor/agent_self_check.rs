@@ -17,6 +17,7 @@ use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
 use lvsmesh_kernel::interface::next_hop;
+use lvsmesh_kernel::ipvs::Ipvs;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -94,6 +95,7 @@ impl Doctor {
         findings.extend(report.obstacles);
         if purpose.is_director() {
             findings.extend(doctor::internal::check_leftovers(&state));
+            findings.extend(ipvs_table_finding(&state).await);
             let certificates = doctor::internal::LongLivedCertificate::all(&state);
             findings.extend(certificates.iter().filter_map(|it| it.finding(now_unix_ms())));
             let state = Arc::clone(&state);
@@ -398,6 +400,16 @@ impl Doctor {
         clocks.sort_by(|left, right| left.member.cmp(&right.member));
         clocks
     }
+}
+
+async fn ipvs_table_finding(state: &State) -> Option<Finding> {
+    // Opening IPVS loads its module, which a floating IP does not need.
+    state.document().services.first()?;
+    let mut ipvs = Ipvs::open().await.ok()?;
+    let buckets = ipvs.info().await.ok()?.connection_table_size;
+    let counters = ipvs.list().await.ok()?.counters.into_values();
+    let entries = counters.flat_map(|it| [it.active, it.inactive, it.persistent]).map(u64::from);
+    doctor::connection_tables::check_ipvs_table(entries.sum(), buckets)
 }
 
 fn now_unix_ms() -> u64 {

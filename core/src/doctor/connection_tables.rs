@@ -24,6 +24,21 @@ pub fn check_conntrack_table(count: u64, max: u64) -> Option<Finding> {
     is_nearly_full(count, max).then(|| Finding::warning(Check::Firewall, problem, remedy))
 }
 
+/// Notes an IPVS connection table whose hash chains are long enough to slow every packet down.
+#[must_use]
+pub fn check_ipvs_table(entries: u64, buckets: u32) -> Option<Finding> {
+    const MAX_CHAIN_LEN: u64 = 8;
+    // The largest value that all supported kernels accept.
+    const MAX_BITS: u32 = 20;
+    let bits = entries.next_power_of_two().ilog2().min(MAX_BITS);
+    let fact = format!("the IPVS connection table has {entries} entries in only {buckets} buckets");
+    let advice = format!(
+        "write `options ip_vs conn_tab_bits={bits}` to /etc/modprobe.d/ip_vs.conf, and reboot"
+    );
+    let is_too_small = entries > MAX_CHAIN_LEN * u64::from(buckets) && buckets < 1 << bits;
+    is_too_small.then(|| Finding::note(Check::Module, fact, advice))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -40,5 +55,12 @@ mod tests {
             |has_dropped| [10, 950, 999].map(|count| is_conntrack_full(count, 1000, has_dropped));
         assert_eq!(is_full(false), [false, false, true]);
         assert_eq!(is_full(true), [false, true, true]);
+    }
+
+    #[test]
+    fn crowded_ipvs_table_is_noted_while_it_can_grow() {
+        assert!(check_ipvs_table(150_000, 4096).unwrap().remedy.contains("conn_tab_bits=18"));
+        assert_eq!(check_ipvs_table(20_000, 4096), None);
+        assert_eq!(check_ipvs_table(20_000_000, 1 << 20), None);
     }
 }
