@@ -11,7 +11,6 @@ pub mod connection_tables;
 pub mod disk;
 mod finding;
 mod firewall;
-mod firewall_rules;
 mod former_member;
 mod leftovers;
 pub mod modules;

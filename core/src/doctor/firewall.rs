@@ -12,11 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::finding::{Check, Finding, Severity};
-use super::firewall_rules::{Rule, reachable_rules};
 use super::ruleset::Fate;
 use super::service_packets::{PacketRoutes, ServicePackets, nat_servers};
 use crate::data_path::Listener;
-use crate::model::{Document, Forwarding, Listen, Service};
+use crate::model::{Document, Forwarding, Service};
 
 /// Maximum number of services that a finding names.
 const MAX_NAMED: usize = 5;
@@ -84,7 +83,7 @@ pub fn check_firewall(
     }
     let services =
         document.services.iter().filter(|it| !advised_to_track.contains(it.name.as_str()));
-    for (problem, services) in input_problems(listings, ipvs_conntrack, document, services) {
+    for (problem, services) in input_problems(&packets, ipvs_conntrack, document, services) {
         report.findings.push(problem.to_finding(&services, ipvs_conntrack));
         let is_dropped = |listener: &&Listener| {
             ipvs_conntrack
@@ -103,19 +102,23 @@ pub fn check_firewall(
 
 /// Returns the names of the services that each problem of the prerouting and input chains affects.
 fn input_problems<'a>(
-    listings: &[String],
+    packets: &ServicePackets<'_>,
     ipvs_conntrack: bool,
     document: &Document,
     services: impl Iterator<Item = &'a Service>,
 ) -> BTreeMap<Problem, Vec<&'a str>> {
-    let firewalls: Vec<Firewall> = listings.iter().map(|it| Firewall::parse(it)).collect();
+    let firewalls = packets.state_filters();
     let has_notrack =
         document.fleet.ipvs.notrack || document.services.iter().any(|it| it.source_nat);
     let drops_invalid = firewalls.iter().any(|it| it.drops_invalid);
     let mut affected: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
     for service in services.filter(|it| !it.is_udp()) {
-        let only_new = firewalls.iter().any(|it| it.accepts_only_new(service));
-        let is_exempt = || firewalls.iter().any(|it| it.exempts(document, service));
+        let vips = document.vip(&service.vip).into_iter().flat_map(|group| service.served(group));
+        let requests: Vec<_> = vips.map(|vip| packets.request(service, vip)).collect();
+        let only_new =
+            requests.iter().any(|request| firewalls.iter().any(|it| it.accepts_only_new(request)));
+        let is_exempt =
+            || requests.iter().any(|request| firewalls.iter().any(|it| it.exempts(request)));
         let drops_its_invalid = drops_invalid && !is_exempt();
         let problem = if service.forwarding != Forwarding::Nat {
             if only_new {
@@ -134,50 +137,6 @@ fn input_problems<'a>(
         }
     }
     affected
-}
-
-/// The rules of one listing that matter here.
-struct Firewall {
-    drops_invalid: bool,
-    accepting: Vec<Rule>,
-    /// Rules that keep invalid packets from being dropped.
-    exemptions: Vec<Rule>,
-}
-
-impl Firewall {
-    fn parse(listing: &str) -> Self {
-        let rules = reachable_rules(listing, &["prerouting", "input"]);
-        let drops_invalid = rules.iter().any(Rule::drops_invalid);
-        let (exemptions, mut accepting): (Vec<Rule>, Vec<Rule>) = rules
-            .into_iter()
-            .partition(|rule| rule.untracks() || (rule.accepts() && rule.names_state("invalid")));
-        accepting.retain(Rule::accepts);
-        Self { drops_invalid, accepting, exemptions }
-    }
-
-    /// Whether the service's port is open, but only for packets in the state `new`.
-    fn accepts_only_new(&self, service: &Service) -> bool {
-        let Some(port) = first_port(service) else { return false };
-        let mut rules = self.accepting.iter().filter(|rule| rule.names_port(port)).peekable();
-        rules.peek().is_some()
-            && rules.all(|rule| rule.names_state("new") && !rule.names_state("untracked"))
-    }
-
-    fn exempts(&self, document: &Document, service: &Service) -> bool {
-        let served = document.vip(&service.vip).into_iter().flat_map(|vip| service.served(vip));
-        let addresses: Vec<String> = served.map(|address| address.to_string()).collect();
-        self.exemptions.iter().any(|rule| {
-            addresses.iter().any(|address| rule.names_address(address))
-                || first_port(service).is_some_and(|port| rule.names_port(port))
-        })
-    }
-}
-
-fn first_port(service: &Service) -> Option<u16> {
-    match &service.listen {
-        Listen::Port { port, .. } => Some(*port),
-        Listen::Mark { marking, .. } => Some(marking.as_ref()?.ports.first()?.first),
-    }
 }
 
 fn format_names(services: &[&str]) -> String {
@@ -406,7 +365,7 @@ mod tests {
     fn port_that_is_open_only_for_new_packets_is_reported_despite_notrack() {
         for listing in [
             nft_chain("input", "tcp dport { 22, 70-90 } ct state new accept"),
-            "*filter\n-A INPUT -p tcp -m state --state NEW -m tcp --dport 80 -j ACCEPT\n"
+            "*filter\n:INPUT DROP\n-A INPUT -p tcp -m state --state NEW -m tcp --dport 80 -j ACCEPT\n"
                 .to_owned(),
         ] {
             let found = findings(&listing, Forwarding::Dr, true, false);
@@ -423,7 +382,9 @@ mod tests {
             nft_chain("input", "tcp dport 80 ct state { new, untracked } accept"),
             nft_chain("input", "tcp dport 23 drop comment \"ct state invalid\""),
             JUMPS_TO_DROP.replace("-A INPUT -j before\n", ""),
-            format!("*raw\n-A PREROUTING -d 192.0.2.1/32 -j CT --notrack\n{JUMPS_TO_DROP}"),
+            format!(
+                "*raw\n:PREROUTING ACCEPT\n-A PREROUTING -d 192.0.2.1/32 -j CT --notrack\n{JUMPS_TO_DROP}"
+            ),
         ] {
             assert_eq!(findings(&listing, Forwarding::Dr, false, false), "", "{listing}");
         }

@@ -6,6 +6,7 @@
 mod condition;
 mod iptables;
 mod nft;
+mod state_filters;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 
 use condition::{Condition, Match};
 pub(super) use condition::{Host, Packet};
+pub(super) use state_filters::StateFilter;
 
 /// From this priority on, a chain may run after IPVS, which takes requests on the input hook and translates replies on
 /// the forward hook (`ip_vs_ops4`).
@@ -38,6 +40,7 @@ impl Fate {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hook {
+    Prerouting,
     Input,
     Forward,
 }
@@ -113,7 +116,7 @@ impl Table {
     fn fate(&self, hook: Hook, packet: &Packet<'_>) -> Fate {
         let chain_fate = |chain: &BaseChain| {
             let packet = match (chain.priority < IPVS_PRIORITY, hook) {
-                (true, _) => *packet,
+                (true, _) | (false, Hook::Prerouting) => *packet,
                 (false, Hook::Input) => return Fate::Accepted,
                 (false, Hook::Forward) => {
                     Packet { source: Host::Unknown, source_port: None, state: None, ..*packet }

@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use super::ruleset::{Fate, Hook, Host, Packet, Ruleset};
+use super::ruleset::{Fate, Hook, Host, Packet, Ruleset, StateFilter};
 use crate::data_path::{Listener, Server};
 use crate::model::{Document, Forwarding, Listen, Protocol, Service, Vip};
 
@@ -93,15 +93,27 @@ impl<'a> ServicePackets<'a> {
             return Fate::Unknown;
         }
         let request = Packet {
-            is_ipv6: listener.vip.is_ipv6(),
-            protocol: protocol(&listener.service),
-            source: Host::Except(&self.vips),
-            destination: Host::At(listener.vip),
             destination_port: listener.port(),
             state: Some("invalid"),
-            ..Packet::default()
+            ..self.request(&listener.service, listener.vip)
         };
         self.fate(Hook::Input, request, &self.client_interfaces(listener), &[])
+    }
+
+    /// Returns a client's packet to the service's first port.
+    pub(super) fn request(&self, service: &Service, vip: IpAddr) -> Packet<'_> {
+        Packet {
+            is_ipv6: vip.is_ipv6(),
+            protocol: protocol(service),
+            source: Host::Except(&self.vips),
+            destination: Host::At(vip),
+            destination_port: first_port(service),
+            ..Packet::default()
+        }
+    }
+
+    pub(super) fn state_filters(&self) -> Vec<StateFilter<'_>> {
+        self.ruleset.state_filters()
     }
 
     fn client_interfaces(&self, listener: &Listener) -> Vec<String> {
@@ -140,5 +152,12 @@ fn protocol(service: &Service) -> Option<Protocol> {
     match &service.listen {
         Listen::Port { protocol, .. } => Some(*protocol),
         Listen::Mark { marking, .. } => marking.as_ref().map(|marking| marking.protocol),
+    }
+}
+
+fn first_port(service: &Service) -> Option<u16> {
+    match &service.listen {
+        Listen::Port { port, .. } => Some(*port).filter(|port| *port != 0),
+        Listen::Mark { marking, .. } => Some(marking.as_ref()?.ports.first()?.first),
     }
 }

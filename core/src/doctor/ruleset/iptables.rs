@@ -36,6 +36,7 @@ fn add_line(table: &mut Table, tokens: &[&str]) {
             let Some(name) = declaration.strip_prefix(':') else { return };
             table.chains.entry(name.to_owned()).or_default();
             let hook = match name {
+                "PREROUTING" => Hook::Prerouting,
                 "INPUT" => Hook::Input,
                 "FORWARD" => Hook::Forward,
                 _ => return,

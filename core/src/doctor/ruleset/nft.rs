@@ -57,11 +57,8 @@ fn add_chain(table: &mut Table, name: &str, body: Tokens<'_>) {
     let (mut rules, mut attachment, mut drops_by_default) = (Vec::new(), None, false);
     for statement in statements(body) {
         match statement {
-            ["type", "filter", "hook", "input", "priority", priority @ ..] => {
-                attachment = Some((Hook::Input, parse_priority(priority)));
-            }
-            ["type", "filter", "hook", "forward", "priority", priority @ ..] => {
-                attachment = Some((Hook::Forward, parse_priority(priority)));
+            ["type", kind, "hook", hook, "priority", priority @ ..] => {
+                attachment = parse_hook(kind, hook).map(|hook| (hook, parse_priority(priority)));
             }
             ["policy", policy] => drops_by_default = *policy == "drop",
             rule => rules.extend(parse_rule(rule)),
@@ -72,6 +69,15 @@ fn add_chain(table: &mut Table, name: &str, body: Tokens<'_>) {
         table.base_chains.push(BaseChain { name, hook, priority, drops_by_default });
     }
     table.chains.insert(name.to_owned(), rules);
+}
+
+fn parse_hook(kind: &str, hook: &str) -> Option<Hook> {
+    match (kind, hook) {
+        ("filter", "prerouting") => Some(Hook::Prerouting),
+        ("filter", "input") => Some(Hook::Input),
+        ("filter", "forward") => Some(Hook::Forward),
+        _ => None,
+    }
 }
 
 /// Ignores an offset as in `filter + 10`, because `nft` prints a name only for a priority within 10 of it.
