@@ -459,4 +459,12 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn kube_proxys_counted_drop_of_invalid_packets_breaks_nat() {
+        let listing = "*filter\n:FORWARD ACCEPT\n-A FORWARD -m conntrack --ctstate INVALID \
+                       -m nfacct --nfacct-name  ct_state_invalid_dropped_pkts -j DROP\n";
+        assert_eq!(report(listing, Forwarding::Nat, false, false).certain_drops.len(), 1);
+        assert_eq!(findings(listing, Forwarding::Nat, false, true), "");
+    }
 }

@@ -4,8 +4,8 @@ use super::condition::{Condition, Field};
 use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, tokenize};
 
 /// Match extensions that test nothing but their options.
-const PLAIN_MATCHES: [&str; 8] =
-    ["tcp", "udp", "sctp", "multiport", "iprange", "state", "conntrack", "comment"];
+const PLAIN_MATCHES: [&str; 9] =
+    ["tcp", "udp", "sctp", "multiport", "iprange", "state", "conntrack", "comment", "nfacct"];
 /// Targets after which the packet goes on to the next rule.
 const NON_TERMINATING_TARGETS: [&str; 13] = [
     "LOG", "NFLOG", "MARK", "CONNMARK", "TCPMSS", "DSCP", "TOS", "TTL", "HL", "CLASSIFY",
@@ -60,7 +60,7 @@ fn parse_rule(mut tokens: &[&str]) -> Option<Rule> {
             ("-g", _) => {
                 return Some(Rule { conditions, action: Action::Goto((*value).to_owned()) });
             }
-            ("--comment", _) => {}
+            ("--comment" | "--nfacct-name", _) => {}
             ("-m", _) if PLAIN_MATCHES.contains(value) => {}
             (_, Some(field)) => {
                 let values: Vec<&str> = value.split(',').collect();
