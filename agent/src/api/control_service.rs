@@ -212,9 +212,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ProbeServiceRequest>,
     ) -> Result<Response<v1::ProbeServiceResponse>, Status> {
-        Ok(Response::new(
-            super::probe_service::probe_service(&self.handles.data_path, request).await?,
-        ))
+        Ok(Response::new(super::probe_service::probe_service(&self.handles, request).await?))
     }
 
     async fn trace(

@@ -6,30 +6,30 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Status};
 
 use super::explain_weights::select_weight_explanations;
-use crate::data_path::DataPath;
+use super::handler_state::Handles;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::reported_set_holder;
 
 pub(super) async fn probe_service(
-    data_path: &DataPath,
+    handles: &Handles,
     request: Request<v1::ProbeServiceRequest>,
 ) -> Result<v1::ProbeServiceResponse, CallError> {
     let (context, request) = (CallContext::for_idempotent_call(&request), request.into_inner());
-    let state = data_path.fleet.applied_state();
+    let state = handles.fleet.applied_state();
     select_weight_explanations(&state, &request.service, &request.real_server)?;
     let service = state.document().services.iter().find(|it| it.name == request.service);
     let set = service.and_then(|it| state.document().set_of(it));
     if let Some(set) = set.filter(|set| !set.is_default() && request.node.is_empty()) {
-        let holder = find_set_holder(&data_path.fleet, set).await?;
-        return probe_from_node(data_path, &context, &request, &holder).await;
+        let holder = find_set_holder(&handles.fleet, set).await?;
+        return probe_from_node(handles, &context, &request, &holder).await;
     }
     let Some(routed_group) = service
         .and_then(|it| state.document().routed_group(it))
         .filter(|_| request.node.is_empty())
     else {
-        return probe_from_node(data_path, &context, &request, &request.node).await;
+        return probe_from_node(handles, &context, &request, &request.node).await;
     };
     let names: Vec<&str> = state
         .members()
@@ -37,7 +37,7 @@ pub(super) async fn probe_service(
         .map(|it| it.name.as_str())
         .collect();
     let calls: Vec<_> =
-        names.iter().map(|name| probe_from_node(data_path, &context, &request, name)).collect();
+        names.iter().map(|name| probe_from_node(handles, &context, &request, name)).collect();
     let mut merged = v1::ProbeServiceResponse::default();
     for (response, name) in join_all(calls).await.into_iter().zip(names) {
         match response {
@@ -59,16 +59,19 @@ async fn find_set_holder(fleet: &FleetHandle, set: &SetName) -> Result<String, C
 }
 
 async fn probe_from_node(
-    data_path: &DataPath,
+    handles: &Handles,
     context: &CallContext,
     request: &v1::ProbeServiceRequest,
     name: &str,
 ) -> Result<v1::ProbeServiceResponse, CallError> {
-    let probe_locally = async || match data_path.probe_service(request).await {
-        Ok(paths) => Ok(v1::ProbeServiceResponse { paths, errors: Vec::new() }),
-        Err(reason) => Err(CallError::Remote(Box::new(Status::failed_precondition(reason)))),
+    let probe_locally = async || {
+        let translated = handles.doctor.translated_listeners().await;
+        match handles.data_path.probe_service(request, &translated).await {
+            Ok(paths) => Ok(v1::ProbeServiceResponse { paths, errors: Vec::new() }),
+            Err(reason) => Err(CallError::Remote(Box::new(Status::failed_precondition(reason)))),
+        }
     };
-    data_path
+    handles
         .fleet
         .call_node(context, name, probe_locally, async |mut control, node| {
             control

@@ -37,6 +37,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const FIREWALL_INTERVAL: Duration = Duration::from_secs(30);
 /// A slow check of the firewall is followed by a pause of this many times its duration.
 const FIREWALL_PAUSE_FACTOR: u32 = 200;
+/// The same, if there is a new revision.
+const MIN_FIREWALL_PAUSE_FACTOR: u32 = 20;
 
 /// Dependencies of the failover readiness checks.
 #[derive(Clone, Debug)]
@@ -137,6 +139,8 @@ async fn monitor_firewall(prober: &Prober) {
         prober.doctor.update_firewall_warnings().await;
         let pause =
             (FIREWALL_INTERVAL - CHECK_INTERVAL).max(started_at.elapsed() * FIREWALL_PAUSE_FACTOR);
+        sleep((started_at.elapsed() * MIN_FIREWALL_PAUSE_FACTOR).saturating_sub(CHECK_INTERVAL))
+            .await;
         drop(timeout(pause, applied.wait_for(|now| now.state.revision() != revision)).await);
     }
 }

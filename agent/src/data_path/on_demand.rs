@@ -1,7 +1,9 @@
 //! Runs `lvsctl probe` on one director. IPVS chooses which real server gets a probe, so each server is also tested
 //! directly.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
@@ -29,6 +31,7 @@ impl DataPath {
     pub(crate) async fn probe_service(
         &self,
         request: &v1::ProbeServiceRequest,
+        translated: &BTreeMap<(String, IpAddr), Diagnosis>,
     ) -> Result<Vec<v1::ProbedPath>, String> {
         let mut monitor_state = self.monitor_state.lock().await;
         self.update_listeners(&mut monitor_state);
@@ -94,7 +97,8 @@ impl DataPath {
                 reply_arrives || accepts || evidence.decapsulates == Some(true),
                 reply_arrives,
             ];
-            let diagnosis = diagnose(listener, server, evidence);
+            let translation = translated.get(&(request.service.clone(), listener.vip)).cloned();
+            let diagnosis = translation.or_else(|| diagnose(listener, server, evidence));
             let warning = monitor_state
                 .monitor
                 .half_open_warning(raw_now(), index, server.address)

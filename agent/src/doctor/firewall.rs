@@ -1,9 +1,10 @@
 //! Reads what the firewall check of a director needs.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use lvsmesh_core::data_path::listeners;
+use lvsmesh_core::data_path::{Diagnosis, listeners};
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::doctor::internal::{
     FirewallReport, PacketRoutes, check_conntrack_table, check_firewall,
@@ -28,7 +29,7 @@ impl Doctor {
     /// Checks the firewall, and updates its warnings in this node's status.
     pub(super) async fn firewall_findings(&self) -> Vec<Finding> {
         let table = check_conntrack_table(conntrack::entries(), conntrack::capacity());
-        let FirewallReport { findings, certain_drops } =
+        let FirewallReport { findings, certain_drops, .. } =
             self.firewall_report().await.unwrap_or_default();
         self.failover_readiness.send_modify(|it| it.firewall_drops = certain_drops);
         table.into_iter().chain(findings).collect()
@@ -36,11 +37,17 @@ impl Doctor {
 
     /// Updates the firewall warnings in this node's status. Starts no process unless there could be one.
     pub(crate) async fn update_firewall_warnings(&self) {
-        if uses_nat(&self.fleet.applied_state()) || is_ipvs_conntrack_on() {
+        if may_translate() || uses_nat(&self.fleet.applied_state()) || is_ipvs_conntrack_on() {
             self.firewall_findings().await;
         } else {
             self.failover_readiness.send_modify(|it| it.firewall_drops.clear());
         }
+    }
+
+    /// Returns, by service name and VIP, the listeners whose clients a DNAT rule takes.
+    pub(crate) async fn translated_listeners(&self) -> BTreeMap<(String, IpAddr), Diagnosis> {
+        let report = if may_translate() { self.firewall_report().await } else { None };
+        report.unwrap_or_default().translated
     }
 
     /// Returns `None` unless this node is a director with services.
@@ -57,6 +64,11 @@ impl Doctor {
         };
         tokio::task::spawn_blocking(check).await.ok()
     }
+}
+
+/// A DNAT rule turns connection tracking on.
+fn may_translate() -> bool {
+    conntrack::entries() > 0
 }
 
 fn is_ipvs_conntrack_on() -> bool {

@@ -1,4 +1,4 @@
-//! Finds rules on a director that drop packets of connections that they have accepted.
+//! Finds rules on a director that take a service's connections, or drop packets of accepted ones.
 //!
 //! With direct routing and tunnels, connection tracking sees only the client's packets. With NAT it sees the replies
 //! too, but only if the IPVS sysctl `conntrack` is on.
@@ -14,11 +14,13 @@ use std::net::IpAddr;
 use super::finding::{Check, Finding, Severity};
 use super::ruleset::Fate;
 use super::service_packets::{PacketRoutes, ServicePackets, nat_servers};
-use crate::data_path::Listener;
+use crate::data_path::{Diagnosis, Hop, Listener};
 use crate::model::{Document, Forwarding, Service};
 
 /// Maximum number of services that a finding names.
 const MAX_NAMED: usize = 5;
+const TRANSLATION_REMEDY: &str = "run the container with `--network host`, or limit the rule to another address; \
+     `iptables-save -t nat` or `nft list ruleset` shows it";
 const TRACKING_REMEDY: &str =
     "set `conntrack` to 1 in `fleet.ipvs.sysctls.values`, together with `fleet.ipvs.notrack: true`";
 
@@ -44,6 +46,9 @@ pub struct FirewallReport {
     pub findings: Vec<Finding>,
     /// The descriptions of the findings whose rules certainly keep clients from being served.
     pub certain_drops: Vec<String>,
+    /// By service name and VIP: the listeners whose clients a DNAT rule takes.
+    #[doc(hidden)]
+    pub translated: BTreeMap<(String, IpAddr), Diagnosis>,
 }
 
 /// Checks a director's firewall. `listings` has the output of `nft list ruleset` and of `iptables-save`.
@@ -58,6 +63,7 @@ pub fn check_firewall(
 ) -> FirewallReport {
     let packets = ServicePackets::new(listings, document, routes);
     let (mut report, mut advised_to_track) = (FirewallReport::default(), BTreeSet::new());
+    report_translations(&mut report, &packets, listeners);
     let mut obstructed: BTreeMap<ReplyProblem, (IpAddr, Vec<&str>)> = BTreeMap::new();
     for listener in listeners {
         let Some(first) = nat_servers(listener).next() else { continue };
@@ -98,6 +104,34 @@ pub fn check_firewall(
         }
     }
     report
+}
+
+fn report_translations(
+    report: &mut FirewallReport,
+    packets: &ServicePackets<'_>,
+    listeners: &[Listener],
+) {
+    let describe = |services: &str| {
+        format!(
+            "a DNAT rule, such as that of a published container port, takes the clients of {services} before IPVS"
+        )
+    };
+    let mut services: Vec<&str> = Vec::new();
+    for Listener { service, vip, .. } in listeners.iter().filter(|it| packets.is_translated(it)) {
+        let diagnosis = Diagnosis {
+            hop: Hop::Ipvs,
+            cause: describe(&service.name),
+            fix: TRANSLATION_REMEDY.to_owned(),
+        };
+        report.translated.insert((service.name.clone(), *vip), diagnosis);
+        services.push(&service.name);
+    }
+    services.dedup();
+    if !services.is_empty() {
+        let problem = describe(&format_names(&services));
+        report.findings.push(Finding::fault(Check::Firewall, &problem, TRANSLATION_REMEDY));
+        report.certain_drops.push(problem);
+    }
 }
 
 /// Returns the names of the services that each problem of the prerouting and input chains affects.
@@ -308,7 +342,8 @@ mod tests {
     fn dropping_invalid_packets_needs_notrack() {
         let verdict_map =
             nft_chain("input", "ct state vmap { invalid : drop, established : accept }");
-        for listing in [FIREWALLD, JUMPS_TO_DROP, verdict_map.as_str()] {
+        let marked = nft_chain("input", "meta mark 0 ct state invalid drop");
+        for listing in [FIREWALLD, JUMPS_TO_DROP, &verdict_map, &marked] {
             let found = findings(listing, Forwarding::Dr, false, false);
             assert!(
                 found.starts_with("warning") && found.contains("set `fleet.ipvs.notrack"),
@@ -466,5 +501,40 @@ mod tests {
                        -m nfacct --nfacct-name  ct_state_invalid_dropped_pkts -j DROP\n";
         assert_eq!(report(listing, Forwarding::Nat, false, false).certain_drops.len(), 1);
         assert_eq!(findings(listing, Forwarding::Nat, false, true), "");
+    }
+
+    #[test]
+    fn dnat_is_reported_only_if_it_certainly_takes_the_vip_and_port() {
+        let docker = |conditions: &str| {
+            format!(
+                "*nat\n:PREROUTING ACCEPT\n-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER\n\
+                 -A DOCKER -i docker0 -j RETURN\n-A DOCKER {conditions} -j DNAT --to-destination 172.17.0.2:80\n"
+            )
+        };
+        let native = |rule: &str| {
+            nft_chain("prerouting", rule)
+                .replace("type filter", "type nat")
+                .replace("policy drop", "")
+        };
+        let published = docker("! -i docker0 -p tcp -m tcp --dport 80");
+        let notrack = nft_chain("prerouting", "ip daddr 192.0.2.1 notrack");
+        let own_notrack = notrack.replace("inet f", "inet lvsmesh_conntrack");
+        for (listing, is_taken) in [
+            (published.clone(), true),
+            (format!("{own_notrack}\n{published}"), true),
+            (format!("{notrack}\n{published}"), false),
+            (docker("-p tcp --dport 8080"), false),
+            (docker("-p udp --dport 80"), false),
+            (docker("-d 192.0.2.11/32 -p tcp --dport 80"), false),
+            (docker("-s 10.0.0.0/8 -p tcp --dport 80"), false),
+            (native("fib daddr type local tcp dport 80 counter dnat ip to 172.17.0.2"), true),
+            (native("tcp dport 80 redirect to :8080"), true),
+            (native("dnat ip to tcp dport map { 81 : 172.17.0.2 }"), false),
+            (native("tcp dport 80 drop"), false),
+        ] {
+            let report = report(&listing, Forwarding::Dr, false, false);
+            assert_eq!(report.certain_drops.concat().contains("DNAT"), is_taken, "{listing}");
+            assert_eq!(report.translated.len(), usize::from(is_taken), "{listing}");
+        }
     }
 }

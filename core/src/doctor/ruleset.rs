@@ -12,6 +12,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use crate::plan::internal::CONNTRACK_TABLE;
 use condition::{Condition, Match};
 pub(super) use condition::{Host, Packet};
 pub(super) use state_filters::StateFilter;
@@ -41,6 +42,8 @@ impl Fate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hook {
     Prerouting,
+    /// The NAT chains of the prerouting hook. A packet that they translate is lost to IPVS, and counts as dropped.
+    DestinationNat,
     Input,
     Forward,
 }
@@ -69,6 +72,8 @@ enum Action {
     Jump(String),
     Goto(String),
     Untrack,
+    /// Changes the destination.
+    Translate,
     /// A verdict that the listing does not show, as from a queue or a named map.
     Unknown,
 }
@@ -116,13 +121,13 @@ impl Table {
     fn fate(&self, hook: Hook, packet: &Packet<'_>) -> Fate {
         let chain_fate = |chain: &BaseChain| {
             let packet = match (chain.priority < IPVS_PRIORITY, hook) {
-                (true, _) | (false, Hook::Prerouting) => *packet,
+                (true, _) | (false, Hook::Prerouting | Hook::DestinationNat) => *packet,
                 (false, Hook::Input) => return Fate::Accepted,
                 (false, Hook::Forward) => {
                     Packet { source: Host::Unknown, source_port: None, state: None, ..*packet }
                 }
             };
-            let mut walk = Walk { table: self, packet, visited: BTreeMap::new() };
+            let mut walk = Walk { table: self, hook, packet, visited: BTreeMap::new() };
             let exits = walk.exits(&chain.name, 0);
             let policy = if chain.drops_by_default { Fate::Dropped } else { Fate::Accepted };
             let fates = [
@@ -152,6 +157,7 @@ impl Exits {
 /// One packet's way through one table.
 struct Walk<'a> {
     table: &'a Table,
+    hook: Hook,
     packet: Packet<'a>,
     visited: BTreeMap<&'a str, Exits>,
 }
@@ -176,7 +182,10 @@ impl<'a> Walk<'a> {
             }
             let taken = match &rule.action {
                 Action::Accept => Exits { accepts: true, ..Exits::default() },
-                Action::Drop => Exits { drops: true, ..Exits::default() },
+                Action::Drop if self.hook == Hook::DestinationNat => Exits::ANY,
+                // Elsewhere the word belongs to a condition, such as an ICMP type.
+                Action::Translate if self.hook != Hook::DestinationNat => continue,
+                Action::Drop | Action::Translate => Exits { drops: true, ..Exits::default() },
                 Action::Return => Exits { returns: true, ..Exits::default() },
                 Action::Jump(chain) | Action::Goto(chain) => self.exits(chain, depth + 1),
                 Action::Unknown => Exits::ANY,
@@ -225,7 +234,10 @@ impl Ruleset {
 
     /// Whether a rule of any chain may exempt `packet` from connection tracking.
     pub(super) fn may_untrack(&self, packet: &Packet<'_>) -> bool {
-        let mut rules = self.tables_for(packet).flat_map(|table| table.chains.values().flatten());
+        // lvsmesh's own rule runs after connection tracking, so it changes only invalid packets.
+        let applies = |table: &&Table| table.name != CONNTRACK_TABLE || packet.state != Some("new");
+        let tables = self.tables_for(packet).filter(applies);
+        let mut rules = tables.flat_map(|table| table.chains.values().flatten());
         rules.any(|rule| rule.action == Action::Untrack && rule.matches(packet) != Match::No)
     }
 }

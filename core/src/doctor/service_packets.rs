@@ -100,6 +100,23 @@ impl<'a> ServicePackets<'a> {
         self.fate(Hook::Input, request, &self.client_interfaces(listener), &[])
     }
 
+    /// Whether a DNAT rule certainly takes the listener's new connections before IPVS sees them.
+    pub(super) fn is_translated(&self, listener: &Listener) -> bool {
+        // A firewall mark selects its service whatever the destination is.
+        if matches!(listener.service.listen, Listen::Mark { .. }) {
+            return false;
+        }
+        let request =
+            Packet { state: Some("new"), ..self.request(&listener.service, listener.vip) };
+        // Most rulesets need no look at the routes.
+        self.ruleset.fate(Hook::DestinationNat, &request) != Fate::Accepted
+            && alternatives(&self.client_interfaces(listener)).all(|input_interface| {
+                let request = Packet { input_interface, ..request };
+                self.ruleset.fate(Hook::DestinationNat, &request) == Fate::Dropped
+                    && !self.ruleset.may_untrack(&request)
+            })
+    }
+
     /// Returns a client's packet to the service's first port.
     pub(super) fn request(&self, service: &Service, vip: IpAddr) -> Packet<'_> {
         Packet {
@@ -108,6 +125,7 @@ impl<'a> ServicePackets<'a> {
             source: Host::Except(&self.vips),
             destination: Host::At(vip),
             destination_port: first_port(service),
+            is_to_local: true,
             ..Packet::default()
         }
     }

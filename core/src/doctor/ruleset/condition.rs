@@ -27,6 +27,8 @@ pub(in crate::doctor) struct Packet<'a> {
     pub(in crate::doctor) source_port: Option<u16>,
     pub(in crate::doctor) destination: Host<'a>,
     pub(in crate::doctor) destination_port: Option<u16>,
+    /// Whether the destination is known to be an address of this machine.
+    pub(in crate::doctor) is_to_local: bool,
     pub(in crate::doctor) input_interface: Option<&'a str>,
     pub(in crate::doctor) output_interface: Option<&'a str>,
     /// The connection tracking state, as nftables names it.
@@ -49,6 +51,8 @@ pub(super) enum Field {
     SourcePort,
     Destination,
     DestinationPort,
+    /// The type of the destination's route, such as `local`.
+    DestinationType,
     InputInterface,
     OutputInterface,
     /// A connection tracking state, or a status such as `dnat`.
@@ -105,6 +109,9 @@ impl Field {
             Self::SourcePort => is_in_range(packet.source_port?, value),
             Self::Destination => has_address(packet.destination, value),
             Self::DestinationPort => is_in_range(packet.destination_port?, value),
+            Self::DestinationType => {
+                packet.is_to_local.then(|| value.eq_ignore_ascii_case("local"))
+            }
             Self::InputInterface => Some(has_name(packet.input_interface?, value)),
             Self::OutputInterface => Some(has_name(packet.output_interface?, value)),
             Self::State => has_state(packet.state?, &value.to_lowercase()),

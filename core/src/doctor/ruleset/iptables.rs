@@ -4,8 +4,18 @@ use super::condition::{Condition, Field};
 use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, tokenize};
 
 /// Match extensions that test nothing but their options.
-const PLAIN_MATCHES: [&str; 9] =
-    ["tcp", "udp", "sctp", "multiport", "iprange", "state", "conntrack", "comment", "nfacct"];
+const PLAIN_MATCHES: [&str; 10] = [
+    "tcp",
+    "udp",
+    "sctp",
+    "multiport",
+    "iprange",
+    "state",
+    "conntrack",
+    "comment",
+    "nfacct",
+    "addrtype",
+];
 /// Targets after which the packet goes on to the next rule.
 const NON_TERMINATING_TARGETS: [&str; 13] = [
     "LOG", "NFLOG", "MARK", "CONNMARK", "TCPMSS", "DSCP", "TOS", "TTL", "HL", "CLASSIFY",
@@ -20,7 +30,7 @@ pub(super) fn parse(listing: &str) -> Vec<Table> {
     for line in listing.lines() {
         if let Some(name) = line.strip_prefix('*') {
             tables.push(Table::new(name, family, lister));
-        } else if let Some(table) = tables.last_mut().filter(|table| table.name != "nat") {
+        } else if let Some(table) = tables.last_mut() {
             add_line(table, &tokenize(line, &[]));
         }
     }
@@ -35,10 +45,11 @@ fn add_line(table: &mut Table, tokens: &[&str]) {
         [declaration, policy, ..] => {
             let Some(name) = declaration.strip_prefix(':') else { return };
             table.chains.entry(name.to_owned()).or_default();
-            let hook = match name {
-                "PREROUTING" => Hook::Prerouting,
-                "INPUT" => Hook::Input,
-                "FORWARD" => Hook::Forward,
+            let hook = match (name, table.name == "nat") {
+                ("PREROUTING", true) => Hook::DestinationNat,
+                ("PREROUTING", false) => Hook::Prerouting,
+                ("INPUT", false) => Hook::Input,
+                ("FORWARD", false) => Hook::Forward,
                 _ => return,
             };
             let (name, drops_by_default) = (name.to_owned(), *policy == "DROP");
@@ -84,6 +95,7 @@ fn field_of(option: &str) -> Option<Field> {
         "-d" | "--dst-range" => Field::Destination,
         "--sport" | "--sports" => Field::SourcePort,
         "--dport" | "--dports" => Field::DestinationPort,
+        "--dst-type" => Field::DestinationType,
         "-i" => Field::InputInterface,
         "-o" => Field::OutputInterface,
         "--state" | "--ctstate" => Field::State,
@@ -95,6 +107,7 @@ fn parse_target(target: &str, options: &[&str]) -> Option<Action> {
     Some(match target {
         "ACCEPT" => Action::Accept,
         "DROP" | "REJECT" => Action::Drop,
+        "DNAT" | "REDIRECT" => Action::Translate,
         "RETURN" => Action::Return,
         "NOTRACK" => Action::Untrack,
         "CT" if options.contains(&"--notrack") => Action::Untrack,

@@ -74,6 +74,7 @@ fn add_chain(table: &mut Table, name: &str, body: Tokens<'_>) {
 fn parse_hook(kind: &str, hook: &str) -> Option<Hook> {
     match (kind, hook) {
         ("filter", "prerouting") => Some(Hook::Prerouting),
+        ("nat", "prerouting") => Some(Hook::DestinationNat),
         ("filter", "input") => Some(Hook::Input),
         ("filter", "forward") => Some(Hook::Forward),
         _ => None,
@@ -110,8 +111,19 @@ fn parse_rule(mut tokens: Tokens<'_>) -> Vec<Rule> {
     }
     // The rest is not understood, so any of its verdicts may apply.
     conditions.push(Condition::Unknown);
+    conditions.extend(find_state_condition(tokens));
     let actions = (0..tokens.len()).filter_map(|start| parse_action(&tokens[start..]));
     actions.map(|action| Rule { conditions: conditions.clone(), action }).collect()
+}
+
+/// Finds a comparison of the connection state behind an expression that is not understood.
+fn find_state_condition(tokens: Tokens<'_>) -> Option<Condition> {
+    let is_start =
+        |words: Tokens<'_>| matches!(words, [before, "ct", "state"] if !OPERATORS.contains(before));
+    let start = tokens.windows(3).position(is_start)?;
+    let is_top_level = tokens[..=start].iter().all(|token| !matches!(*token, "{" | "#"));
+    let (condition, _) = parse_comparison(Field::State, &tokens[start + 3..])?;
+    is_top_level.then_some(condition)
 }
 
 fn parse_action(tokens: Tokens<'_>) -> Option<Action> {
@@ -121,6 +133,9 @@ fn parse_action(tokens: Tokens<'_>) -> Option<Action> {
         ["return", ..] => Action::Return,
         ["jump", chain, ..] => Action::Jump((*chain).to_owned()),
         ["goto", chain, ..] => Action::Goto((*chain).to_owned()),
+        // A map translates only the packets that it has a key for.
+        ["dnat" | "redirect", rest @ ..] if rest.contains(&"map") => Action::Unknown,
+        ["dnat", "to" | "ip" | "ip6", ..] | ["redirect", ..] => Action::Translate,
         ["notrack", ..] => Action::Untrack,
         ["vmap", map, ..] if map.starts_with('@') => Action::Unknown,
         // The last two are how different versions print an extension of iptables.
@@ -163,6 +178,7 @@ fn parse_field(tokens: Tokens<'_>) -> Option<(Field, Tokens<'_>)> {
         ["ip" | "ip6", "daddr", ..] => (Field::Destination, 2),
         ["tcp" | "udp" | "sctp" | "th", "sport", ..] => (Field::SourcePort, 2),
         ["tcp" | "udp" | "sctp" | "th", "dport", ..] => (Field::DestinationPort, 2),
+        ["fib", "daddr", "type", ..] => (Field::DestinationType, 3),
         ["ct", "state" | "status", ..] => (Field::State, 2),
         _ => return None,
     };
