@@ -84,8 +84,6 @@ impl Tls {
             })?;
             let certified = certified_key(parse_certificates(certificate, "cert_file")?, key)?;
             config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
-            // A session resumed from the shared cache could carry another client identity.
-            config.resumption = rustls::client::Resumption::disabled();
         }
         Ok(config)
     }
@@ -242,11 +240,14 @@ fn system_roots_config() -> Result<Arc<ClientConfig>, HandshakeError> {
 }
 
 fn config_with_roots(roots: RootCertStore) -> ClientConfig {
-    ClientConfig::builder_with_provider(crypto_provider())
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .expect("ring has the suites of both versions")
         .with_root_certificates(roots)
-        .with_no_client_auth()
+        .with_no_client_auth();
+    // A resumed session verifies no certificate, and could carry another client identity.
+    config.resumption = rustls::client::Resumption::disabled();
+    config
 }
 
 pub use crate::released_paths::aliases::external_clients_tls::*;
@@ -323,6 +324,24 @@ mod tests {
         for (address, roots, host, expected) in cases {
             assert_eq!(try_handshake(address, roots, host).await, Err(expected.to_owned()));
             assert_eq!(try_handshake(address, None, host).await, Ok(()), "where nobody asks");
+        }
+    }
+
+    #[tokio::test]
+    async fn no_session_is_resumed() {
+        use tokio::io::AsyncReadExt as _;
+
+        let (address, roots) = start_tls_server(2090).await;
+        for config in [Arc::new(config_with_roots(roots)), unverified_config()] {
+            let connector = TlsConnector::from(config);
+            for _ in 0..2 {
+                let socket = tokio::net::TcpStream::connect(address).await.unwrap();
+                let name = "www.example.org".try_into().unwrap();
+                let mut stream = connector.connect(name, socket).await.unwrap();
+                // Receives the session tickets.
+                drop(stream.read_u8().await);
+                assert_eq!(stream.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
+            }
         }
     }
 }

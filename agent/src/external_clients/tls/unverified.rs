@@ -25,12 +25,14 @@ pub(super) fn unverified_config() -> Arc<ClientConfig> {
             SignatureScheme::RSA_PKCS1_SHA1,
             SignatureScheme::ECDSA_SHA1_Legacy,
         ]);
-        let config = ClientConfig::builder_with_provider(Arc::new(provider))
+        let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .expect("ring has the suites of both versions")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(schemes)))
             .with_no_client_auth();
+        // A server may still resume sessions when its key or certificate is broken.
+        config.resumption = rustls::client::Resumption::disabled();
         Arc::new(config)
     };
     Arc::clone(CONFIG.get_or_init(config))
