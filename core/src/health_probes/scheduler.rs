@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::{DynamicWeight, HealthChange};
+use crate::command::{Discovered, DynamicWeight, HealthChange};
 use crate::health::{self, Check, Health, Unhealthy};
 use crate::model;
 use crate::state::State;
@@ -157,12 +157,12 @@ impl ProbeScheduler {
     /// from the replicated health.
     pub fn update(&mut self, state: &Arc<State>, now: Mono) {
         let previous_state = self.state.replace(Arc::clone(state));
-        if let Some(previous_state) = previous_state
+        if let Some(previous_state) = &previous_state
             && Arc::ptr_eq(previous_state.document(), state.document())
             && previous_state.discovery_results().eq(state.discovery_results())
             && previous_state.members().eq(state.members())
         {
-            return self.apply_health_changes(&previous_state, state, now);
+            return self.apply_health_changes(previous_state, state, now);
         }
         let mut previous_servers = std::mem::take(&mut self.servers);
         let mut new_queries: BTreeMap<Query, Vec<ServerKey>> = BTreeMap::new();
@@ -216,8 +216,26 @@ impl ProbeScheduler {
                 self.servers.insert(key, ProbedServer { checks, replicated_fault });
             }
         }
+        if let Some(previous_state) = &previous_state {
+            self.probe_reported_recoveries(previous_state, state, now);
+        }
         self.stagger_first_probes(new_queries, now);
         self.rebuild_indexes();
+    }
+
+    /// Probes the servers that their source reports as healthy again, because their predecessors stop soon after.
+    fn probe_reported_recoveries(&mut self, previous_state: &State, state: &State, now: Mono) {
+        for (pool, Discovered { unhealthy, .. }) in state.discovery_results() {
+            let Some(previous) = previous_state.discovered(pool) else { continue };
+            for address in previous.unhealthy.difference(unhealthy) {
+                let server = self.servers.get_mut(&(pool.into(), *address));
+                for (_, check) in server.into_iter().flat_map(|it| &mut it.checks) {
+                    if check.deadline().is_some() {
+                        check.reschedule(now);
+                    }
+                }
+            }
+        }
     }
 
     /// Applies health changes in the replicated state when the set of real servers is unchanged. This avoids rebuilding

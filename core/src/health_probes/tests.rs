@@ -565,3 +565,20 @@ fn server_without_retries_is_down_at_its_first_failure_unless_it_has_passed_sinc
         assert_eq!(fleet.fault("web", 80).is_none(), passes_first);
     }
 }
+
+#[test]
+fn server_is_probed_at_once_when_its_source_reports_it_healthy_again() {
+    let source = model::PoolSource::Discovery(model::Discovery::Push);
+    let mut fleet =
+        TestFleet::new(vec![Pool { source, ..pool_with_check("web", tcp_check(0), &[]) }]);
+    let pod = RealServer::new(server_addr(80).ip(), 80, 1);
+    let ready = crate::discovery::merge_discovery_result("web", Ok(vec![pod]), None);
+    let starting =
+        crate::command::Discovered { unhealthy: [server_addr(80)].into(), ..ready.clone() };
+    fleet.commit(Command::Discovered(starting));
+    fleet.advance(SECOND, |_| Some("refused"));
+    assert_eq!(fleet.fault("web", 80), Some("refused (1 probe in a row)"));
+    fleet.commit(Command::Discovered(ready));
+    fleet.advance(Duration::ZERO, |_| None);
+    assert_eq!(fleet.fault("web", 80), None);
+}
