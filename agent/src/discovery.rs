@@ -225,6 +225,10 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         let started_at = Instant::now();
         loop {
             let (result, unhealthy, ignored) = match source.snapshot().await {
+                Ok(_) if source.is_certainly_empty() => {
+                    let reason = "the service has no endpoints, so no real server is usable";
+                    (Err(reason.to_owned()), self.current_servers(), Vec::new())
+                }
                 Ok(Targets { real_servers, unhealthy, ignored }) => {
                     (Ok(real_servers), unhealthy, ignored)
                 }
@@ -347,6 +351,13 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         self.context.warnings.set_bridging(&self.pool, bridging);
         self.report_warnings(&warnings);
         Ok((has_changed, again))
+    }
+
+    fn current_servers(&self) -> BTreeSet<SocketAddr> {
+        let applied = self.state.borrow();
+        let servers =
+            applied.state.discovered(&self.pool).into_iter().flat_map(|it| &it.real_servers);
+        servers.map(RealServer::socket_addr).collect()
     }
 
     async fn propose(&self, discovered: Discovered) -> Result<(), String> {

@@ -119,4 +119,8 @@ impl Source for Kubernetes {
             .targets(self.port_name.as_deref())
             .map_err(|error| self.api.error_with_url(error.into()))
     }
+
+    fn is_certainly_empty(&self) -> bool {
+        self.slices.as_ref().is_some_and(Slices::exist_and_are_empty)
+    }
 }

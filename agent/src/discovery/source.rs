@@ -14,4 +14,9 @@ pub(super) trait Source: Send {
     /// Returns the current set of real servers, or a one-line error that is identical for the same cause. Times out
     /// within seconds. Cancel safe.
     fn snapshot(&mut self) -> impl Future<Output = Result<Targets, Self::Error>> + Send;
+
+    /// Whether the last snapshot proves that no server is left. Most sources may also be empty after a restart.
+    fn is_certainly_empty(&self) -> bool {
+        false
+    }
 }

@@ -179,13 +179,19 @@ impl Slices {
         WatchEvent::Changed
     }
 
+    /// Whether the service certainly has no endpoint. Without any slice, it may only be misnamed.
+    pub(super) fn exist_and_are_empty(&self) -> bool {
+        !self.by_name.is_empty() && self.by_name.values().all(Slice::is_empty)
+    }
+
     /// Converts the endpoints to real servers on the named `port`, or on the only port if `None`.
     ///
     /// A terminating endpoint that still serves gets weight 0, unless no endpoint is ready.
     pub(super) fn targets(&self, port: Option<&str>) -> Result<Targets, NoUsableEndpoint> {
         let mut found: BTreeMap<SocketAddr, (Phase, u32)> = BTreeMap::new();
         let mut ignored = BTreeSet::new();
-        for slice in self.by_name.values() {
+        // The slice of a service without pods has no ports either.
+        for slice in self.by_name.values().filter(|slice| !slice.is_empty()) {
             let name = &slice.metadata.name;
             let port_number = match slice.select_port(port) {
                 Ok(port_number) => port_number,
@@ -239,6 +245,10 @@ impl Slices {
 }
 
 impl Slice {
+    fn is_empty(&self) -> bool {
+        self.endpoints.iter().flatten().all(|endpoint| endpoint.conditions.phase().is_none())
+    }
+
     fn has_same_targets(&self, other: &Self) -> bool {
         let weight = |slice: &Self| slice.metadata.labels.get(WEIGHT_LABEL).cloned();
         (&self.endpoints, &self.ports, weight(self))
