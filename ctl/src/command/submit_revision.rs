@@ -2,10 +2,12 @@
 
 mod apply_request;
 mod drain_before_removal;
+mod own_edit;
 mod removals;
 mod wait;
 
 use lvsmesh_core::document::{self};
+use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
@@ -20,6 +22,7 @@ pub(super) use apply_request::{
     new_request_id,
 };
 pub(super) use drain_before_removal::is_drain_revision;
+use own_edit::OwnEdit;
 use removals::{DEFAULT_MAX_DELETE, RemovalCounts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +34,26 @@ pub(super) enum RunMode {
 impl ChangeRequest {
     /// Submits the change and renders the result. On a terminal, first prompts for confirmation if objects would be
     /// removed.
-    pub(super) async fn submit(
+    pub(super) async fn submit(self, client: &Client, format: Format) -> Result<Outcome, Failure> {
+        self.submit_as(None, client, format).await
+    }
+
+    /// Like [`Self::submit`], for an edit of single objects in `base`. Its waits tolerate other edits. A conflict is
+    /// an `Err` only while nothing is committed, so that the caller may retry it.
+    pub(super) async fn submit_edit(
+        self,
+        base: &Document,
+        client: &Client,
+        format: Format,
+    ) -> Result<Outcome, Failure> {
+        let waits = self.change_options.wait.is_some() || self.change_options.drain.is_some();
+        let edit = waits.then(|| OwnEdit::new(base, &self.document));
+        self.submit_as(edit.as_ref(), client, format).await
+    }
+
+    async fn submit_as(
         mut self,
+        edit: Option<&OwnEdit>,
         client: &Client,
         format: Format,
     ) -> Result<Outcome, Failure> {
@@ -61,14 +82,25 @@ impl ChangeRequest {
             }
         }
         let (dry_run, wait) = (self.change_options.dry_run, self.change_options.wait);
-        let drain_revision = match self.change_options.drain.filter(|_| !dry_run) {
+        let drained = match self.change_options.drain.filter(|_| !dry_run) {
             Some(timeout) => {
                 drain_before_removal::drain_removed_real_servers(client, &self, timeout).await?
             }
             None => None,
         };
+        let drain_revision = drained.as_ref().map(|it| it.revision);
         self.expected_revision = drain_revision.or(self.expected_revision);
-        let (mut response, trial) = self.send(client).await?;
+        let (mut response, trial) = match drained.zip(edit) {
+            None => self.send(client).await?,
+            Some((drained, edit)) => {
+                match drained.complete_edit(client, edit, &self.change_options).await {
+                    Err(failure) if failure.exit_code == Exit::Conflict => {
+                        return Ok(failed_after_commit(String::new(), &failure));
+                    }
+                    result => result?,
+                }
+            }
+        };
         if drain_revision == Some(response.confirms) {
             // Do not warn about confirming this command's own drain revision.
             response.confirms = 0;
@@ -82,14 +114,9 @@ impl ChangeRequest {
         })?;
         let pending = dry_run && !response.unchanged;
         if let Some(until) = wait.filter(|_| !dry_run) {
-            let result = wait::wait_for_rollout(client, response.revision, until).await;
+            let result = wait::wait_for_rollout(client, response.revision, until, edit).await;
             if let Err(failure) = result {
-                // The change is committed even though the wait failed.
-                return Ok(Outcome {
-                    stdout,
-                    stderr: failure.render(),
-                    exit_code: failure.exit_code,
-                });
+                return Ok(failed_after_commit(stdout, &failure));
             }
         }
         Ok(Outcome::success(stdout).with_exit_code(if pending {
@@ -98,6 +125,10 @@ impl ChangeRequest {
             Exit::Success
         }))
     }
+}
+
+fn failed_after_commit(stdout: String, failure: &Failure) -> Outcome {
+    Outcome { stdout, stderr: failure.render(), exit_code: failure.exit_code }
 }
 
 /// Renders the result of an apply, omitting `known_warnings`.

@@ -4,20 +4,23 @@
 //! the change itself. The first revision awaits confirmation, so the fleet rolls it back if lvsctl exits or loses its
 //! connection before the second.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::kernel_planner::service_keys;
 use lvsmesh_core::model::{Document, PoolSource, RealServer, text, tiers};
-use lvsmesh_proto::v1::IpvsService;
+use lvsmesh_proto::v1::{ApplyResponse, IpvsService, Trial};
 use tokio::time::sleep;
 
 use super::apply_request::{ChangeOptions, ChangeRequest};
+use super::own_edit::OwnEdit;
+use super::wait::superseded_error;
 use crate::client::Client;
+use crate::command::conflict_backoff::ConflictBackoff;
 use crate::command::drain::wait::{format_connections, wait_until_drained};
 use crate::command::get::fetch_latest_revision;
-use crate::error::Failure;
+use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 
 /// Time for weight 0 to reach every kernel, and for the last new connections to be counted there.
@@ -46,13 +49,13 @@ struct PoolDrain {
     services: Vec<IpvsService>,
 }
 
-/// Drains the real servers that `change` removes, and waits up to `timeout` for their connections to end. Returns the
-/// intermediate revision, on which the change must then be based, or `None` if there is nothing to drain.
+/// Drains the real servers that `change` removes, and waits up to `timeout` for their connections to end. Returns
+/// `None` if there is nothing to drain.
 pub(super) async fn drain_removed_real_servers(
     client: &Client,
     change: &ChangeRequest,
     timeout: Duration,
-) -> Result<Option<u64>, Failure> {
+) -> Result<Option<Drained>, Failure> {
     let before = fetch_latest_revision(client).await?;
     let is_current =
         change.expected_revision.is_none_or(|is_current| is_current == before.revision);
@@ -86,9 +89,9 @@ pub(super) async fn drain_removed_real_servers(
     ));
     let started_at = Instant::now();
     sleep(DRAIN_PROPAGATION_DELAY.min(timeout)).await;
-    for PoolDrain { real_servers, services, .. } in pools {
+    for PoolDrain { real_servers, services, .. } in &pools {
         let timeout = timeout.saturating_sub(started_at.elapsed());
-        match wait_until_drained(client, &real_servers, &services, timeout).await {
+        match wait_until_drained(client, real_servers, services, timeout).await {
             Ok(None) => {}
             Ok(Some(remaining)) => {
                 print_stderr(&format!(
@@ -107,7 +110,56 @@ pub(super) async fn drain_removed_real_servers(
             }
         }
     }
-    Ok(Some(response.revision))
+    Ok(Some(Drained { revision: response.revision, pools }))
+}
+
+/// A finished drain.
+pub(super) struct Drained {
+    /// The intermediate revision.
+    pub(super) revision: u64,
+    pools: Vec<PoolDrain>,
+}
+
+impl Drained {
+    /// Removes the drained servers from the newest revision, unless that has undone `edit`.
+    pub(super) async fn complete_edit(
+        &self,
+        client: &Client,
+        edit: &OwnEdit,
+        change_options: &ChangeOptions,
+    ) -> Result<(ApplyResponse, Option<Trial>), Failure> {
+        let mut backoff = ConflictBackoff::new(CONFIRM_MARGIN);
+        loop {
+            let latest = fetch_latest_revision(client).await?;
+            let document = self.remove_from(latest.document);
+            if !edit.stands_in(&document) {
+                return Err(superseded_error(self.revision, latest.revision));
+            }
+            let change = ChangeRequest {
+                document,
+                expected_revision: Some(latest.revision),
+                change_options: change_options.clone(),
+            };
+            match change.send(client).await {
+                Err(failure) if failure.exit_code == Exit::Conflict => {
+                    sleep(backoff.next_delay().ok_or(failure)?).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Keeps a server whose weight somebody has restored.
+    fn remove_from(&self, mut document: Document) -> Document {
+        for PoolDrain { pool, real_servers, .. } in &self.pools {
+            let source =
+                document.pools.iter_mut().find(|it| it.name == *pool).map(|it| &mut it.source);
+            let Some(PoolSource::Listed(listed)) = source else { continue };
+            let drained: BTreeSet<&String> = real_servers.iter().collect();
+            listed.retain(|it| it.weight > 0 || !drained.contains(&it.socket_addr().to_string()));
+        }
+        document
+    }
 }
 
 fn drain_message(real_server_count: usize) -> String {
@@ -209,6 +261,10 @@ mod tests {
             !all_pools_keep_serving(&document(&[]), &plan.pools),
             "the pool was emptied on purpose"
         );
+
+        let drained = Drained { revision: 2, pools: plan.pools };
+        assert_eq!(drained.remove_from(plan.draining_document), after);
+        assert_eq!(drained.remove_from(before.clone()), before, "the weights were restored");
 
         assert_eq!(plan_drain(&after, &after), None);
         let gone = Document { pools: vec![], services: vec![], ..after.clone() };

@@ -6,7 +6,9 @@ use lvsmesh_core::service_health::Level;
 use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
 
+use super::own_edit::OwnEdit;
 use crate::client::{Client, RetryPolicy};
+use crate::command::get::fetch_latest_revision;
 use crate::command::vip::is_left_to_external_master;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
@@ -29,12 +31,15 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// long, it is not a VRRP master.
 const UNCLAIMED_VIP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Waits until `revision` reaches the stage `until`. Fails on timeout, or if a newer revision supersedes it.
+/// Waits until `revision` reaches the stage `until`. Fails on timeout, or if a newer revision supersedes it. An
+/// `edit` is superseded only by a revision that undoes it.
 pub(super) async fn wait_for_rollout(
     client: &Client,
     revision: u64,
     until: WaitUntil,
+    edit: Option<&OwnEdit>,
 ) -> Result<(), Failure> {
+    let mut stands_until = revision;
     let started_at = Instant::now();
     let mut last_printed = String::new();
     let mut last_unblocked_at = started_at;
@@ -44,12 +49,13 @@ pub(super) async fn wait_for_rollout(
                 control.status(request).await
             })
             .await?;
-        if status.revision > revision {
-            let message = format!(
-                "revision {revision} was superseded: the fleet is at revision {}",
-                status.revision
-            );
-            return Err(Failure::new(Exit::Conflict, message).with_hint("see `lvsctl history`"));
+        if status.revision > stands_until {
+            let Some(edit) = edit else { return Err(superseded_error(revision, status.revision)) };
+            let latest = fetch_latest_revision(client).await?;
+            if !edit.stands_in(&latest.document) {
+                return Err(superseded_error(revision, latest.revision));
+            }
+            stands_until = latest.revision;
         }
         let progress = RolloutProgress::from_status(&status, revision, until);
         if progress.unmet_conditions.is_empty() {
@@ -84,6 +90,11 @@ pub(super) async fn wait_for_rollout(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+pub(super) fn superseded_error(revision: u64, latest: u64) -> Failure {
+    let message = format!("revision {revision} was superseded: the fleet is at revision {latest}");
+    Failure::new(Exit::Conflict, message).with_hint("see `lvsctl history`")
 }
 
 struct RolloutProgress {
