@@ -109,7 +109,10 @@ pub fn main() -> ExitCode {
 }
 
 async fn run(args: Args, name: &str) -> Result<Outcome, Failure> {
-    let telemetry = telemetry::start()?;
+    // The variables may be meant for another program.
+    let telemetry = telemetry::start()
+        .inspect_err(|failure| output::print_stderr(&format!("warning: {}", failure.message)))
+        .unwrap_or_default();
     let span =
         tracing::info_span!("lvsctl", otel.name = format!("lvsctl {name}"), otel.kind = "client");
     telemetry.set_span_parent(&span);

@@ -27,7 +27,7 @@ const TRACEPARENT_HEADER: &str = "traceparent";
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tracing state of the process. Call `shut_down` to flush pending spans.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Telemetry {
     tracer_provider: Option<SdkTracerProvider>,
     traceparent: Option<String>,

@@ -343,3 +343,13 @@ async fn director_that_no_group_prefers_can_be_exported() {
     assert!(fleet.succeed("export keepalived --node lvs-1").await.contains("vrrp_instance"));
     assert_eq!(fleet.run("export keepalived --node lvs-9").await.code, 4);
 }
+
+#[tokio::test]
+async fn another_programs_otel_setting_only_causes_a_warning() {
+    let fleet = Fleet::with_document(DOCUMENT).await;
+    let mut command = crate::lvsctl_command(&["--insecure", "--endpoint", &fleet.endpoint, "get"]);
+    command.env("OTEL_TRACES_EXPORTER", "otlp,console");
+    let output = crate::run_command(command).await;
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    assert!(output.stderr.starts_with("warning: cannot export"), "{}", output.stderr);
+}
