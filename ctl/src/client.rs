@@ -310,7 +310,9 @@ fn should_try_next_endpoint(status: &Status, retry: RetryPolicy) -> bool {
             true
         }
         RetryPolicy::Idempotent => {
+            // Only client-side errors, such as a lost connection, have a source.
             matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+                || std::error::Error::source(status).is_some()
         }
         RetryPolicy::IfNotExecuted => false,
     }

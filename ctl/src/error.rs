@@ -165,12 +165,7 @@ impl Failure {
             }
         }
         let conflict = decode_trailer::<v1::HistoryResponse>(status, "lvsmesh-conflict-bin");
-        // An agent that requires TLS closes a plaintext connection.
-        let is_closed = message.contains("broken pipe") || message.contains("connection reset");
-        let plaintext_hint = is_closed.then(|| PLAINTEXT_HINT.to_owned());
-        let hint = text_trailer(status, "lvsmesh-hint-bin")
-            .or_else(|| default_hint(exit))
-            .or(plaintext_hint);
+        let hint = text_trailer(status, "lvsmesh-hint-bin").or_else(|| default_hint(exit));
         let is_transport_error =
             error_source(status).is_some() && tls_error_message(status).is_none();
         // A lost quorum does not count as indeterminate, because an immediate retry would not help.
@@ -281,8 +276,6 @@ pub(crate) fn format_error_chain(error: &(dyn std::error::Error + 'static)) -> S
 /// is stored in an extension.
 const X509_V1_ERROR: &str =
     "the certificate is X.509 version 1: issue it as version 3, with extensions";
-
-const PLAINTEXT_HINT: &str = "the agent closed the connection: if its fleet uses TLS, remove --insecure and use your certificate";
 
 /// Returns the TLS handshake error or fatal alert that caused `error`, if any.
 pub(crate) fn tls_error_message(error: &(dyn std::error::Error + 'static)) -> Option<String> {

@@ -148,8 +148,7 @@ fn error_chain_includes_each_cause_once() {
 }
 
 #[test]
-fn broken_pipe_hints_at_missing_tls() {
+fn broken_pipe_alone_is_no_sign_of_missing_tls() {
     let closed = status_with_trailers(Code::Unknown, "stream closed because of a broken pipe", &[]);
-    let hint = Failure::from_status(&closed).hint.unwrap();
-    assert!(hint.contains("remove --insecure"), "{hint}");
+    assert_eq!(Failure::from_status(&closed).hint, None);
 }

@@ -353,3 +353,18 @@ async fn another_programs_otel_setting_only_causes_a_warning() {
     assert_eq!(output.code, 0, "{}", output.stderr);
     assert!(output.stderr.starts_with("warning: cannot export"), "{}", output.stderr);
 }
+
+#[tokio::test]
+async fn read_goes_to_the_next_endpoint_if_its_agent_dies() {
+    let fleet = Fleet::with_document(DOCUMENT).await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let dying = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        let _connection = listener.accept().await;
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    });
+    let output =
+        run_lvsctl(&["--insecure", "--endpoint", &dying, "--endpoint", &fleet.endpoint, "get"])
+            .await;
+    assert_eq!(output.code, 0, "{}", output.stderr);
+}
