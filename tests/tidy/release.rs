@@ -22,9 +22,9 @@ fn publishing_needs_the_tests_and_both_use_the_workspaces_rust_version() {
 }
 
 #[test]
-fn systemd_does_not_kill_a_slow_start() {
+fn systemd_ends_a_hung_start_but_not_a_slow_one() {
     let unit = include_str!("../../deploy/systemd/lvs-agent.service");
-    assert!(unit.contains("\nTimeoutStartSec=infinity\n"), "{unit}");
+    assert!(unit.contains("\nTimeoutStartSec=10min\n"), "{unit}");
 }
 
 #[test]
