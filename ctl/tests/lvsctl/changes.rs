@@ -14,8 +14,7 @@ async fn apply_with_confirm_within_prints_rollback_deadline_and_can_be_confirmed
     };
     let applied = lvsctl(&["apply", "-f", &path, "--confirm-within", "5m"]).await;
     assert_eq!(applied.code, 0, "{}", applied.stderr);
-    let end =
-        "revision 4 will be rolled back in 5 min, to revision 3, unless you run `lvsctl confirm`\n";
+    let end = "revision 4 will be rolled back in 5 min 0 s, to revision 3, unless you run `lvsctl confirm`\n";
     assert!(applied.stdout.ends_with(end), "{}", applied.stdout);
     assert_eq!(
         recorded.lock().unwrap().last_apply.take().unwrap().document.unwrap().pools.len(),

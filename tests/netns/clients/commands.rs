@@ -30,7 +30,7 @@ const COMMAND_LINES: &str = "
     ! get pools wbe
     pool list web
     ! pool list wbe
-    rollback 1 --confirm-within 1h --wait
+    rollback 1 --confirm-within 30m --wait
     ! rollback 99
     ~ confirm
     ! confirm
