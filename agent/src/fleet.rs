@@ -5,6 +5,7 @@ pub mod call_error;
 pub mod clone_detection;
 pub(crate) mod cluster_version;
 mod demote_on_shutdown;
+pub(crate) mod director_differences;
 pub(crate) mod director_heartbeat;
 pub(crate) mod drains_and_overrides;
 pub(crate) mod evidence;

@@ -41,6 +41,7 @@ use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
+use crate::fleet::director_differences::director_differences;
 use crate::fleet::failure_impact::{
     ADD_DIRECTOR_COMMAND, BrokenLink, FailureImpact, critical_real_server_nodes, only_director_note,
 };
@@ -367,6 +368,10 @@ fn collect_warnings(
     }
     directors::add_drain_causes(&mut warnings, state, &status.nodes);
     directors::add_director_warnings(&mut warnings, state, responses, impact);
+    warnings.set_context(Severity::Note, "lvsctl doctor --all");
+    for note in director_differences(state, responses) {
+        warnings.push_cause_only(Topic::Other, note.what);
+    }
     warnings.set_context(Severity::Trouble, "lvsctl ipvs list --all");
     warnings.extend(hash_table_warnings(state, responses));
     warnings.set_context(Severity::Note, "lvsctl ca status");

@@ -18,6 +18,21 @@ pub struct Beat {
     pub gate: bool,
 }
 
+impl Beat {
+    /// Returns the profile's name, or the promise if no profile has it.
+    pub(crate) fn profile_name(&self) -> String {
+        if self.timing.adaptive.is_some() {
+            return ADAPTIVE_PROFILE.to_owned();
+        }
+        let promise = self.timing.span.promise;
+        let profile = Profile::ALL.into_iter().find(|it| it.span().promise == promise);
+        profile.map_or_else(
+            || format!("promise_ms = {}", promise.as_millis()),
+            |it| it.name().to_owned(),
+        )
+    }
+}
+
 /// Name of the profile in which the holder chooses the timing automatically.
 const ADAPTIVE_PROFILE: &str = "adaptive";
 

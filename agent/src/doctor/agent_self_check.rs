@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use super::own_addresses::own_interfaces;
 use super::{read, routes, state_consistency};
 use crate::config::Config;
+use crate::fleet::director_differences::director_differences;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::{ADD_DIRECTOR_COMMAND, FailureImpact, only_director_note};
 use crate::fleet::fleet_view::{LOG_LAG_WARNING, node_ids};
@@ -63,10 +64,11 @@ impl Doctor {
         let filter_fault =
             lease_status.gate_faults.iter().find(|it| matches!(it, FilterFault::Failed(_)));
         machine.process.ungated = filter_fault.map(ToString::to_string);
-        let (clocks, diverged, firewall_findings) = tokio::join!(
+        let (clocks, diverged, firewall_findings, directors) = tokio::join!(
             self.clock_offsets(&state),
             state_consistency::compare_with_voters(&self.fleet),
-            self.firewall_findings()
+            self.firewall_findings(),
+            self.fleet.query_directors()
         );
         machine.clocks = clocks;
         let report = self.report.borrow().clone();
@@ -95,6 +97,7 @@ impl Doctor {
         findings.extend(report.obstacles);
         if purpose.is_director() {
             findings.extend(doctor::internal::check_leftovers(&state));
+            findings.extend(director_differences(&state, &directors));
             findings.extend(ipvs_table_finding(&state).await);
             let certificates = doctor::internal::LongLivedCertificate::all(&state);
             findings.extend(certificates.iter().filter_map(|it| it.finding(now_unix_ms())));

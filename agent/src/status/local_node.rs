@@ -218,6 +218,13 @@ impl LocalStatus for LocalNode {
         SelfResponse {
             status: Some(node),
             has_read_sources,
+            timing_profile: self.startup_config.beat.profile_name(),
+            untracked_sets: document
+                .failover_sets()
+                .into_iter()
+                .filter(|set| tracked.of_set(set).0.is_empty())
+                .map(ToString::to_string)
+                .collect(),
             bridging: self.discovery_warnings.bridging_servers(),
             claimed_groups: lease_status.claimed_groups().cloned().collect(),
             blocked_groups: lease_status.blocked.into_iter().collect(),

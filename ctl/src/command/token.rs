@@ -61,6 +61,9 @@ fn parse_token_id(text: &str) -> Result<String, Infallible> {
     Ok(id.unwrap_or(&text).to_owned())
 }
 
+const DIRECTOR_NOTE: &str = "note: agent.toml is not replicated. Give a new director the [track], [beat] and [notify] \
+     sections of the others,\nor add --track-process and --profile to this command. --start also starts its agent.\n";
+
 impl Token {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
@@ -87,7 +90,9 @@ async fn create_token(client: &Client, format: Format, args: Create) -> Result<O
         })
         .await?;
     let text = format_output(format, &response, || render::token::join_command(&response))?;
-    Ok(Outcome::success(text))
+    let is_for_director = response.token.iter().flat_map(|it| &it.roles).any(|it| it == "director");
+    let stderr = if is_for_director { DIRECTOR_NOTE.to_owned() } else { String::new() };
+    Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 
 async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure> {
