@@ -17,6 +17,7 @@ use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
 use lvsmesh_agent::setup::internal::{ConfigEdit, SharedOptions, instructions_after_init};
 use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions, lock};
+use lvsmesh_agent::setup::tracked_processes::warn_of_missing_processes;
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
 use lvsmesh_agent::{app, crash_guard, scripts};
@@ -306,6 +307,7 @@ async fn execute(
             let Started { identity, invitations } = bootstrap::init(machine, &fleet, insecure)
                 .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             edit.keep();
+            warn_of_missing_processes(&config);
             tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created");
             let started = start_or_advise(&config, &shared, &common).await;
             // The tokens cannot be shown again, so print them even if the start has failed. Ignore a closed pipe.
@@ -325,6 +327,7 @@ async fn execute(
             };
             let identity = joined.map_err(map_error_with_hint(hint))?;
             edit.keep();
+            warn_of_missing_processes(&config);
             tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined");
             start_or_advise(&config, &shared, &common).await?;
         }

@@ -13,6 +13,8 @@ pub mod leave;
 pub mod machine_config;
 pub mod recover;
 pub(crate) mod rejoin;
+#[doc(hidden)]
+pub mod tracked_processes;
 
 /// Items that the program `lvs-agent` needs. They may change in any release.
 pub mod internal {
