@@ -4,6 +4,7 @@ mod address_checks;
 pub mod bootstrap;
 mod busy_agent;
 mod config_edits;
+mod config_file;
 pub mod doctor;
 pub mod enrol;
 mod error;

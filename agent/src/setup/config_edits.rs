@@ -2,18 +2,15 @@
 
 use std::fs;
 use std::net::IpAddr;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::doctor::internal::missing_addresses;
 use lvsmesh_core::model::Document;
 use lvsmesh_kernel::chain;
-use serde::Deserialize;
-use toml::Spanned;
+use toml_edit::{DocumentMut, Item, Table, TomlError, Value};
 
-use super::machine_config::{
-    MachineError, MachineOptions, create_file, read_text, replace_file, system_error,
-};
+use super::config_file::{create_file, encode, read_text, replace_file};
+use super::machine_config::{MachineError, MachineOptions, system_error};
 use crate::config::{self, Config};
 use crate::doctor::own_addresses::own_interfaces;
 use crate::node::identity::Identity;
@@ -98,13 +95,17 @@ impl ConfigEdit {
         change: impl FnOnce(&str) -> Result<String, String>,
     ) -> Result<(), MachineError> {
         let old_bytes = fs::read(path).ok();
-        let old = if old_bytes.is_some() { read_text(path)? } else { config::template() };
+        let old = if old_bytes.is_some() {
+            read_text(path).map_err(system_error(format!("read {}", path.display())))?
+        } else {
+            config::template()
+        };
         let old = old.trim_start_matches('\u{feff}');
         let new =
             change(old).map_err(|reason| MachineError::Edit { path: path.to_owned(), reason })?;
         if new != old {
             let write = if old_bytes.is_some() { replace_file } else { create_file };
-            write(path, new.as_bytes())
+            write(path, &encode(&new))
                 .map_err(system_error(format!("write {}", path.display())))?;
             self.undo.push((path.to_owned(), old_bytes));
         }
@@ -132,23 +133,6 @@ impl Drop for ConfigEdit {
     }
 }
 
-/// The keys whose values may be replaced, with their positions.
-#[derive(Deserialize)]
-struct Keys {
-    name: Option<Spanned<String>>,
-    addresses: Option<Spanned<toml::Value>>,
-    beat: Option<BeatKeys>,
-}
-
-#[derive(Deserialize)]
-struct BeatKeys {
-    profile: Option<Spanned<String>>,
-}
-
-fn quoted(text: &str) -> String {
-    toml::Value::from(text).to_string()
-}
-
 /// Returns the text with the options' keys. A missing name or address is left to [`super::machine_config`].
 fn edit_text(
     text: &str,
@@ -156,77 +140,90 @@ fn edit_text(
     addresses: Option<&[IpAddr]>,
     shared: &SharedOptions,
 ) -> Result<String, String> {
-    let keys: Keys = toml::from_str(text).map_err(|error| error.message().to_owned())?;
-    let mut replacements: Vec<(Range<usize>, String)> = Vec::new();
-    let mut appended = String::new();
-    let mut replace_text = |old: &Spanned<String>, new: &str| {
-        replacements.extend((old.get_ref() != new).then(|| (old.span(), quoted(new))));
-    };
-    if let (Some(old), Some(new)) = (&keys.name, name) {
-        replace_text(old, new);
+    let mut file: DocumentMut =
+        text.parse().map_err(|error: TomlError| error.message().to_owned())?;
+    let unedited = file.to_string();
+    if let Some(name) = name.filter(|_| file.contains_key("name")) {
+        set_value(&mut file["name"], name.into());
+    }
+    if let Some(addresses) = addresses.filter(|_| file.contains_key("addresses")) {
+        set_value(&mut file["addresses"], addresses.iter().map(ToString::to_string).collect());
     }
     if let Some(profile) = &shared.profile {
-        let line = format!("\nprofile = {}", quoted(profile));
-        match (keys.beat.and_then(|it| it.profile), end_of_header(text, "[beat]")) {
-            (Some(old), _) => replace_text(&old, profile),
-            (None, Some(end)) => replacements.push((end..end, line)),
-            (None, None) => appended += &format!("\n[beat]{line}\n"),
-        }
+        set_value(&mut section(&mut file, &["beat"])?["profile"], profile.into());
     }
-    if let (Some(old), Some(new)) = (&keys.addresses, addresses) {
-        let new: Vec<String> = new.iter().map(ToString::to_string).collect();
-        replacements.push((old.span(), toml::Value::from(new).to_string()));
+    for process in &shared.track_process {
+        add_tracked_process(&mut file, process)?;
     }
-    replacements.sort_by_key(|(range, _)| std::cmp::Reverse(range.start));
-    let mut text = text.to_owned();
-    for (range, value) in replacements {
-        text.replace_range(range, &value);
-    }
-    text += &appended;
-    shared
-        .track_process
-        .iter()
-        .try_fold(text, |text, process| with_tracked_process(text, process))
-        .and_then(|text| {
-            parse(&text)?;
-            Ok(text)
-        })
-}
-
-fn parse(text: &str) -> Result<toml::Table, String> {
-    text.parse().map_err(|error: toml::de::Error| {
-        format!("the result would be invalid: {}", error.message())
+    let edited = file.to_string();
+    Ok(if edited == unedited {
+        text.to_owned()
+    } else if text.contains("\r\n") {
+        edited.replace("\r\n", "\n").replace('\n', "\r\n")
+    } else {
+        edited
     })
 }
 
-/// Returns the position after the line that is exactly `header`, apart from a comment.
-fn end_of_header(text: &str, header: &str) -> Option<usize> {
-    let mut start = 0;
-    for line in text.split_inclusive('\n') {
-        if line.split('#').next().is_some_and(|it| it.trim() == header) {
-            return Some(start + line.trim_end().len());
-        }
-        start += line.len();
+/// Keeps the old value's comment, and the quotes of an equal string.
+fn set_value(item: &mut Item, mut value: Value) {
+    if value.is_str() && value.as_str() == item.as_str() {
+        return;
     }
-    None
+    if let Some(old) = item.as_value() {
+        *value.decor_mut() = old.decor().clone();
+    }
+    *item = Item::Value(value);
 }
 
-/// Appends an item for `process`, unless one tracks it already.
-fn with_tracked_process(text: String, process: &str) -> Result<String, String> {
-    let table = parse(&text)?;
-    let items = table.get("track").and_then(|it| it.get("process")?.as_table());
-    if items
-        .into_iter()
-        .flat_map(toml::Table::values)
-        .any(|it| it.get("process").and_then(toml::Value::as_str) == Some(process))
-    {
-        return Ok(text);
+/// Returns the table at `path`. A missing one is added inside an inline table, or else at the end of the file.
+fn section<'a>(file: &'a mut DocumentMut, path: &[&str]) -> Result<&'a mut Item, String> {
+    let mut new_table = Table::new();
+    if needs_header(file.as_item(), path) {
+        // Commented-out keys at the end must stay in their own section.
+        let comments = file.trailing().as_str().unwrap_or_default();
+        new_table.decor_mut().set_prefix(format!("{comments}\n"));
+        new_table.set_position(Some(last_position(file.as_table()) + 1));
+        file.set_trailing("");
     }
+    // A parent without keys of its own then gets no header.
+    new_table.set_implicit(true);
+    path.iter()
+        .try_fold(file.as_item_mut(), |parent, key| {
+            let table = parent.as_table_like_mut()?;
+            if !table.contains_key(key) {
+                table.insert(key, Item::Table(new_table.clone()));
+            }
+            table.get_mut(key).filter(|child| child.is_table_like())
+        })
+        .ok_or_else(|| format!("invalid {}: expected a table", path.join(".")))
+}
+
+fn needs_header(parent: &Item, path: &[&str]) -> bool {
+    let [key, rest @ ..] = path else { return false };
+    parent.is_table() && parent.get(key).is_none_or(|child| needs_header(child, rest))
+}
+
+fn last_position(table: &Table) -> isize {
+    let children = table.iter().filter_map(|(_, item)| item.as_table());
+    children.map(last_position).chain(table.position()).max().unwrap_or_default()
+}
+
+/// Adds an item for `process`, unless one tracks it already.
+fn add_tracked_process(file: &mut DocumentMut, process: &str) -> Result<(), String> {
     let name = process.to_ascii_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-    Ok(format!(
-        "{text}\n[track.process.{name}]\nprocess = {}\ninterval = \"100ms\"\n",
-        quoted(process)
-    ))
+    if let Some(items) = file.get("track").and_then(|it| it.get("process")?.as_table_like()) {
+        if items.iter().any(|(_, it)| it.get("process").and_then(Item::as_str) == Some(process)) {
+            return Ok(());
+        }
+        if items.contains_key(&name) {
+            return Err(format!("[track.process.{name}] already tracks another process"));
+        }
+    }
+    let item = section(file, &["track", "process", &name])?;
+    set_value(&mut item["process"], process.into());
+    set_value(&mut item["interval"], "100ms".into());
+    Ok(())
 }
 
 #[cfg(test)]
@@ -247,13 +244,15 @@ mod tests {
         let options = shared("wan", &["haproxy", "php-fpm8.2", "it's \"x\""]);
         for sections in [
             "",
+            "beat.realtime = true\n",
+            "beat = { realtime = true }\ntrack = { process.nginx.process = 'nginx' }\n",
             "[track.process.proxy]\nprocess = 'haproxy'",
             "[beat] # mine\r\nrealtime = true\r\n[track]\r\nprocess.nginx = { process = 'nginx' }\r\n",
             "[beat]\nprofile = 'fast' # old\n",
         ] {
             let text = edit(&format!("{}{sections}", config::DEFAULT), &options).unwrap();
             assert_eq!(edit(&text, &options).unwrap(), text);
-            assert!(text.starts_with(config::DEFAULT));
+            assert!(text.replace('\r', "").starts_with(config::DEFAULT), "{text}");
             let config = Config::read(&text).unwrap();
             assert_eq!(config.beat.timing.span.promise.as_secs(), 2, "{sections}");
             assert_eq!(
@@ -262,7 +261,6 @@ mod tests {
                 "{sections}"
             );
         }
-        assert!(edit("beat.realtime = true", &options).unwrap_err().contains("would be invalid"));
     }
 
     #[test]
@@ -314,7 +312,7 @@ mod tests {
         drop(apply().unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), old);
         apply().unwrap().keep();
-        assert!(fs::read_to_string(&path).unwrap().ends_with("[beat]\nprofile = \"wan\"\n"));
+        assert!(fs::read_to_string(&path).unwrap().ends_with("[beat]\r\nprofile = \"wan\"\r\n"));
 
         fs::write(&path, old + "[join]\npeers = ['192.0.2.1']").unwrap();
         assert!(apply().unwrap_err().to_string().contains("never written"));

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,7 @@ use lvsmesh_kernel::chain;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
+use super::config_file::{create_file, encode, read_text, replace_file};
 use crate::config::{self, Config, ConfigError, Fault};
 use crate::node::private_file;
 
@@ -197,7 +198,11 @@ impl Machine {
             [] => vec!["director".to_owned()],
             roles => roles.to_vec(),
         };
-        let existing_text = if file_exists { Some(read_text(path)?) } else { None };
+        let existing_text = if file_exists {
+            Some(read_text(path).map_err(system_error(format!("read {}", path.display())))?)
+        } else {
+            None
+        };
         let draft =
             ConfigDraft { path: path.to_owned(), existing_text, missing_keys, fleet_assigns_roles };
         let config = Config::read(&draft.render(&name, &roles, address)).map_err(|faults| {
@@ -288,7 +293,7 @@ impl Machine {
         let [address, ..] = addresses[..] else { return Ok(()) };
         let text = draft.render(name, &roles, address);
         let write = if draft.existing_text.is_some() { replace_file } else { create_file };
-        write(path, text.as_bytes()).map_err(system_error(format!("write {}", path.display())))
+        write(path, &encode(&text)).map_err(system_error(format!("write {}", path.display())))
     }
 }
 
@@ -327,41 +332,6 @@ fn insert_key(text: &str, key: &str, value: &str) -> String {
         start += line.len();
     }
     format!("{key} = {value}\n{text}")
-}
-
-/// Reads a UTF-8 file verbatim, to preserve its line endings, and decodes any other.
-pub(super) fn read_text(path: &Path) -> Result<String, MachineError> {
-    let read_decoded = || {
-        lvsmesh_common::text::file(path)
-            .map(|text| text.as_str().to_owned())
-            .map_err(io::Error::other)
-    };
-    fs::read_to_string(path)
-        .or_else(|_| read_decoded())
-        .map_err(system_error(format!("read {}", path.display())))
-}
-
-pub(super) fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
-    let mut file = fs::File::create_new(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
-}
-
-/// Replaces the file atomically and preserves its permissions.
-pub(super) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let path = fs::canonicalize(path)?;
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    let temp_path = path.with_extension("toml.new");
-    fs::copy(&path, &temp_path)?;
-    let result = fs::write(&temp_path, bytes)
-        .and_then(|()| fs::File::open(&temp_path)?.sync_all())
-        .and_then(|()| fs::rename(&temp_path, &path));
-    if result.is_err() {
-        drop(fs::remove_file(&temp_path));
-    }
-    result?;
-    fs::File::open(dir)?.sync_all()
 }
 
 const fn role_name(role: Role) -> &'static str {

@@ -1,0 +1,92 @@
+//! Reads and rewrites `agent.toml` without changing its comments or its owner.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::Path;
+
+/// While a text is edited, the private-use characters from here on stand for bytes that are not UTF-8.
+const RAW_BYTE_BASE: u32 = 0x10_fe00;
+
+/// Reads a file so that [`encode`] restores it, also with comments in Latin-1 or GBK. UTF-16 becomes UTF-8.
+pub(super) fn read_text(path: &Path) -> io::Result<String> {
+    let bytes = fs::read(path)?;
+    if bytes.contains(&0) {
+        return Ok(lvsmesh_common::text::file(path).map_err(io::Error::other)?.as_str().to_owned());
+    }
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text += chunk.valid();
+        let raw_bytes = chunk.invalid().iter().map(|byte| RAW_BYTE_BASE + u32::from(*byte));
+        text.extend(raw_bytes.filter_map(char::from_u32));
+    }
+    Ok(text)
+}
+
+pub(super) fn encode(text: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for character in text.chars() {
+        match u8::try_from(u32::from(character).wrapping_sub(RAW_BYTE_BASE)) {
+            Ok(byte) if !byte.is_ascii() => bytes.push(byte),
+            Ok(_) | Err(_) => bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+        }
+    }
+    bytes
+}
+
+pub(super) fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
+    let mut file = fs::File::create_new(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()
+}
+
+/// Replaces the file atomically and preserves its owner, group and permissions.
+pub(super) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let path = fs::canonicalize(path)?;
+    let dir = path.parent().unwrap_or(Path::new("/"));
+    let temp_path = path.with_extension("toml.new");
+    let old = fs::metadata(&path)?;
+    fs::copy(&path, &temp_path)?;
+    let result = fs::write(&temp_path, bytes)
+        .and_then(|()| keep_owner(&temp_path, &old))
+        .and_then(|()| fs::File::open(&temp_path)?.sync_all())
+        .and_then(|()| fs::rename(&temp_path, &path));
+    if result.is_err() {
+        drop(fs::remove_file(&temp_path));
+    }
+    result?;
+    fs::File::open(dir)?.sync_all()
+}
+
+/// A process without `CAP_CHOWN`, as in some containers, may still edit the file.
+fn keep_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
+    match chown(path, Some(old.uid()), Some(old.gid())) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            tracing::warn!(%error, "cannot keep the owner and group of agent.toml");
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewritten_file_keeps_its_owner_and_comments_in_any_encoding() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("agent.toml");
+        let bytes = b"# caf\xe9 \xd6\xf7\xbb\xfa \xc3\xa9\nname = 'a'\n";
+        fs::write(&path, bytes).unwrap();
+        // Only root may do this.
+        drop(chown(&path, Some(4321), Some(1234)));
+        let owner = || fs::metadata(&path).map(|it| [it.uid(), it.gid()]).unwrap();
+        let old_owner = owner();
+        let file: toml_edit::DocumentMut = read_text(&path).unwrap().parse().unwrap();
+        replace_file(&path, &encode(&file.to_string())).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), bytes);
+        assert_eq!(owner(), old_owner);
+    }
+}
