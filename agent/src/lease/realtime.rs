@@ -42,7 +42,8 @@ pub(super) fn request_realtime_priority(handle: &RealTimeHandle) {
         // Cannot fail: only this thread sets the handle, and only once.
         Ok(thread) => drop(handle.set(thread)),
         Err(error) => {
-            tracing::warn!(%error, "cannot set real-time priority for the lease thread; consider beat.profile = \"relaxed\"");
+            tracing::warn!(%error, "cannot set real-time priority for the lease thread; \
+                consider `profile = \"relaxed\"` under `[beat]`");
         }
     }
     if let Err(error) = lock_memory() {

@@ -158,7 +158,8 @@ impl<'a> MisplacedVip<'a> {
     fn to_finding(&self) -> Finding {
         let remedy = match self.command() {
             Some(command) => format!(
-                "run `{command}`; if the directors' interfaces have different names, set `interfaces` in agent.toml instead"
+                "run `{command}`; if the directors' interfaces have different names, set `interfaces` at the top of \
+                 agent.toml instead"
             ),
             None => format!("move {} to a VIP group on {}", self.address, self.matching),
         };

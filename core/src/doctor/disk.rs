@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::finding::{Check, Finding};
 
 /// The remedy for a `run_dir` that is not on a tmpfs.
-pub const RUN_DIR: &str = "set `run_dir` in agent.toml to a directory below /run";
+pub const RUN_DIR: &str = "set `run_dir` at the top of agent.toml to a directory below /run";
 
 const MIB: u64 = 1 << 20;
 /// Free space below which the doctor reports a fault. Rewriting a document with its history may need this much.
@@ -45,7 +45,7 @@ impl Disk {
         let mut findings = Vec::new();
         if let Some(reason) = &self.refusal {
             let problem = format!("cannot write to {path}: {reason}");
-            let remedy = "the agent stores its identity and the Raft log there: free space, fix the permissions, or set another `data_dir` in agent.toml";
+            let remedy = "the agent stores its identity and the Raft log there: free space, fix the permissions, or set another `data_dir` at the top of agent.toml";
             findings.push(Finding::fault(Check::Space, problem, remedy));
         }
         if let Some(free) = self.free.filter(|free| *free < RECOMMENDED_FREE_BYTES) {

@@ -21,7 +21,8 @@ const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 /// Time within which three expiries of the lease show that its timing does not suit the network or the machines.
 const EXPIRY_WINDOW: Duration = Duration::from_secs(300);
 
-const REALTIME_ADVICE: &str = "on a machine that is short of CPU time, set `beat.realtime = true`";
+const REALTIME_ADVICE: &str =
+    "on a machine that is short of CPU time, set `realtime = true` under `[beat]`";
 
 /// Whether this node holds a failover set, with or without a lease. `epoch` identifies the tenure to the reconciler.
 /// In the default set, it is the Raft term.
@@ -125,7 +126,7 @@ impl Engine {
             [Profile::Relaxed, Profile::Wan].into_iter().find(|it| it.span().promise > longest);
         let advice = match slower.map(Profile::name) {
             Some(profile) => {
-                format!("set `beat.profile = \"{profile}\"` in agent.toml on the voters")
+                format!("set `profile = \"{profile}\"` under `[beat]` in agent.toml on the voters")
             }
             None => "no `beat.profile` tolerates longer delays".to_owned(),
         };

@@ -124,7 +124,8 @@ fn choose_interface(
                 format!("several interfaces have the subnet of {addresses}"),
             );
             Err(Failure { details: list(matching), ..failure }.with_hint(
-                "add interface=NAME; if the directors' interfaces have different names, also set `interfaces` in agent.toml",
+                "add interface=NAME; if the directors' interfaces have different names, also set `interfaces` at the top \
+                 of agent.toml",
             ))
         }
     }
