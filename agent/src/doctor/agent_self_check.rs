@@ -181,8 +181,8 @@ impl Doctor {
     /// addresses and unbound listeners.
     fn failover_findings(&self, lease_status: &LeaseStatus) -> Vec<Finding> {
         let failover = self.observer.failover_state.borrow().clone();
-        let remedy =
-            "repair it, or correct `[track]` in agent.toml; a healthier director takes the VIPs";
+        let remedy = "unless that is intended, as on a database replica, repair it or correct `[track]` in \
+             agent.toml; a healthier director takes the VIPs";
         let mut findings: Vec<Finding> = failover
             .tracked_item_failures
             .values()

@@ -388,7 +388,9 @@ impl CallError {
             ),
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
             Self::LastDirector { .. } => Some("first undrain another director, add one to the group, or delete the group; nothing was changed".to_owned()),
-            Self::Indispensable { .. } => Some("repair the standby, or use --force; nothing was changed".to_owned()),
+            Self::Indispensable { .. } => Some(
+                "repair the standby, unless its state is intended, or use --force; nothing was changed".to_owned(),
+            ),
             Self::Needed { .. } => Some(
                 "restart the agents of the unreachable voters, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
             ),

@@ -522,10 +522,16 @@ impl Evidence<'_> {
                 (what, reasons.map(|(node, item)| format!("on {node}: {}", item.reason)).collect())
             }
         };
+        let next_step = match items.iter().any(|item| item.mandatory) {
+            true => format!(
+                "this may be intended, as on a database replica; otherwise repair {name} on {list}"
+            ),
+            false => format!("repair {name} on {list}; the fleet then recovers by itself"),
+        };
         v1::Cause {
             what,
             consequences,
-            next_step: format!("repair {name} on {list}; the fleet then recovers by itself"),
+            next_step,
             command: nodes
                 .first()
                 .map_or_else(String::new, |it| format!("lvsctl node describe {it}")),
