@@ -88,7 +88,7 @@ pub struct Machine {
 #[must_use]
 pub fn examine(machine: &Machine, purpose: &Purpose) -> Vec<Finding> {
     let mut findings = [
-        modules::check_modules(&machine.modules),
+        modules::check_modules(&machine.modules, purpose),
         machine.ports.iter().map(Port::to_finding).collect(),
         network::check_vips(&machine.interfaces, &machine.addresses, purpose),
         machine.programs.iter().map(Program::to_finding).collect(),

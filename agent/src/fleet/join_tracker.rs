@@ -45,14 +45,15 @@ impl JoinTracker {
         joins.refused.insert(name.to_owned(), (address, now));
     }
 
-    /// Returns a warning for each recently refused machine whose name still belongs to another one.
+    /// Returns a warning for each recently refused machine that has not joined since, under any name.
     pub(crate) fn warnings(&self, state: &State, now: Instant) -> Vec<String> {
         let joins = self.lock();
         let recent =
             joins.refused.iter().filter(|(_, (_, at))| now.duration_since(*at) < REFUSAL_TTL);
         recent
+            .filter(|(_, (address, _))| state.members().all(|it| it.grpc != *address))
             .filter_map(|(name, (address, _))| {
-                let Member { grpc, .. } = state.member_by_name(name).filter(|it| it.grpc != *address)?;
+                let Member { grpc, .. } = state.member_by_name(name)?;
                 Some(format!(
                     "refusing a second machine named {name} at {address}, because that node is at {grpc}; rename the \
                      second machine, or run `lvsctl node remove {name}` if it is the replacement"

@@ -20,7 +20,7 @@ fn remaining_voter<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -
 
 fn sole_voter_reboot_warning(stopped: &str, survivor: &str) -> String {
     format!(
-        "if {survivor} is rebooted or upgraded from 0.2.0 meanwhile, it stays down until {stopped} is back or you run \
+        "if {survivor} is rebooted meanwhile, it stays down until {stopped} is back or you run \
          `lvsctl node remove {stopped} --force` on it"
     )
 }

@@ -85,7 +85,10 @@ pub fn needed(purpose: &Purpose) -> BTreeSet<String> {
     needed
 }
 
-pub(super) fn check_modules(modules: &BTreeMap<String, Presence>) -> Vec<Finding> {
+pub(super) fn check_modules(
+    modules: &BTreeMap<String, Presence>,
+    purpose: &Purpose,
+) -> Vec<Finding> {
     let missing = modules.iter().filter(|(_, presence)| **presence == Presence::Missing);
     let finding = |(module, _): (&String, &Presence)| {
         let problem = format!("this kernel has no module {module}");
@@ -96,6 +99,11 @@ pub(super) fn check_modules(modules: &BTreeMap<String, Presence>) -> Vec<Finding
                     "{problem}, so the kernel cannot block VIP announcements from a hung holder whose lease has expired"
                 ),
                 remedy(module),
+            ),
+            false if module == IPVS && purpose.plan.is_none() => Finding::fault(
+                Check::Module,
+                problem,
+                format!("{}; a floating IP works without it", remedy(module)),
             ),
             false => Finding::fault(Check::Module, problem, remedy(module)),
         }

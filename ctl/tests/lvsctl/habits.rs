@@ -368,3 +368,16 @@ async fn read_goes_to_the_next_endpoint_if_its_agent_dies() {
             .await;
     assert_eq!(output.code, 0, "{}", output.stderr);
 }
+
+#[tokio::test]
+async fn first_mistakes_with_vips_get_a_hint() {
+    let fleet = Fleet::with_document(DOCUMENT).await;
+    for (line, hint) in [
+        ("vip add www 192.0.2.9 interface=eth0", "hint: add vrrp.vrid=N"),
+        ("vip list", "hint: use `lvsctl vip status`"),
+        ("service list", "hint: use `lvsctl get services`"),
+    ] {
+        let stderr = fleet.run(line).await.stderr;
+        assert!(stderr.contains(hint), "{line}: {stderr}");
+    }
+}

@@ -92,11 +92,11 @@ fn sole_voter_leads_after_a_restart_but_needs_forced_peer_removal_after_a_reboot
     let (mut cluster, clients) = start_strict_pair();
     let allowed = cluster.ctl(DIRECTOR_1).run(&["node", "can-stop", DIRECTOR_2]);
     assert!(
-        allowed.code == 0 && allowed.err.contains("if lvs-1 is rebooted or upgraded"),
+        allowed.code == 0 && allowed.err.contains("if lvs-1 is rebooted meanwhile"),
         "{allowed:?}"
     );
     shut_down(&mut cluster, DIRECTOR_2);
-    wait_for_status_error(&cluster, DIRECTOR_1, "if lvs-1 is rebooted or upgraded");
+    wait_for_status_error(&cluster, DIRECTOR_1, "if lvs-1 is rebooted meanwhile");
     cluster.kill(DIRECTOR_1);
     cluster.start(DIRECTOR_1);
     wait_until_serving(&cluster, &clients, DIRECTOR_1);

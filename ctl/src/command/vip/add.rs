@@ -58,6 +58,9 @@ impl Add {
                 Argument::Setting(setting) => settings.push(setting),
             }
         }
+        let is_routed =
+            settings.iter().any(|it| it.is_for("attach") && it.value() == Some(&"routed".into()));
+        let lacks_vrid = !is_routed && !settings.iter().any(|it| it.is_for("vrrp"));
         if !addresses.is_empty() {
             let has = |key| settings.iter().any(|it| it.is_for(key));
             if has("addresses") {
@@ -65,9 +68,6 @@ impl Add {
                     "give either plain addresses or `addresses=`, not both",
                 ));
             }
-            let is_routed = settings
-                .iter()
-                .any(|it| it.is_for("attach") && it.value() == Some(&"routed".into()));
             if !has("interface") && !is_routed {
                 let interface = find_interface(options, &addresses).await?;
                 settings.push(Setting::new("interface", interface.as_str().into()));
@@ -76,7 +76,10 @@ impl Add {
         }
         let description = format!("add VIP group {}", self.name);
         submit_edit(options, self.change_options, &description, |it| {
-            add_object(it, VIP, &self.name, &settings)
+            add_object(it, VIP, &self.name, &settings).map_err(|failure| match lacks_vrid && failure.hint.is_none() {
+                true => failure.with_hint("add vrrp.vrid=N, with a number from 1 to 255 that is unused on that network"),
+                false => failure,
+            })
         })
         .await
     }
