@@ -1,6 +1,7 @@
 //! `lvsctl snapshot`.
 
 use std::fs;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use lvsmesh_proto::backup::{self, Backup};
@@ -115,9 +116,22 @@ fn inspect_snapshot(format: Format, file: &Path) -> Result<Outcome, Failure> {
 /// Reads and verifies a snapshot file.
 fn read_snapshot(file: &Path) -> Result<Backup, Failure> {
     let name = file.display().to_string();
-    let bytes = fs::read(file)
+    let bytes = read_limited(file)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot read {name}: {error}")))?;
     decode_snapshot(&name, &bytes)
+}
+
+fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
+    const MAX_LEN: u64 = 1 << 30;
+    let file = fs::File::open(path)?;
+    let mut bytes = Vec::new();
+    // A pipe or a device has no length.
+    if file.metadata()?.len() > MAX_LEN
+        || file.take(MAX_LEN).read_to_end(&mut bytes)? as u64 == MAX_LEN
+    {
+        return Err(io::Error::other("a snapshot must be smaller than 1 GiB"));
+    }
+    Ok(bytes)
 }
 
 fn decode_snapshot(name: &str, bytes: &[u8]) -> Result<Backup, Failure> {

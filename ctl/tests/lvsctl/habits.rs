@@ -381,3 +381,11 @@ async fn first_mistakes_with_vips_get_a_hint() {
         assert!(stderr.contains(hint), "{line}: {stderr}");
     }
 }
+
+#[tokio::test]
+async fn huge_file_is_not_read_as_a_snapshot() {
+    let (_directory, path) = write_temp_file("");
+    std::fs::File::create(&path).unwrap().set_len(2 << 30).unwrap();
+    let stderr = run_lvsctl(&["snapshot", "inspect", &path]).await.stderr;
+    assert!(stderr.contains("smaller than 1 GiB"), "{stderr}");
+}
