@@ -31,6 +31,7 @@ mod ipvs_reboot;
 mod ipvs_repair;
 mod ipvs_routed;
 mod ipvs_suspects;
+mod ipvs_sync;
 mod ipvs_table;
 mod ipvs_trial;
 mod ipvs_views;

@@ -3,6 +3,7 @@
 //! A VIP without a service also fails over on a kernel without IPVS. With a service, directors on such a kernel report
 //! that they are not eligible. Forwarding is tested in the `lab` suite.
 
+mod busy_machine;
 mod changes;
 mod clients;
 mod deploy;
