@@ -3,6 +3,7 @@
 
 mod firewalls;
 mod forward_chain;
+mod published_port;
 mod source_nat;
 
 use std::io::{self, BufRead as _, BufReader, Write as _};

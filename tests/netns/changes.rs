@@ -4,6 +4,7 @@ mod documents;
 mod drift;
 mod file_encodings;
 mod member_addresses;
+mod parallel_edits;
 mod plans;
 mod restart;
 mod safe_changes;

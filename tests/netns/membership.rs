@@ -1,6 +1,7 @@
 //! Joining, leaving, and recovering from a lost quorum.
 
 mod addresses;
+mod differences;
 mod disasters;
 mod members;
 mod rejoin;
