@@ -145,11 +145,10 @@ fn replace_dead_director(site: &Site) {
     dead.run_ok("systemctl stop lvs-agent; rm -r /var/lib/lvsmesh/*");
     wait_for_command_output(site, LVS_1.0, "lvsctl status", 3, "lvs-2");
     let steps = first_code_block_in_section(RECOVERY_GUIDE, "## Replace a dead director", "sh");
-    let [token, _, start, _] = steps.lines().collect::<Vec<_>>()[..] else { panic!("{steps}") };
+    let [token, _, _] = steps.lines().collect::<Vec<_>>()[..] else { panic!("{steps}") };
     let output = site.machine(LVS_1.0).run_ok(token);
     let join = output.lines().find(|line| line.contains("lvs-agent join"));
-    dead.run_ok(join.expect("it prints the join command"));
-    dead.run_ok(start);
+    dead.run_ok(&format!("{} --start", join.expect("it prints the join command")));
     wait_for_command_output(site, LVS_1.0, "lvsctl failover --to lvs-2", 0, "lvs-2");
     wait_for_command_output(site, LVS_2.0, "lvsctl status", 0, "serving");
     eventually("the new director serves", TIMEOUT, || fetch_page(site).ok());

@@ -13,6 +13,7 @@ use super::{
     TABLE, apply, both_families, connect, dual_stack_lab, pool, serve_tcp, shell, wait_for,
     wait_for_success,
 };
+use crate::markdown::{fenced_blocks, section};
 
 const INSTALL_GUIDE: &str = include_str!("../../../docs/install.md");
 const TESTS_DIRECTORY: &str = env!("CARGO_MANIFEST_DIR");
@@ -30,17 +31,21 @@ table inet filter {
 
 /// Runs the manual's ufw commands on the holder, with a private copy of `/etc/ufw`.
 ///
-/// `ufw` is slow in an emulated VM, so it runs for nothing else: the service's port is added to the application
-/// profile, and the firewall is started as at boot.
+/// `ufw` is slow in an emulated VM, so one subnet stands for the manual's sources. The service's port is opened in the
+/// rule files, and the firewall is started as at boot.
 fn enable_ufw(lab: &Lab) {
-    let commands = INSTALL_GUIDE.lines().find(|line| line.starts_with("ufw "));
-    let commands = commands.expect("the guide has ufw commands");
+    let text = section(INSTALL_GUIDE, "### Firewalls").expect("the guide has this section");
+    let sources = "192.168.3.101 192.168.3.102 192.168.3.3 192.168.9.0/24";
+    let commands = fenced_blocks(text, Some("sh"))[0].trim_end().replace(sources, "192.168.3.0/24");
     let copy = lab.directory(LVS_1.0).join("ufw").display().to_string();
     lab.run_on(
         LVS_1.0,
         &format!(
             "cp -a /etc/ufw {copy}
-             sed 's,^ports=,&80/tcp|,' {TESTS_DIRECTORY}/../deploy/firewall/lvsmesh >{copy}/applications.d/lvsmesh
+             cp {TESTS_DIRECTORY}/../deploy/firewall/lvsmesh {copy}/applications.d
+             for v in '' 6; do
+               sed -i \"/^COMMIT/i -A ufw$v-before-input -p tcp --dport 80 -j ACCEPT\" {copy}/before$v.rules
+             done
              sed -i 's/^ENABLED=.*/ENABLED=no/' {copy}/ufw.conf
              unshare --mount sh -ec 'mount --bind {copy} /etc/ufw
              {commands} && sed -i s/^ENABLED=no/ENABLED=yes/ /etc/ufw/ufw.conf && /lib/ufw/ufw-init start'"

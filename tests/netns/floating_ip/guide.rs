@@ -91,15 +91,17 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
         let path = "PATH=$PATH:$(ls -d /usr/lib/postgresql/*/bin | tail -1); export PGDATA=~/data";
         site.machine(name).run_ok(&format!("su - postgres -c 'set -e; {path}; {lines}'"))
     };
-    let start = "pg_ctl start -l log -o -h0.0.0.0";
+    let start = "pg_ctl start -l log -o -h0.0.0.0 -o -N5";
     let trust = "echo host all,replication all samenet trust >>data/pg_hba.conf";
     postgres(A, &format!("initdb -N; {trust}; {start}"));
     postgres(B, &format!("pg_basebackup -h {} -D data -R -c fast; {start}", LVS_1.1));
     site.run_commands(&untracked_pair_commands().concat());
     // The reload has to start the script runner. Each failed check logs whether the VIP is still there.
-    let item = guide_code_blocks("## A database primary", "toml")[0].replace(
-        "-qx f",
-        "-qx f && echo >>/tmp/passed || { ip -o -4 address show to VIP >>/tmp/held; exit 1; }",
+    let recipe =
+        guide_code_blocks("### With PostgreSQL alone", "toml")[0].replace("17/main", "data");
+    let item = recipe.replace(
+        "pg_isready -q",
+        "pg_isready -q && echo >>/tmp/passed || { ip -o -4 address show to VIP >>/tmp/held; exit 1; }",
     );
     for name in [B, A] {
         site.machine(name).run_ok(
@@ -120,6 +122,15 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
 
     // Wait for `rise` passes, because until then a single failure marks the item as failed.
     site.machine(A).retry_until_ok("[ $(wc -l </tmp/passed) -gt 2 ]");
+    site.machine(A).retry_until_ok("lvsctl status | grep 'next: this may be intended'");
+
+    site.machine(A).retry_until_ok(
+        "psql -U postgres -c 'SELECT pg_sleep(300)' >/dev/null 2>&1 &
+         psql -U postgres -c '' 2>&1 | grep 'too many clients'",
+    );
+    timing::assert_no_fault_for("a full primary keeps the VIP", Duration::from_secs(5), || {
+        (!has_vip(A)).then(String::new)
+    });
     postgres(A, "pg_ctl stop -m immediate");
     eventually("the VIP is released", Duration::from_secs(20), || (!has_vip(A)).then_some(()));
     assert_replica_has_no_vip();
