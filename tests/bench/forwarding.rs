@@ -67,7 +67,8 @@ fn create_lab(path: Path) -> Lab {
     lab.run_on(RS_1.0, "ip address add fd00:4::3/64 dev eth1 nodad");
     for (name, address) in [LVS_1, LVS_2] {
         let script = format!(
-            "ip address add fd00:4::{}/64 dev eth1 nodad; sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+            "ip address add fd00:4::{}/64 dev eth1 nodad
+             sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
              ip route add default via {}; ip route add default via {}",
             address.octets()[3],
             CLIENT.1,

@@ -12,7 +12,8 @@ pub enum ClientError {
     #[error("{file}: {reason}")]
     SecretFile { file: String, reason: String },
     /// The document refers to a file outside the secrets directory.
-    #[error("{file}: not in the secrets directory {}; move it there, or set `secrets` at the top of agent.toml", directory.display())]
+    #[error("{file}: not in the secrets directory {}; move it there, or set `secrets` \
+             at the top of agent.toml", directory.display())]
     OutsideSecrets { file: String, directory: PathBuf },
     #[error("invalid {what}: {reason}")]
     Invalid { what: &'static str, reason: String },

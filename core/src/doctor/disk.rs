@@ -45,7 +45,8 @@ impl Disk {
         let mut findings = Vec::new();
         if let Some(reason) = &self.refusal {
             let problem = format!("cannot write to {path}: {reason}");
-            let remedy = "the agent stores its identity and the Raft log there: free space, fix the permissions, or set another `data_dir` at the top of agent.toml";
+            let remedy = "the agent stores its identity and the Raft log there: free space, fix the permissions, \
+                or set another `data_dir` at the top of agent.toml";
             findings.push(Finding::fault(Check::Space, problem, remedy));
         }
         if let Some(free) = self.free.filter(|free| *free < RECOMMENDED_FREE_BYTES) {

@@ -76,9 +76,14 @@ impl Add {
         }
         let description = format!("add VIP group {}", self.name);
         submit_edit(options, self.change_options, &description, |it| {
-            add_object(it, VIP, &self.name, &settings).map_err(|failure| match lacks_vrid && failure.hint.is_none() {
-                true => failure.with_hint("add vrrp.vrid=N, with a number from 1 to 255 that is unused on that network"),
-                false => failure,
+            add_object(it, VIP, &self.name, &settings).map_err(|failure| {
+                match lacks_vrid && failure.hint.is_none() {
+                    true => failure.with_hint(
+                        "add vrrp.vrid=N, with a number from 1 to 255 \
+                    that is unused on that network",
+                    ),
+                    false => failure,
+                }
             })
         })
         .await
@@ -127,8 +132,8 @@ fn choose_interface(
                 format!("several interfaces have the subnet of {addresses}"),
             );
             Err(Failure { details: list(matching), ..failure }.with_hint(
-                "add interface=NAME; if the directors' interfaces have different names, also set `interfaces` at the top \
-                 of agent.toml",
+                "add interface=NAME; if the directors' interfaces have different names, also set `interfaces` \
+                 at the top of agent.toml",
             ))
         }
     }
