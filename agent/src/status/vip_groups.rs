@@ -69,8 +69,14 @@ fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1:
         .any(|(_, it)| it.vrrp_daemon.is_some() && it.local_conflicts.contains(&vip.name));
     let blocked = response.blocked_groups.get(&vip.name).filter(|_| !has_external_daemon);
     let awaited = awaited_release(state, vip, responses).filter(|_| status.silent);
-    status.unclaimed_reason =
-        awaited.map(|(_, reason)| reason).or_else(|| blocked.cloned()).unwrap_or_default();
+    // An empty reason means that the holder yields, which `--wait ready` accepts.
+    let is_yielding = has_external_daemon || external_priority.is_some();
+    let is_pending = status.silent && !is_yielding && !fitness.unclaimable.contains_key(&vip.name);
+    status.unclaimed_reason = awaited
+        .map(|(_, reason)| reason)
+        .or_else(|| blocked.cloned())
+        .or_else(|| is_pending.then(|| "it has not claimed the group yet".to_owned()))
+        .unwrap_or_default();
     status.gated = response.gated.contains(&vip.name);
     if !status.gated {
         status.ungated_reason.clone_from(&response.ungated_reason);

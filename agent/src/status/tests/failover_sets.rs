@@ -60,6 +60,23 @@ fn holder_of_a_named_set_is_healthy_without_a_lease() {
 }
 
 #[test]
+fn silent_holder_has_a_reason_unless_it_yields() {
+    for (index, holder, group) in [(0, LVS_1, "web"), (1, LVS_2, "db")] {
+        let (fleet, mut responses) = fleet_with(|_| {});
+        let mut reason_after = |change: &dyn Fn(&mut SelfResponse)| {
+            edit_response(&mut responses, holder, change);
+            build_status(&fleet, &responses).vips[index].unclaimed_reason.clone()
+        };
+        assert_eq!(reason_after(&|_| {}), "");
+        assert_eq!(
+            reason_after(&|it| it.vips_attached.clear()),
+            "it has not claimed the group yet"
+        );
+        assert_eq!(reason_after(&|it| it.external_priorities.extend([(group.into(), 100)])), "");
+    }
+}
+
+#[test]
 fn named_set_without_one_working_holder_is_not_serving() {
     let status_after = |id: NodeId, change: fn(&mut SelfResponse)| {
         let (fleet, mut responses) = fleet_with(|_| {});
