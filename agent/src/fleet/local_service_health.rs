@@ -216,7 +216,7 @@ impl Observer {
     }
 
     /// Collects the inputs for rating each service's health. They are complete for the sets that this node holds. For
-    /// another named set it has the fitness reports, and for the default set only the recorded events.
+    /// the others it has the fitness reports and the recorded events.
     pub(crate) fn verdict_facts(&self, state: &State) -> Facts {
         let mut facts = Facts {
             unchecked: self.check_progress.borrow().unchecked.clone(),
@@ -235,13 +235,16 @@ impl Observer {
         for view in failover.named_views() {
             facts.in_named_sets.extend(self.named_set_holdings(state, view, failover.own_id));
         }
+        let view = failover.views.get(&SetName::DEFAULT).cloned().unwrap_or_default();
         if matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
             let unleased = self.lease_status.borrow().unleased.is_some();
-            let view = failover.views.get(&SetName::DEFAULT).cloned().unwrap_or_default();
             facts.holding = Holding::By(Holder {
                 unleased,
                 ..self.own_problems(state, &view, failover.own_id)
             });
+        } else if let Holding::By(recorded) = &mut facts.holding {
+            // The loss of a holder is recorded only after the time that a takeover may need.
+            recorded.unclaimable = unclaimable_by_all(&view);
         }
         facts
     }
@@ -331,6 +334,18 @@ fn reported_problems(view: &FleetView, id: NodeId) -> Holder {
     Holder::of(view, id, view.nodes.get(&id).map(|node| node.fitness.clone()).unwrap_or_default())
 }
 
+/// Returns the VIP groups that every director reports as unclaimable, each with one of the reasons.
+fn unclaimable_by_all(view: &FleetView) -> BTreeMap<String, String> {
+    let with_reason = |group: &String| {
+        let reason_of = |id: &NodeId| view.nodes.get(id)?.fitness.unclaimable.get(group).cloned();
+        let reasons: Vec<String> = view.directors.iter().map(reason_of).collect::<Option<_>>()?;
+        // Only this node's own report has the text.
+        let reason = Some(reasons.into_iter().max()?).filter(|it| !it.is_empty());
+        Some((group.clone(), reason.unwrap_or_else(|| "no director is eligible".to_owned())))
+    };
+    view.groups.iter().filter_map(with_reason).collect()
+}
+
 /// An observer for a node that never holds the VIPs.
 impl Default for Observer {
     fn default() -> Self {
@@ -361,10 +376,38 @@ pub(super) fn unattached_groups(
 
 #[cfg(test)]
 mod tests {
+    use lvsmesh_core::command::Command;
+    use lvsmesh_core::events::Fact;
     use lvsmesh_core::failover::internal::SetReport;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document_with_named_set};
+
+    #[test]
+    fn group_that_no_director_can_claim_is_down_before_that_is_recorded() {
+        let mut fleet = TestFleet::new();
+        let holds = Fact::Holds { node: LVS_1, why: String::new() };
+        let _outcome = fleet.apply_command(Command::Seen(vec![holds]));
+        let senders = ObserverSenders::default();
+        let observer =
+            Observer { failover_state: senders.failover_state.subscribe(), ..Observer::default() };
+        let reason_with = |reports: &[(NodeId, bool)]| {
+            let nodes = reports.iter().map(|&(id, can_claim)| {
+                let mut node = NodeView::default();
+                let fault = (!can_claim).then(|| ("web".to_owned(), "no carrier".to_owned()));
+                node.fitness.unclaimable.extend(fault);
+                (id, node)
+            });
+            let voters = [LVS_1, LVS_2, WEB_1].into();
+            let view = FleetView::of_set(&fleet.state, &voters, &SetName::DEFAULT, nodes.collect());
+            senders.failover_state.send_modify(|it| it.views = [(SetName::DEFAULT, view)].into());
+            observer.verdict_facts(&fleet.state).of_group("web")
+        };
+        let down = Some(Reason::Unclaimed("no carrier".to_owned()));
+        assert_eq!(reason_with(&[(LVS_1, false), (LVS_2, false)]), down);
+        assert_eq!(reason_with(&[(LVS_1, false), (LVS_2, true)]), None);
+        assert_eq!(reason_with(&[(LVS_1, false)]), None);
+    }
 
     #[test]
     fn verdict_of_a_named_set_follows_the_fitness_reports() {
