@@ -95,7 +95,7 @@ impl UiListener {
                     None => serve_http(connection, router, stopping).await,
                 }
             };
-            let limit = reach_limit(slot, authenticated, ui.requires_login);
+            let limit = reach_limit(slot, authenticated, ui.requires_login, ANONYMOUS_LIFETIME);
             connection_tasks.spawn(async move {
                 tokio::select! {
                     () = serving => {}
@@ -108,10 +108,15 @@ impl UiListener {
 }
 
 /// Completes when a connection must be closed. Without logins, everybody is authenticated, but still counts.
-async fn reach_limit(slot: Slot, authenticated: Authenticated, requires_login: bool) {
+async fn reach_limit(
+    slot: Slot,
+    authenticated: Authenticated,
+    requires_login: bool,
+    lifetime: Duration,
+) {
     let is_authenticated = tokio::select! {
         () = slot.revoked() => false,
-        result = timeout(ANONYMOUS_LIFETIME, authenticated.0.notified()) => result.is_ok(),
+        result = timeout(lifetime, authenticated.0.notified()) => result.is_ok(),
     };
     if is_authenticated && requires_login {
         drop(slot);
@@ -143,5 +148,27 @@ where
     };
     if let Err(error) = outcome {
         tracing::debug!(%error, "a web UI connection failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::ip;
+
+    #[tokio::test]
+    async fn only_a_connection_without_a_session_has_a_deadline() {
+        let is_closed = async |lifetime: Duration, has_session: bool| {
+            let mut slots = ConnectionSlots::new(1);
+            let authenticated = Authenticated::default();
+            if has_session {
+                authenticated.0.notify_one();
+            }
+            let limit = reach_limit(slots.acquire(ip(1)).unwrap(), authenticated, true, lifetime);
+            timeout(Duration::from_millis(50), limit).await.is_ok()
+        };
+        assert!(!is_closed(ANONYMOUS_LIFETIME, false).await);
+        assert!(is_closed(Duration::ZERO, false).await);
+        assert!(!is_closed(Duration::ZERO, true).await);
     }
 }
