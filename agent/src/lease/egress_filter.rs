@@ -180,6 +180,15 @@ impl FilterManager {
         }
     }
 
+    pub(super) fn is_desired_on(&self, ifindex: u32) -> bool {
+        self.desired_ifindexes.contains(&ifindex)
+    }
+
+    /// Detaches an earlier run's filter from an interface that does not get this run's yet.
+    pub(super) fn detach_stale_filter(&self, ifindex: u32) {
+        self.send_job(FilterJob::Detach(ifindex));
+    }
+
     /// Detaches an earlier run's filters from interfaces without a group. Only the first call has an effect.
     pub(super) fn detach_stale_filters_once(&mut self) {
         if !std::mem::replace(&mut self.stale_filters_detached, true) {

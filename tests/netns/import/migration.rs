@@ -1,6 +1,7 @@
 //! Migration from a running keepalived pair to a fleet under traffic, and back.
 
 use std::net::Ipv4Addr;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use lvsmesh_tests::capture::Capture;
@@ -322,4 +323,38 @@ fn keepaliveds_master_runs_no_script_of_the_fleet_and_ignores_its_mandatory_item
     site.wait_until_answered_by(LVS_1.0, Instant::now());
     assert_eq!(site.lost_datagrams(start), 0);
     assert_eq!(site.fleet.notify_calls(LVS_1.0), [""; 0]);
+}
+
+/// The kernel drops outgoing packets while it adds the filter's qdisc.
+#[test]
+fn keepaliveds_master_has_no_egress_filter_until_it_steps_down() {
+    let mut site = Site::start_with([(LVS_1.0, 150), (LVS_2.0, 100)]);
+    let namespace = site.fleet.lab.node(LVS_1.0).namespace.clone();
+    let tc = |arguments: &str| {
+        let output =
+            namespace.run_inside(|| Command::new("tc").args(arguments.split(' ')).output());
+        let output = output.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let wait_for_filter = |step: &str, is_expected: bool| {
+        eventually(step, Duration::from_secs(10), || {
+            (tc("filter show dev eth0 egress").contains("0x6c76736d") == is_expected).then_some(())
+        });
+    };
+    site.fleet.apply(&Document { attach: "responder", ..Document::vip_only() });
+    timing::assert_no_fault_for("no qdisc is added", Duration::from_secs(3), || {
+        Some(tc("qdisc show dev eth0")).filter(|qdiscs| qdiscs.contains("clsact"))
+    });
+
+    tc("qdisc add dev eth0 clsact");
+    site.fleet.lab.run_on(
+        LVS_1.0,
+        "tc filter add dev eth0 egress prio 1 handle 0x6c76736d bpf bytecode '1,6 0 0 0'",
+    );
+    site.fleet.agent_mut(LVS_1.0).restart();
+    wait_for_filter("an earlier run's filter is removed", false);
+
+    site.keepalived_pair.remove(0).stop();
+    wait_for_filter("the filter is attached", true);
 }

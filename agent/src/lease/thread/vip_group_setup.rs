@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vip_engine::internal::{Cleanup, GroupId, Input, LocalAddresses};
+use lvsmesh_core::vip_engine::internal::{Cleanup, Group, GroupId, Input, LocalAddresses};
 use lvsmesh_kernel::internal::host_addresses;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
@@ -52,6 +52,7 @@ impl LeaseThread {
         if self.vips_of_other_programs(&polled.addresses) != self.fleet.local_conflicts {
             self.update_local_conflicts();
         }
+        self.attach_deferred_filters();
         let is_outdated = self
             .groups
             .values()
@@ -81,9 +82,38 @@ impl LeaseThread {
         self.step(Input::LocalAddresses(self.fleet.local_conflicts.clone()));
     }
 
-    /// Keeps the egress filter attached to exactly the groups' interfaces.
+    /// Whether the egress filter must wait, because only another program serves VIPs on the interface. The kernel drops
+    /// outgoing packets while it adds the filter's qdisc.
+    fn is_filter_deferred(&self, ifindex: u32) -> bool {
+        let groups = || {
+            let on_interface = self.groups.values().filter(|it| it.ifindex() == Some(ifindex));
+            on_interface.filter_map(|it| self.engine.group(it.id))
+        };
+        !self.kernel.egress_filter.is_desired_on(ifindex)
+            && groups().any(Group::is_vetoed_locally)
+            && !groups().any(|group| group.master().is_fleet())
+    }
+
+    fn group_ifindexes(&self) -> BTreeSet<u32> {
+        self.groups.values().filter_map(VipGroup::ifindex).collect()
+    }
+
+    fn attach_deferred_filters(&mut self) {
+        let is_due = |ifindex: u32| {
+            !self.kernel.egress_filter.is_desired_on(ifindex) && !self.is_filter_deferred(ifindex)
+        };
+        if self.group_ifindexes().into_iter().any(is_due) {
+            self.sync_filter_interfaces();
+        }
+    }
+
+    /// Keeps the egress filter attached to exactly the groups' interfaces, except where it is deferred.
     fn sync_filter_interfaces(&mut self) {
-        let used = self.groups.values().filter_map(VipGroup::ifindex).collect();
+        let (deferred, used): (BTreeSet<u32>, BTreeSet<u32>) =
+            self.group_ifindexes().into_iter().partition(|it| self.is_filter_deferred(*it));
+        for ifindex in deferred {
+            self.kernel.egress_filter.detach_stale_filter(ifindex);
+        }
         self.kernel.egress_filter.sync_interfaces(&used, self.kernel.guard.as_ref());
     }
 
