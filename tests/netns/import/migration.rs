@@ -17,7 +17,7 @@ const OLD_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
 struct Site {
     capture: Capture,
     prober: Prober,
-    _arp_prober: ArpProber,
+    arp_prober: ArpProber,
     _echoes: Vec<Echo>,
     // Declared after the observers, so that they are dropped first and do not see the teardown.
     fleet: Fleet,
@@ -58,14 +58,7 @@ impl Site {
         let capture = fleet.lab.start_capture();
         let prober = Prober::start(fleet.client(), VIP);
         let arp_prober = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
-        let site = Self {
-            capture,
-            prober,
-            _arp_prober: arp_prober,
-            _echoes: echoes,
-            fleet,
-            keepalived_pair,
-        };
+        let site = Self { capture, prober, arp_prober, _echoes: echoes, fleet, keepalived_pair };
         site.wait_until_answered_by(pair[0].0, Instant::now());
         site
     }
@@ -306,6 +299,9 @@ fn keepaliveds_own_backup_replaces_its_master_while_the_fleet_yields() {
 #[test]
 fn keepaliveds_master_runs_no_script_of_the_fleet_and_ignores_its_mandatory_items() {
     let mut site = Site::start_with([(LVS_1.0, 150), (LVS_2.0, 100)]);
+    // Not on the client: deleting its neighbour entry can drop a datagram that it is sending.
+    let prober = ArpProber::start(site.fleet.lab.node(OLD_1.0), VIP, Duration::from_millis(10));
+    drop(std::mem::replace(&mut site.arp_prober, prober));
     for name in [LVS_1.0, LVS_2.0] {
         let calls = site.fleet.lab.directory(name).join("notify-calls");
         let command = ["/bin/sh", "-c", "echo $* >>$0", &calls.to_string_lossy()];
