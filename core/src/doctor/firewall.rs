@@ -355,6 +355,24 @@ mod tests {
     }
 
     #[test]
+    fn notrack_rule_that_is_not_understood_helps_only_if_it_names_the_vip_or_port() {
+        let nft = |rule: &str| nft_chain("prerouting", &format!("{rule} notrack"));
+        let iptables =
+            |rule: &str| format!("*raw\n:PREROUTING ACCEPT\n-A PREROUTING {rule} -j CT --notrack");
+        for (exemption, is_reported) in [
+            (iptables("-m mark --mark 0x200/0xf00"), true),
+            (iptables("-m mark --mark 0x200/0xf00 -d 192.0.2.1/32"), false),
+            (nft("meta mark 0x00000200"), true),
+            (nft("ip daddr . tcp dport { 192.0.2.9 . 53 }"), true),
+            (nft("ip daddr . tcp dport { 192.0.2.1 . 80 }"), false),
+        ] {
+            let found =
+                findings(&format!("{exemption}\n{JUMPS_TO_DROP}"), Forwarding::Dr, false, false);
+            assert_eq!(found.contains("set `fleet.ipvs.notrack"), is_reported, "{exemption}");
+        }
+    }
+
+    #[test]
     fn nat_needs_the_conntrack_sysctl() {
         for (listing, severity) in [(FIREWALLD, "fault"), (JUMPS_TO_DROP, "warning")] {
             let found = findings(listing, Forwarding::Nat, false, false);

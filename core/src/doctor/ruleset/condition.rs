@@ -62,15 +62,22 @@ pub(super) enum Field {
 #[derive(Clone, Debug)]
 pub(super) enum Condition {
     /// The field has one of the values, or with `is_negated` none.
-    OneOf {
-        field: Field,
-        values: Vec<String>,
-        is_negated: bool,
-    },
-    Unknown,
+    OneOf { field: Field, values: Vec<String>, is_negated: bool },
+    /// The words of an expression that is not understood.
+    Unknown(Vec<String>),
 }
 
 impl Condition {
+    pub(super) fn unknown(words: &[&str]) -> Self {
+        Self::Unknown(words.iter().map(|word| (*word).to_owned()).collect())
+    }
+
+    /// Whether this is not understood, but contains the packet's value of `field`.
+    pub(super) fn mentions(&self, field: Field, packet: &Packet<'_>) -> bool {
+        let Self::Unknown(words) = self else { return false };
+        words.iter().any(|word| field.has_value(packet, word) == Some(true))
+    }
+
     pub(super) fn new(field: Field, values: &[&str], is_negated: bool) -> Self {
         let values = values.iter().map(|value| value.trim_matches('"').to_owned()).collect();
         Self::OneOf { field, values, is_negated }

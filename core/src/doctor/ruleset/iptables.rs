@@ -79,7 +79,7 @@ fn parse_rule(mut tokens: &[&str]) -> Option<Rule> {
             }
             (_, None) => {
                 // The number of its arguments is not known.
-                conditions.push(Condition::Unknown);
+                conditions.push(Condition::unknown(&[option]));
                 tokens = &tokens[1..];
                 continue;
             }

@@ -110,7 +110,7 @@ fn parse_rule(mut tokens: Tokens<'_>) -> Vec<Rule> {
         tokens = rest;
     }
     // The rest is not understood, so any of its verdicts may apply.
-    conditions.push(Condition::Unknown);
+    conditions.push(Condition::unknown(tokens));
     conditions.extend(find_state_condition(tokens));
     let actions = (0..tokens.len()).filter_map(|start| parse_action(&tokens[start..]));
     actions.map(|action| Rule { conditions: conditions.clone(), action }).collect()
@@ -224,7 +224,7 @@ fn parse_verdict_map(conditions: &[Condition], field: Field, tokens: Tokens<'_>)
     let to_rule = |element: Tokens<'_>| {
         let colon = element.iter().position(|token| *token == ":")?;
         let key = match element[0] {
-            "*" => Condition::Unknown,
+            "*" => Condition::unknown(&[]),
             value => Condition::equals(field, value),
         };
         let action = parse_action(&element[colon + 1..])?;

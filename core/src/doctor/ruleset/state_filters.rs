@@ -47,12 +47,13 @@ impl<'a> StateFilter<'a> {
             && rules.all(|rule| rule.names_state("new") && !rule.names_state("untracked"))
     }
 
-    /// Whether an exemption names the request's address or port, or may do so in a way that is not understood.
+    /// Whether an exemption names the request's address or port, even in an expression that is not understood.
     pub(in crate::doctor) fn exempts(&self, request: &Packet<'_>) -> bool {
         self.exemptions.iter().filter(|rule| rule.matches(request) != Match::No).any(|rule| {
-            rule.names(Field::Destination, request)
-                || rule.names(Field::DestinationPort, request)
-                || rule.conditions.iter().any(|it| matches!(it, Condition::Unknown))
+            [Field::Destination, Field::DestinationPort].into_iter().any(|field| {
+                rule.names(field, request)
+                    || rule.conditions.iter().any(|it| it.mentions(field, request))
+            })
         })
     }
 }
