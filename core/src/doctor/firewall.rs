@@ -275,7 +275,7 @@ impl Problem {
 mod tests {
     use super::*;
     use crate::data_path::Server;
-    use crate::model::Vip;
+    use crate::model::{Listen, Marking, PortRange, Protocol, Vip};
 
     const FIREWALLD: &str = include_str!("../../../tests/data/firewalld-1.3.3.nft");
     const JUMPS_TO_DROP: &str = "*filter\n:INPUT DROP [0:0]\n-A INPUT -j before\n\
@@ -553,6 +553,35 @@ mod tests {
             let report = report(&listing, Forwarding::Dr, false, false);
             assert_eq!(report.certain_drops.concat().contains("DNAT"), is_taken, "{listing}");
             assert_eq!(report.translated.len(), usize::from(is_taken), "{listing}");
+        }
+    }
+
+    #[test]
+    fn dnat_takes_a_marked_port_only_if_its_target_is_not_local() {
+        let (mut document, mut listeners) = site(Forwarding::Dr);
+        let ports = [80, 443].map(|port| PortRange { first: port, last: port }).to_vec();
+        let marking = Some(Marking { protocol: Protocol::Tcp, ports });
+        listeners[0].service.listen = Listen::Mark { mark: 1, marking };
+        document.services = vec![listeners[0].service.clone()];
+        let iptables =
+            |rule: &str| format!("*nat\n:PREROUTING ACCEPT\n-A PREROUTING -p tcp {rule}");
+        let nft = |rule: &str| {
+            format!(
+                "table inet n {{\nchain c {{\ntype nat hook prerouting priority dstnat;\n{rule}\n}}\n}}"
+            )
+        };
+        for (listing, targets_interface, is_taken) in [
+            (iptables("--dport 443 -j DNAT --to-destination 172.17.0.2:443"), "docker0", true),
+            (iptables("--dport 443 -j DNAT --to-destination 192.0.2.11:8443"), "lo", false),
+            (iptables("--dport 8443 -j DNAT --to-destination 172.17.0.2:443"), "docker0", false),
+            (iptables("--dport 443 -j REDIRECT --to-ports 8443"), "docker0", false),
+            (nft("tcp dport 80 dnat ip to 172.17.0.2"), "docker0", true),
+            (nft("tcp dport 80 redirect to :8080"), "docker0", false),
+        ] {
+            let routes = ServersOn(targets_interface);
+            let listings = [listing];
+            let report = check_firewall(&listings, false, &document, &listeners, &routes);
+            assert_eq!(report.translated.len(), usize::from(is_taken), "{listings:?}");
         }
     }
 }

@@ -10,7 +10,8 @@ mod state_filters;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use crate::plan::internal::CONNTRACK_TABLE;
 use condition::{Condition, Match};
@@ -72,8 +73,8 @@ enum Action {
     Jump(String),
     Goto(String),
     Untrack,
-    /// Changes the destination.
-    Translate,
+    /// Changes the destination. The new address is `None` for a redirect, or if it is not understood.
+    Translate(Option<IpAddr>),
     /// A verdict that the listing does not show, as from a queue or a named map.
     Unknown,
 }
@@ -184,8 +185,8 @@ impl<'a> Walk<'a> {
                 Action::Accept => Exits { accepts: true, ..Exits::default() },
                 Action::Drop if self.hook == Hook::DestinationNat => Exits::ANY,
                 // Elsewhere the word belongs to a condition, such as an ICMP type.
-                Action::Translate if self.hook != Hook::DestinationNat => continue,
-                Action::Drop | Action::Translate => Exits { drops: true, ..Exits::default() },
+                Action::Translate(_) if self.hook != Hook::DestinationNat => continue,
+                Action::Drop | Action::Translate(_) => Exits { drops: true, ..Exits::default() },
                 Action::Return => Exits { returns: true, ..Exits::default() },
                 Action::Jump(chain) | Action::Goto(chain) => self.exits(chain, depth + 1),
                 Action::Unknown => Exits::ANY,
@@ -240,6 +241,22 @@ impl Ruleset {
         let mut rules = tables.flat_map(|table| table.chains.values().flatten());
         rules.any(|rule| rule.action == Action::Untrack && rule.matches(packet) != Match::No)
     }
+
+    /// Returns the new destination of each DNAT rule that may match `packet`, in any chain.
+    pub(super) fn translation_targets(&self, packet: &Packet<'_>) -> BTreeSet<Option<IpAddr>> {
+        let rules = self.tables_for(packet).flat_map(|table| table.chains.values().flatten());
+        let targets = rules.filter_map(|rule| {
+            let Action::Translate(target) = rule.action else { return None };
+            (rule.matches(packet) != Match::No).then_some(target)
+        });
+        targets.collect()
+    }
+}
+
+/// Reads the target of a DNAT rule, which is an address with an optional port.
+fn parse_translation(target: &str) -> Action {
+    let without_port = || Some(target.parse::<SocketAddr>().ok()?.ip());
+    Action::Translate(target.parse().ok().or_else(without_port))
 }
 
 /// Splits a line at spaces. Each character of `punctuation` is a token, and so is quoted text, with its quotes.

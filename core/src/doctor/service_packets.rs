@@ -102,12 +102,22 @@ impl<'a> ServicePackets<'a> {
 
     /// Whether a DNAT rule certainly takes the listener's new connections before IPVS sees them.
     pub(super) fn is_translated(&self, listener: &Listener) -> bool {
-        // A firewall mark selects its service whatever the destination is.
-        if matches!(listener.service.listen, Listen::Mark { .. }) {
-            return false;
-        }
         let request =
             Packet { state: Some("new"), ..self.request(&listener.service, listener.vip) };
+        match &listener.service.listen {
+            Listen::Port { .. } => self.is_request_translated(listener, request),
+            Listen::Mark { marking, .. } => {
+                marking.iter().flat_map(|it| &it.ports).any(|range| {
+                    let request = Packet { destination_port: Some(range.first), ..request };
+                    // A firewall mark selects its service at any local destination.
+                    self.is_request_translated(listener, request)
+                        && self.has_only_remote_targets(&request)
+                })
+            }
+        }
+    }
+
+    fn is_request_translated(&self, listener: &Listener, request: Packet<'_>) -> bool {
         // Most rulesets need no look at the routes.
         self.ruleset.fate(Hook::DestinationNat, &request) != Fate::Accepted
             && alternatives(&self.client_interfaces(listener)).all(|input_interface| {
@@ -115,6 +125,12 @@ impl<'a> ServicePackets<'a> {
                 self.ruleset.fate(Hook::DestinationNat, &request) == Fate::Dropped
                     && !self.ruleset.may_untrack(&request)
             })
+    }
+
+    /// Whether every DNAT rule that may match `request` sends it to another host or to a container.
+    fn has_only_remote_targets(&self, request: &Packet<'_>) -> bool {
+        let is_remote = |target: IpAddr| self.routes.server_interfaces(target) != ["lo"];
+        self.ruleset.translation_targets(request).into_iter().all(|it| it.is_some_and(is_remote))
     }
 
     /// Returns a client's packet to the service's first port.

@@ -1,7 +1,7 @@
 //! Reads the output of `iptables-save` and `ip6tables-save`.
 
 use super::condition::{Condition, Field};
-use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, tokenize};
+use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, parse_translation, tokenize};
 
 /// Match extensions that test nothing but their options.
 const PLAIN_MATCHES: [&str; 10] = [
@@ -107,7 +107,10 @@ fn parse_target(target: &str, options: &[&str]) -> Option<Action> {
     Some(match target {
         "ACCEPT" => Action::Accept,
         "DROP" | "REJECT" => Action::Drop,
-        "DNAT" | "REDIRECT" => Action::Translate,
+        "DNAT" | "REDIRECT" => match options {
+            ["--to-destination", target, ..] => parse_translation(target),
+            _ => Action::Translate(None),
+        },
         "RETURN" => Action::Return,
         "NOTRACK" => Action::Untrack,
         "CT" if options.contains(&"--notrack") => Action::Untrack,

@@ -1,7 +1,7 @@
 //! Reads the output of `nft list ruleset`.
 
 use super::condition::{Condition, Field};
-use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, tokenize};
+use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, parse_translation, tokenize};
 
 const PUNCTUATION: [char; 4] = ['{', '}', ',', ';'];
 /// Tokens after a field that make it part of a larger expression, or compare it in another way than for equality.
@@ -135,7 +135,10 @@ fn parse_action(tokens: Tokens<'_>) -> Option<Action> {
         ["goto", chain, ..] => Action::Goto((*chain).to_owned()),
         // A map translates only the packets that it has a key for.
         ["dnat" | "redirect", rest @ ..] if rest.contains(&"map") => Action::Unknown,
-        ["dnat", "to" | "ip" | "ip6", ..] | ["redirect", ..] => Action::Translate,
+        ["dnat", "to", target, ..] | ["dnat", "ip" | "ip6", "to", target, ..] => {
+            parse_translation(target)
+        }
+        ["dnat", "ip" | "ip6", ..] | ["redirect", ..] => Action::Translate(None),
         ["notrack", ..] => Action::Untrack,
         ["vmap", map, ..] if map.starts_with('@') => Action::Unknown,
         // The last two are how different versions print an extension of iptables.
