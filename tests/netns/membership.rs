@@ -3,6 +3,7 @@
 mod addresses;
 mod differences;
 mod disasters;
+mod init;
 mod members;
 mod rejoin;
 mod removed;

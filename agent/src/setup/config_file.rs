@@ -1,7 +1,7 @@
 //! Reads and rewrites `agent.toml` without changing its comments or its owner.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
@@ -59,10 +59,13 @@ pub(super) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::File::open(dir)?.sync_all()
 }
 
-/// A process without `CAP_CHOWN`, as in some containers, may still edit the file.
+/// A process in a container may still edit the file if it lacks `CAP_CHOWN`, or if its user namespace does not map the
+/// file's owner or group.
 fn keep_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
     match chown(path, Some(old.uid()), Some(old.gid())) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+        Err(error)
+            if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) =>
+        {
             tracing::warn!(%error, "cannot keep the owner and group of agent.toml");
             Ok(())
         }
