@@ -192,12 +192,12 @@ pub(super) async fn submit_edit(
     let mut backoff = ConflictBackoff::new(options.connection.timeout);
     loop {
         let DesiredState { revision, document, .. } = fetch_latest_revision(&client).await?;
-        let change = ChangeRequest {
+        let request = ChangeRequest {
             document: change(&document)?,
             expected_revision: Some(revision),
             change_options: change_options.clone(),
         };
-        match change.submit_edit(&document, &client, options.format()).await {
+        match request.submit_edit(&document, &change, &client, options.format()).await {
             Err(failure) if failure.exit_code == Exit::Conflict => {
                 tokio::time::sleep(backoff.next_delay().ok_or(failure)?).await;
             }

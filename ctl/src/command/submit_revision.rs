@@ -22,7 +22,7 @@ pub(super) use apply_request::{
     new_request_id,
 };
 pub(super) use drain_before_removal::is_drain_revision;
-use own_edit::OwnEdit;
+use own_edit::{Edit, OwnEdit};
 use removals::{DEFAULT_MAX_DELETE, RemovalCounts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,22 +38,23 @@ impl ChangeRequest {
         self.submit_as(None, client, format).await
     }
 
-    /// Like [`Self::submit`], for an edit of single objects in `base`. Its waits tolerate other edits. A conflict is
+    /// Like [`Self::submit`], for an `edit` of single objects in `base`. Its waits tolerate other edits. A conflict is
     /// an `Err` only while nothing is committed, so that the caller may retry it.
     pub(super) async fn submit_edit(
         self,
         base: &Document,
+        edit: Edit<'_>,
         client: &Client,
         format: Format,
     ) -> Result<Outcome, Failure> {
         let waits = self.change_options.wait.is_some() || self.change_options.drain.is_some();
-        let edit = waits.then(|| OwnEdit::new(base, &self.document));
+        let edit = waits.then(|| OwnEdit::new(base, &self.document, edit));
         self.submit_as(edit.as_ref(), client, format).await
     }
 
     async fn submit_as(
         mut self,
-        edit: Option<&OwnEdit>,
+        edit: Option<&OwnEdit<'_>>,
         client: &Client,
         format: Format,
     ) -> Result<Outcome, Failure> {

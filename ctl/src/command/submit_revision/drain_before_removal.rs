@@ -125,7 +125,7 @@ impl Drained {
     pub(super) async fn complete_edit(
         &self,
         client: &Client,
-        edit: &OwnEdit,
+        edit: &OwnEdit<'_>,
         change_options: &ChangeOptions,
     ) -> Result<(ApplyResponse, Option<Trial>), Failure> {
         let mut backoff = ConflictBackoff::new(CONFIRM_MARGIN);

@@ -5,22 +5,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
 
+use crate::error::Failure;
+
 /// The keys that identify an entry of a list: an object's name, or a real server's address and port.
 const IDENTIFYING_KEYS: [&str; 3] = ["name", "address", "port"];
 
-#[derive(Debug)]
-pub(super) struct OwnEdit {
+/// Returns an edited copy of a document.
+pub(in crate::command) type Edit<'a> = &'a dyn Fn(&Document) -> Result<Document, Failure>;
+
+pub(super) struct OwnEdit<'a> {
     before: Value,
     after: Value,
+    edit: Edit<'a>,
 }
 
-impl OwnEdit {
-    pub(super) fn new(before: &Document, after: &Document) -> Self {
-        Self { before: document::encode(before), after: document::encode(after) }
+impl<'a> OwnEdit<'a> {
+    /// `after` is the result of `edit` for `before`.
+    pub(super) fn new(before: &Document, after: &Document, edit: Edit<'a>) -> Self {
+        Self { before: document::encode(before), after: document::encode(after), edit }
     }
 
     /// Whether `latest` has what the edit added, lacks what it removed, and has the values that it set.
     pub(super) fn stands_in(&self, latest: &Document) -> bool {
+        if self.before == self.after {
+            // The values were already set, so the difference does not show which they are.
+            return (self.edit)(latest).is_ok_and(|edited| edited == *latest);
+        }
         stands(&self.before, &self.after, &document::encode(latest))
     }
 }
@@ -68,7 +78,7 @@ fn identity(object: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::model::{Pool, RealServer};
+    use lvsmesh_core::model::{Pool, PoolSource, RealServer};
 
     use super::*;
 
@@ -84,17 +94,33 @@ mod tests {
     #[test]
     fn edit_stands_beside_other_edits_until_it_is_undone() {
         let before = pool(&[11, 25]);
+        let stands_in = |after: &Document, latest: &Document| {
+            OwnEdit::new(&before, after, &|_| Ok(after.clone())).stands_in(latest)
+        };
         for (after, with_others) in [
             (pool(&[11, 25, 31]), pool(&[41, 32, 25])),
             (pool(&[25]), pool(&[21, 31])),
             (pool(&[13, 25]), pool(&[31, 13])),
             (pool(&[11, 21]), pool(&[17, 21])),
         ] {
-            let edit = OwnEdit::new(&before, &after);
-            assert!(edit.stands_in(&with_others), "{edit:?}");
-            assert!(!edit.stands_in(&before), "{edit:?}");
-            assert!(!edit.stands_in(&Document::default()), "{edit:?}");
+            assert!(stands_in(&after, &with_others), "{after:?}");
+            assert!(!stands_in(&after, &before), "{after:?}");
+            assert!(!stands_in(&after, &Document::default()), "{after:?}");
         }
-        assert!(!OwnEdit::new(&before, &pool(&[13, 25])).stands_in(&pool(&[14, 25])));
+        assert!(!stands_in(&pool(&[13, 25]), &pool(&[14, 25])));
+    }
+
+    #[test]
+    fn repeated_edit_stands_only_while_its_values_do() {
+        let set_first_weight_to_1 = |document: &Document| {
+            let mut document = document.clone();
+            let PoolSource::Listed(servers) = &mut document.pools[0].source else { panic!() };
+            servers[0].weight = 1;
+            Ok(document)
+        };
+        let before = pool(&[11, 25]);
+        let edit = OwnEdit::new(&before, &before, &set_first_weight_to_1);
+        assert!(edit.stands_in(&pool(&[11, 27, 31])));
+        assert!(!edit.stands_in(&pool(&[12, 25])));
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn wait_for_rollout(
     client: &Client,
     revision: u64,
     until: WaitUntil,
-    edit: Option<&OwnEdit>,
+    edit: Option<&OwnEdit<'_>>,
 ) -> Result<(), Failure> {
     let mut stands_until = revision;
     let started_at = Instant::now();
