@@ -1,10 +1,13 @@
 //! Removals with `--drain` can run at the same time.
 
-use lvsmesh_tests::document::Document;
-use lvsmesh_tests::{Fleet, Lab};
+use std::time::Duration;
 
-#[test]
-fn each_removal_drains_once_and_succeeds() {
+use lvsmesh_tests::document::Document;
+use lvsmesh_tests::{Fleet, Lab, eventually};
+use nix::sys::signal::Signal;
+
+/// Returns a fleet with the real servers 192.168.3.51 to 54, and its revision.
+fn fleet_with_four_servers() -> (Fleet, u64) {
     Lab::require_ipvs();
     let fleet = Fleet::start();
     let servers = [1, 2, 3, 4].map(|host| format!("{{ address: 192.168.3.5{host}, port: 80 }}"));
@@ -16,6 +19,12 @@ services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
     fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
     let revision = fleet.wait_until_converged();
     let _holder = fleet.wait_for_holder();
+    (fleet, revision)
+}
+
+#[test]
+fn each_removal_drains_once_and_succeeds() {
+    let (fleet, revision) = fleet_with_four_servers();
     std::thread::scope(|scope| {
         for server in ["192.168.3.51:80", "192.168.3.52:80", "192.168.3.53:80"] {
             let remove = ["realserver", "remove", server, "--pool", "web", "--drain", "1m"];
@@ -25,4 +34,20 @@ services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
     });
     assert_eq!(fleet.wait_until_converged(), revision + 6);
     assert_eq!(fleet.ctl.status().unwrap().services[0].total, 1);
+}
+
+#[test]
+fn removal_fails_and_keeps_a_server_whose_weight_was_restored() {
+    let (fleet, _) = fleet_with_four_servers();
+    let server = "192.168.3.51:80";
+    let mut removal = fleet.ctl.start(&["realserver", "remove", server, "--drain", "5s"]);
+    eventually("the drain is committed", Duration::from_secs(30), || {
+        removal.output().contains("draining 1 real server").then_some(())
+    });
+    removal.signal(Signal::SIGSTOP);
+    let _restored = fleet.ctl.run(&["realserver", "set", server, "--weight", "3"]).expect_success();
+    removal.signal(Signal::SIGCONT);
+    assert_eq!(removal.wait(Duration::from_secs(60)).code(), Some(5), "{}", removal.output());
+    let _revision = fleet.wait_until_converged();
+    assert_eq!(fleet.ctl.status().unwrap().services[0].total, 4);
 }

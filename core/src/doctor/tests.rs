@@ -288,6 +288,15 @@ fn sysctl_pattern_applies_only_without_exact_match() {
 }
 
 #[test]
+fn missing_ipvs_before_the_first_document_says_that_a_floating_ip_works() {
+    let (mut machine, purpose) = healthy_machine();
+    machine.modules.insert("ip_vs".into(), Presence::Missing);
+    let remark = "a floating IP works without it";
+    assert!(single_finding(&machine, &Purpose::default()).2.contains(remark));
+    assert!(!single_finding(&machine, &purpose).2.contains(remark));
+}
+
+#[test]
 fn findings_are_sorted_worst_first() {
     let (mut machine, purpose) = healthy_machine();
     machine.disk.fsync = Some(Duration::from_secs(1));

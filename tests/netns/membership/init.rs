@@ -31,3 +31,9 @@ fn config_with_an_unmapped_group_is_edited_with_a_warning() {
     let log = init_in_user_namespace(4321, &[]);
     assert!(log.contains("cannot keep the owner and group"), "{log}");
 }
+
+#[test]
+fn tracked_process_that_is_not_running_causes_a_warning() {
+    let log = init_in_user_namespace(0, &["--track-process", "proxyd.service"]);
+    assert!(log.contains("`proxyd.service` is not running"), "{log}");
+}
