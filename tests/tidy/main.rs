@@ -1,5 +1,6 @@
 //! Repository rules that the compiler does not check.
 
+mod advice;
 mod cache;
 mod comments;
 mod fault_injection;

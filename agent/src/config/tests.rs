@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::fleet::call_error::CallError;
 
 const MINIMAL_CONFIG: &str = r#"
     name = "node-1"
@@ -31,6 +32,15 @@ fn uncommented_defaults() -> String {
 #[test]
 fn default_file_equals_the_minimal_config() {
     assert_eq!(parse(DEFAULT), parse(MINIMAL_CONFIG));
+}
+
+#[test]
+fn hint_about_the_web_ui_works_when_followed_literally() {
+    let hint = CallError::NoPage { name: None }.hint().unwrap();
+    let parts: Vec<&str> = hint.split('`').collect();
+    let [_, setting, " under an uncommented ", header, _] = parts[..] else { panic!("{hint}") };
+    let edited = DEFAULT.replace(&format!("\n#{header}\n"), &format!("\n{header}\n{setting}\n"));
+    assert!(parse(&edited).unwrap().listen.page.is_some());
 }
 
 #[test]

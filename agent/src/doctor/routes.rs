@@ -28,7 +28,7 @@ pub(super) fn bgp_route_findings(state: &State, node: &str, routes: &OwnRoutes) 
         findings.push(Finding::warning(
             Check::Bgp,
             problem,
-            "set `bird` or `frr` under `[routing]` in agent.toml",
+            "set `bird` or `frr` under an uncommented `[routing]` in agent.toml",
         ));
     }
     for session in routes

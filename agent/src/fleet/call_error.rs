@@ -408,8 +408,8 @@ impl CallError {
                 "add the new CA to each node's tls.ca, replace the certificates, then remove the old CA; `lvsctl ca status` shows the progress".to_owned(),
             ),
             Self::NoPage { .. } => Some(
-                "set `page = \"0.0.0.0:7403\"` under `[listen]` in a node's agent.toml, add or uncomment that \
-                 header if necessary, and restart its agent".to_owned(),
+                "set `page = \"0.0.0.0:7403\"` under an uncommented `[listen]` in a node's agent.toml, \
+                 and restart its agent".to_owned(),
             ),
             Self::NoOperators => Some(
                 "issue operator certificates with your own CA, with the URIs spiffe://FLEET/operator/NAME and lvsmesh:role/ROLE".to_owned(),

@@ -73,7 +73,7 @@ fn profile_note(directors: &Directors<'_>) -> Option<Finding> {
         Finding::note(
             Check::Configuration,
             format!("the directors' timing profiles differ: {}", groups.join("; ")),
-            "set the same `profile` under `[beat]` in agent.toml, and restart the changed agents",
+            "set the same `profile` under an uncommented `[beat]` in agent.toml, and restart the changed agents",
         )
     })
 }

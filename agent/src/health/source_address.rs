@@ -29,8 +29,8 @@ impl ProbeSource {
             let matching = local_addresses.iter().copied().find(|address| network.contains(address));
             matching.ok_or_else(|| {
                 format!(
-                    "`check.source` needs an address in {network}: add one to `source_addresses` under `[checks]` \
-                     in agent.toml"
+                    "`check.source` needs an address in {network}: add one to `source_addresses` under an \
+                     uncommented `[checks]` in agent.toml"
                 )
             })
         });

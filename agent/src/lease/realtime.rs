@@ -43,7 +43,7 @@ pub(super) fn request_realtime_priority(handle: &RealTimeHandle) {
         Ok(thread) => drop(handle.set(thread)),
         Err(error) => {
             tracing::warn!(%error, "cannot set real-time priority for the lease thread; \
-                consider `profile = \"relaxed\"` under `[beat]`");
+                consider `profile = \"relaxed\"` under an uncommented `[beat]`");
         }
     }
     if let Err(error) = lock_memory() {

@@ -118,7 +118,9 @@ impl BootstrapError {
             Self::Identity(error) => error.hint(),
             Self::Store(error) => error.hint(),
             Self::Insecure => Some(
-                "join with a token to get a certificate from the built-in CA, or configure your own certificate under [tls] in agent.toml; with --insecure, anyone who can reach the port has full control of the fleet".to_owned(),
+                "join with a token to get a certificate from the built-in CA, or configure your own certificate under \
+                 an uncommented `[tls]` in agent.toml; with --insecure, anyone who can reach the port has full \
+                 control of the fleet".to_owned(),
             ),
             Self::NoToken | Self::TokenFile { .. } | Self::NoTokenInFile { .. } => Some(
                 "`lvsctl token create`, as root on a director, prints a join command with a token".to_owned(),

@@ -7,7 +7,7 @@ pub const PRIVILEGES: &str = "lvs-agent needs CAP_NET_ADMIN and CAP_NET_RAW in t
 /// The remedy for an inactive eBPF egress filter.
 pub const GATE: &str = "the filter needs Linux 5.8 or later, no TCX egress program on the interface, and CAP_BPF and \
     `SystemCallFilter=bpf` in the systemd unit, or in a container a seccomp profile that allows `bpf`; \
-    `gate = false` under `[beat]` in agent.toml disables it";
+    `gate = false` under an uncommented `[beat]` in agent.toml disables it";
 /// The remedy for a lease thread that cannot raise its scheduling priority.
 pub const PRIORITY: &str = "set `LimitNICE=-20` in the systemd unit";
 

@@ -22,7 +22,7 @@ const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 const EXPIRY_WINDOW: Duration = Duration::from_secs(300);
 
 const REALTIME_ADVICE: &str =
-    "on a machine that is short of CPU time, set `realtime = true` under `[beat]`";
+    "on a machine that is short of CPU time, set `realtime = true` under an uncommented `[beat]`";
 
 /// Whether this node holds a failover set, with or without a lease. `epoch` identifies the tenure to the reconciler.
 /// In the default set, it is the Raft term.
@@ -126,7 +126,9 @@ impl Engine {
             [Profile::Relaxed, Profile::Wan].into_iter().find(|it| it.span().promise > longest);
         let advice = match slower.map(Profile::name) {
             Some(profile) => {
-                format!("set `profile = \"{profile}\"` under `[beat]` in agent.toml on the voters")
+                format!(
+                    "set `profile = \"{profile}\"` under an uncommented `[beat]` in agent.toml on the voters"
+                )
             }
             None => "no `beat.profile` tolerates longer delays".to_owned(),
         };

@@ -53,7 +53,9 @@ pub(super) fn stall_note(node: &str, stall: &Stall) -> String {
     let advice = match sufficient_profile.as_str() {
         _ if longest_ms <= tolerance_ms => String::new(),
         "" => "; no profile would have tolerated it".to_owned(),
-        profile => format!("; `profile = \"{profile}\"` under `[beat]` would have tolerated it"),
+        profile => format!(
+            "; `profile = \"{profile}\"` under an uncommented `[beat]` would have tolerated it"
+        ),
     };
     format!(
         "note: {node}: longest stall in the last hour {longest_ms} ms, tolerance {tolerance_ms} ms{advice}\n"

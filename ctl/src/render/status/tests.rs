@@ -138,7 +138,7 @@ fn stall_beyond_the_tolerance_is_a_note_that_names_a_profile() {
     assert_eq!(
         added_text(300, "relaxed", false),
         "note: lvs-1: longest stall in the last hour 300 ms, tolerance 135 ms; \
-         `profile = \"relaxed\"` under `[beat]` would have tolerated it"
+         `profile = \"relaxed\"` under an uncommented `[beat]` would have tolerated it"
     );
     assert!(added_text(2000, "", false).ends_with("; no profile would have tolerated it"));
 }
