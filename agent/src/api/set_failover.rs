@@ -19,7 +19,8 @@ use crate::fleet::leader_forwarding::{CallContext, map_remote_status};
 use crate::fleet::node_status::{holds_set, successful_responses};
 use crate::transport::channels::one_line;
 
-/// Maximum wait for the target to apply the holder's revision, or for a repaired link to be tested again.
+/// Maximum wait for the target to apply the holder's revision and restore its priority, or for a repaired link to be
+/// tested again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -164,10 +165,15 @@ async fn wait_for_target(
         let responses = fleet.query_nodes(queried).await;
         let view = set_view(&state, &voters, set, &responses);
         let target = choose_target(&state, &view, own_id, request)?;
-        if target.id == own_id || view.can_hand_over(own_id, target.id) {
+        let has_timed_out = started_at.elapsed() >= CATCH_UP_TIMEOUT;
+        // A priority that stays lowered belongs to a fault that `choose_target` tolerates.
+        let awaits_priority = view.would_preempt_successor(own_id, target.id)
+            && !request.for_removal
+            && !has_timed_out;
+        if target.id == own_id || (view.can_hand_over(own_id, target.id) && !awaits_priority) {
             return Ok(target.clone());
         }
-        if started_at.elapsed() >= CATCH_UP_TIMEOUT {
+        if has_timed_out {
             let reason =
                 "it lacks the holder's revision, or exchanges no lease datagrams with the holder";
             return Err(CallError::Unfit { name: target.name.clone(), reason: reason.to_owned() });

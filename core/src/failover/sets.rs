@@ -166,6 +166,15 @@ impl FleetView {
         self.has_datagram_link(holder, to) && revision(to) >= revision(holder)
     }
 
+    /// Whether `holder` would take the set back from `to`, because only `to` advertises a lowered priority. That lasts
+    /// until its controller's next step after the fault has ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn would_preempt_successor(&self, holder: NodeId, to: NodeId) -> bool {
+        let is_lowered = |id: NodeId| self.nodes.get(&id).is_some_and(|node| node.lowered);
+        is_lowered(to) && !is_lowered(holder)
+    }
+
     /// Returns the best other director. Among equally good ones, it prefers one that a handover can reach.
     pub(super) fn best_other_in_named_set(&self, holder: NodeId) -> Option<NodeId> {
         let mut others = self.ranked();

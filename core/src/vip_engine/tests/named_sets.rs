@@ -157,6 +157,27 @@ fn planned_move_releases_only_after_the_successor_has_claimed() {
 }
 
 #[test]
+fn view_predicts_whether_the_holder_takes_a_moved_set_back() {
+    let set = SetName::new("a");
+    for is_lowered in [true, false] {
+        let mut fleet = two_sets(2);
+        fleet.nodes[1].failing_sets.insert(set.clone());
+        // The fault ends just after a step of the controllers.
+        fleet.run(1010);
+        fleet.nodes[1].failing_sets.clear();
+        if !is_lowered {
+            fleet.run(1000);
+        }
+        let view = FleetView::of_set(&fleet.state, &fleet.voters(), &set, fleet.reports(0));
+        assert_eq!(view.would_preempt_successor(node_id(0), node_id(1)), is_lowered);
+        move_set(&mut fleet, 0, 1);
+        fleet.run(2000);
+        assert_eq!(move_results(&fleet), [Ok(())]);
+        assert_eq!(fleet.holders(0), [usize::from(!is_lowered)], "lowered: {is_lowered}");
+    }
+}
+
+#[test]
 fn late_copies_of_heartbeats_do_not_disturb_a_planned_move() {
     for delay_ms in (1..=60).chain([300, 1000]) {
         let mut fleet = two_sets(2);
