@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 
 use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
@@ -18,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixDatagram};
 use tokio::process::{Child, Command};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
@@ -339,6 +340,15 @@ impl Agent {
 
     pub(crate) fn read_log(&self) -> String {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
+    }
+
+    /// Waits until the log contains `text`. A thread writes the log, so it can lag behind the agent's responses.
+    pub(crate) async fn wait_for_log(&self, text: &str) {
+        let started = Instant::now();
+        while !self.read_log().contains(text) {
+            assert!(started.elapsed() < WAIT_TIMEOUT, "no `{text}` in:\n{}", self.read_log());
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     /// Kills the agent with SIGKILL.

@@ -237,11 +237,7 @@ async fn ca_rotation_waits_for_offline_node_unless_it_is_excluded() {
     })
     .await;
     n3.start().await;
-    let started = Instant::now();
-    while !n3.read_log().contains("join again with a token") {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n3.read_log());
-        sleep(Duration::from_millis(100)).await;
-    }
+    n3.wait_for_log("join again with a token").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -50,11 +50,7 @@ pub(crate) async fn assert_not_a_member(
     assert!(metrics.lines().any(|line| line == "lvsmesh_member 0.0"), "{metrics}");
     let refused = agent.control().get(GetRequest { revision: 0 }).await.unwrap_err();
     assert_eq!(error_reason(&refused), Some("no-member"), "{refused}");
-    assert!(
-        agent.read_log().contains("this machine is not a fleet member"),
-        "{}",
-        agent.read_log()
-    );
+    agent.wait_for_log("this machine is not a fleet member").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
