@@ -1,16 +1,23 @@
 //! Runs the README's example under constant load, for a test outside the VM. A browser is too slow inside the VM.
 //!
-//! Port 7403 is forwarded to the web UI of `rs-1`. Port 7400 accepts a line of `lvsctl` arguments and returns the
-//! command's output. The program runs until it is killed.
+//! Port 7403 is forwarded to the web UI of `rs-1`. Port 7400 accepts one line per connection: `start-slow-requests`,
+//! `stop-slow-requests`, or the arguments of an `lvsctl` command, whose output it returns. The program runs until it is
+//! killed.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
 use lvsmesh_tests::fleet::{Options, reference_lab};
+use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::readme::{self, Example};
-use lvsmesh_tests::reference::ReferenceDeployment;
+use lvsmesh_tests::reference::{HTTP_SERVICE, ReferenceDeployment};
 use lvsmesh_tests::{Fleet, Lab, timing};
+
+/// Enough for `wlc` to give each of the two real servers at least one, even while a short request is in flight.
+const SLOW_REQUEST_COUNT: usize = 4;
 
 fn main() -> io::Result<()> {
     Lab::require_ipvs();
@@ -30,13 +37,46 @@ fn main() -> io::Result<()> {
         web_ui_listener.incoming().try_for_each(|browser| relay_to_web_ui(browser?))
     });
     timing::log_line("the fleet serves");
+    let mut slow_requests = Vec::new();
     for connection in command_listener.incoming() {
-        let (mut connection, mut line) = (connection?, String::new());
+        let mut connection = connection?;
+        let mut line = String::new();
         BufReader::new(&connection).read_line(&mut line)?;
-        let run = deployment.fleet.ctl.run(&line.split_whitespace().collect::<Vec<_>>());
-        connection.write_all(run.expect_success().as_bytes())?;
+        match line.split_whitespace().collect::<Vec<_>>().as_slice() {
+            ["start-slow-requests"] => {
+                for _ in 0..SLOW_REQUEST_COUNT {
+                    slow_requests.push(SlowRequest::start(deployment.fleet.client())?);
+                }
+            }
+            ["stop-slow-requests"] => slow_requests.clear(),
+            arguments => {
+                let printed = deployment.fleet.ctl.run(arguments).expect_success();
+                connection.write_all(printed.as_bytes())?;
+            }
+        }
     }
     Ok(())
+}
+
+/// An unfinished HTTP request, whose connection stays open until this value is dropped.
+struct SlowRequest {
+    _stop: Sender<()>,
+}
+
+impl SlowRequest {
+    fn start(client: &Node) -> io::Result<Self> {
+        let mut connection = client.namespace.run_inside(|| TcpStream::connect(HTTP_SERVICE))?;
+        connection.write_all(b"GET / HTTP/1.0\r\n")?;
+        let (stop, stopped) = mpsc::channel();
+        // The web server closes an idle connection.
+        std::thread::spawn(move || -> io::Result<()> {
+            while stopped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                connection.write_all(b"Accept: */*\r\n")?;
+            }
+            Ok(())
+        });
+        Ok(Self { _stop: stop })
+    }
 }
 
 fn relay_to_web_ui(browser: TcpStream) -> io::Result<()> {
