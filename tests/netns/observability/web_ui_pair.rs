@@ -61,6 +61,19 @@ const READ_PAGE: &str = "
         text: document.body.innerText,
     }";
 
+/// Adds a copy of the event list, in which every event is highlighted as new. The page does not redraw the copy, and
+/// its highlights do not fade. Returns their number.
+const ADD_HIGHLIGHTED_EVENTS: &str = "
+    const events = document.getElementById('events');
+    const copy = events.cloneNode(true);
+    for (const item of copy.querySelectorAll('li')) item.classList.add('new');
+    events.after(copy);
+    const highlights = copy.getAnimations({ subtree: true });
+    for (const highlight of highlights) highlight.pause();
+    return highlights.length";
+
+const REMOVE_HIGHLIGHTED_EVENTS: &str = "document.querySelector('#events + #events').remove()";
+
 /// What the page shows.
 #[derive(Clone, Debug, Deserialize)]
 struct Page {
@@ -165,6 +178,23 @@ fn check_and_save(browser: &Browser, page: &Page, name: &str) {
     }
 }
 
+/// Checks the contrast of new events in both colour schemes, also if the scheme changes while they are highlighted.
+#[track_caller]
+fn check_highlighted_events(browser: &Browser) {
+    for starts_dark in [true, false] {
+        browser.set_dark_mode(starts_dark);
+        let highlight_count = browser.run_script(ADD_HIGHLIGHTED_EVENTS);
+        assert_ne!(highlight_count, 0, "no event is highlighted");
+        for is_dark in [starts_dark, !starts_dark] {
+            browser.set_dark_mode(is_dark);
+            let violations = browser.accessibility_violations();
+            assert_eq!(violations, [""; 0], "starts dark: {starts_dark}, is dark: {is_dark}");
+        }
+        drop(browser.run_script(REMOVE_HIGHLIGHTED_EVENTS));
+    }
+    browser.set_dark_mode(false);
+}
+
 fn start_haproxy(lab: &Lab, name: &str) -> Process {
     let (config, log) =
         (lab.directory(name).join("haproxy.cfg"), lab.directory(name).join("haproxy.log"));
@@ -264,6 +294,7 @@ fn web_ui_shows_a_pair_that_is_healthy_fails_a_tracked_item_loses_a_machine_and_
     });
     assert!(!page.causes[0].consequences.is_empty(), "{page:#?}");
     check_and_save(&browser, &page, "machine-off");
+    check_highlighted_events(&browser);
     // A click anywhere in a row opens the details too.
     drop(browser.run_script("document.querySelector('tr.holds .state').click()"));
     wait_for_page(&browser, "the cost of stopping the survivor", |page| {
