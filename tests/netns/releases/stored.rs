@@ -66,6 +66,11 @@ fn data_and_snapshot_of_dd03ea2_load_without_loss() {
 }
 
 #[test]
+fn data_and_snapshot_of_a1f3327_load_without_loss() {
+    assert_loads_without_loss("a1f3327", 8);
+}
+
+#[test]
 fn data_and_snapshot_of_the_previous_release_load_without_loss() {
     assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], 8);
 }

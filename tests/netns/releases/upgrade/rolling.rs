@@ -104,12 +104,8 @@ fn assert_replicas_agree(upgrade: &Upgrade) {
 #[test]
 fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
     let previous = release_dir("previous");
-    let mut upgrade = upgrade_downgrade_and_finalize(&previous, LEVEL);
-
-    // Both releases have the same feature level, so finalizing rules out nothing.
-    let stored = StoredState::fetch(&upgrade.fleet.ctl);
-    upgrade.restart_with_release(RS_1.0, Some(&previous));
-    stored.assert_kept(&upgrade);
+    let mut upgrade = upgrade_downgrade_and_finalize(&previous, LEVEL - 1);
+    assert_downgrade_is_refused(&mut upgrade, &previous);
 }
 
 #[test]
@@ -129,14 +125,12 @@ fn upgrade_downgrade_and_finalize(previous: &Path, level: u32) -> Upgrade {
 
     let stored = StoredState::fetch(&ctl);
     upgrade.restart_with_release(RS_1.0, None);
-    if level < LEVEL {
-        assert_refused(
-            &upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]),
-            &["`lvs-1`", &format!("level {LEVEL}")],
-        );
-        let status = run_json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
-        assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
-    }
+    assert_refused(
+        &upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]),
+        &["`lvs-1`", &format!("level {LEVEL}")],
+    );
+    let status = run_json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
+    assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
     upgrade.restart_with_release(LVS_1.0, None);
     upgrade.restart_with_release(LVS_2.0, None);
     stored.assert_kept(&upgrade);
