@@ -42,6 +42,7 @@ pub(crate) fn reference_vip() -> Vip {
         probe: true,
         labels: Vec::new(),
         failover_set: Default::default(),
+        trial: false,
         directors: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),

@@ -31,6 +31,8 @@ mod service;
 mod service_registration;
 mod sorry_pool;
 mod tls;
+#[doc(hidden)]
+pub mod trials;
 mod vip;
 mod vrrp;
 mod warnings;
@@ -214,10 +216,11 @@ fn collect_violations(document: &Document) -> Findings {
     service::validate(document, &mut findings);
     routed_vips::validate(document, &mut findings);
     failover_sets::validate(document, &mut findings);
+    trials::validate(document, &mut findings);
     findings
 }
 
 pub use crate::released_paths::aliases::document::*;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

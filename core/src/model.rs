@@ -18,6 +18,7 @@ mod service;
 mod service_registration;
 pub mod text;
 mod tls;
+mod trial;
 mod vip;
 
 /// Items that other lvsmesh crates need. They may change in any release.

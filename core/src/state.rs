@@ -33,6 +33,7 @@ mod snapshot;
 mod snapshot_contents;
 mod snapshot_error;
 mod suspects;
+mod trials;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -230,10 +231,14 @@ impl State {
         self.history.summaries().next_back().map_or(0, |last| last.revision)
     }
 
-    /// Returns the current document, which is empty before the first revision.
+    /// Returns the active document: the current one without its groups on trial and their services. It is empty before
+    /// the first revision.
+    ///
+    /// Whatever claims, programs a kernel or publishes reads this document, and so cannot act on a group on trial. To
+    /// show, change or store the document, use [`Self::declared_document`].
     #[must_use]
     pub const fn document(&self) -> &Arc<Document> {
-        self.history.document()
+        self.history.active_document()
     }
 
     /// Returns the last [`MAX_REVISIONS`] revisions.
@@ -305,7 +310,7 @@ impl State {
             return Err(Rejection::OtherFleet { actual: self.fleet_name.clone(), given });
         }
         // Checked before the expected revision, so that a retry after a lost response succeeds instead of being stale.
-        if actual > 0 && apply.document == **self.document() {
+        if actual > 0 && apply.document == **self.declared_document() {
             return Ok(Outcome::Unchanged { revision: actual });
         }
         if let Some(expected) = apply.expected_revision.filter(|&expected| expected != actual) {
@@ -320,13 +325,13 @@ impl State {
             from: String::new(),
             unix_ms: apply.unix_ms,
             message: apply.message,
-            changes: changes(self.document(), &document),
+            changes: changes(self.declared_document(), &document),
         };
-        self.document_diff = DocumentDiff::between(self.document(), &document);
         let unprobed =
             self.find_unprobed(document.pools.iter().map(|it| (it, self.real_servers(it))));
         let before = Arc::clone(self.document());
         self.history.push(summary, document);
+        self.document_diff = DocumentDiff::between(&before, self.document());
         self.prune_discovery_results(&before);
         self.seed_discovery_from_static_servers(&before);
         self.prune_health();
@@ -342,8 +347,9 @@ impl State {
     fn apply_document_delta(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
         self.raise_cluster_version(Feature::Deltas.level());
         let Amend { base, amendment, author, message, unix_ms } = amend;
-        let document =
-            (base == self.revision()).then(|| amendment.apply_to(self.document())).flatten();
+        let document = (base == self.revision())
+            .then(|| amendment.apply_to(self.declared_document()))
+            .flatten();
         let document = document.ok_or_else(|| self.stale_rejection(base))?;
         self.replace_document(Apply {
             document,

@@ -97,6 +97,9 @@ pub enum Feature {
     OperatorLifetimes,
     /// The event log also keeps older events that do not follow from health checks.
     OlderEvents,
+    /// VIP groups on trial.
+    #[doc(hidden)]
+    Trials,
 }
 
 impl Feature {
@@ -161,6 +164,7 @@ impl Feature {
             | Self::ConflictEvents
             | Self::SharedTokens => 7,
             Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
+            Self::Trials => 9,
         }
     }
 
@@ -208,6 +212,7 @@ impl Feature {
                 "voters also reach each other on the VIPs' networks, so the management network may fail"
             }
             Self::OlderEvents => "health events no longer push failovers out of lvsctl events",
+            Self::Trials => "VIP groups that the fleet only watches (trial)",
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

@@ -162,6 +162,7 @@ fn document_with_weight(options: &Options, weight: u32) -> Document {
         probe: true,
         labels: Vec::new(),
         failover_set: Default::default(),
+        trial: false,
         directors: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),

@@ -158,6 +158,7 @@ fn random_document(rng: &mut Rng) -> Document {
             probe: true,
             labels: Vec::new(),
             failover_set: Default::default(),
+            trial: false,
             directors: Vec::new(),
             routes: Vec::new(),
             rules: Vec::new(),

@@ -5,13 +5,14 @@ use lvsmesh_core::document;
 use lvsmesh_core::document::feature_level::internal::{check_dropped_keys, fit_sysctl_profile};
 use lvsmesh_core::document::feature_level::{Need, keep_hidden, newest_unsupported_key};
 use lvsmesh_core::document::internal::{failover_set_faults, failover_set_warnings};
+use lvsmesh_core::document::trials;
 use lvsmesh_core::kernel_planner::implied_sysctls;
 use lvsmesh_core::kernel_planner::internal::{connection_expiry_warnings, missing_role_warnings};
 use lvsmesh_core::model::{Document, DocumentDelta, Member, SysctlProfile};
 use lvsmesh_core::released_text::internal::rollback_target;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
+use lvsmesh_core::version::{Feature, LEVEL, OLDEST, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::convert::Refused;
 use lvsmesh_proto::v1;
@@ -148,16 +149,22 @@ pub(super) fn restore_hidden_keys_and_validate(
     state: &State,
     context: &CallContext,
 ) -> Result<Vec<String>, CallError> {
-    let kept = keep_hidden(document, state.document(), context.level);
+    let kept = keep_hidden(document, state.declared_document(), context.level);
     let mut faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
-    let dropped = check_dropped_keys(document, state.document(), context.level);
+    let dropped = check_dropped_keys(document, state.declared_document(), context.level);
     let dropped = dropped.map_err(|fault| faults.push(fault)).unwrap_or_default();
-    faults.extend(document::internal::added_violations(document, state.document()));
-    faults.extend(document.added_member_addresses(state.document(), state.members()));
+    faults.extend(document::internal::added_violations(document, state.declared_document()));
+    faults.extend(document.added_member_addresses(state.declared_document(), state.members()));
     faults.extend(document::routing_loops(document, state.members()));
-    faults.extend(document::abandoned_groups(document, state.document(), state.members()));
+    faults.extend(document::abandoned_groups(document, state.declared_document(), state.members()));
+    faults.extend(trials::change_faults(state.declared_document(), document, context.level));
     let (all_directors, voting) = all_and_voting_directors(state);
-    faults.extend(failover_set_faults(document, state.document(), &all_directors, &voting));
+    faults.extend(failover_set_faults(
+        document,
+        state.declared_document(),
+        &all_directors,
+        &voting,
+    ));
     if !faults.is_empty() {
         return Err(CallError::Document(v1::Faults::from(&*faults)));
     }
@@ -189,9 +196,15 @@ pub(super) async fn apply_on_leader(
         let warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
         refuse_partial_rollback(&document, &state, &request.message, context.level)?;
         removed_set_check::check(&changes.fleet, &document).await?;
-        // Keys hidden from an older client are copied from this revision, so its change is valid only for this
-        // revision.
-        let pinned = request.expected_revision.is_none() && context.level < state.cluster_version();
+        if within_ms.is_some() {
+            refuse_rollback_into_trial(&document, &state)?;
+        }
+        // Keys hidden from an older client are copied from this revision, and the rules about trials compare with it.
+        // Such a change is valid only for this revision.
+        let depends_on_revision = context.level < LEVEL
+            || within_ms.is_some()
+            || document.trial_groups().next().is_some();
+        let pinned = request.expected_revision.is_none() && depends_on_revision;
         let apply = Apply {
             document,
             expected_revision: pinned.then(|| state.revision()).or(request.expected_revision),
@@ -204,6 +217,17 @@ pub(super) async fn apply_on_leader(
             Err(CallError::Rejected(Rejection::Stale { .. })) if pinned => {}
             result => return result,
         }
+    }
+}
+
+/// Rejects `--confirm-within` for a change whose rollback would put a served group on trial.
+fn refuse_rollback_into_trial(document: &Document, state: &State) -> Result<(), CallError> {
+    // The pending change may be confirmed before this one is committed, so either document can be the target.
+    let pending_target = state.pending_change().map(|pending| &pending.before);
+    let mut targets = [state.declared_document()].into_iter().chain(pending_target);
+    match targets.find_map(|target| trials::rollback_fault(target, document)) {
+        Some(fault) => Err(CallError::Document(v1::Faults::from(&[fault][..]))),
+        None => Ok(()),
     }
 }
 
@@ -330,7 +354,7 @@ async fn propose_document(
     }
     let amend = Amend {
         base,
-        amendment: DocumentDelta::between(state.document(), &apply.document),
+        amendment: DocumentDelta::between(state.declared_document(), &apply.document),
         author: apply.author.clone(),
         message: apply.message.clone(),
         unix_ms: apply.unix_ms,
@@ -348,19 +372,27 @@ async fn propose_document(
 pub(super) async fn document_warnings(fleet: &FleetHandle, document: &Document) -> Vec<String> {
     let state = fleet.applied_state();
     let mut warnings = vip_interface_check::interface_warnings(fleet, &state, document).await;
-    warnings.extend(document::advice_on_change(state.document(), document));
+    warnings.extend(document::advice_on_change(state.declared_document(), document));
     warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(&state, document));
-    warnings.extend(document::attach_changes(document, state.document()));
-    warnings.extend(stale_announcement_warnings(&state, document));
+    warnings.extend(trials::change_warnings(state.declared_document(), document));
+    let without_trials = document.without_trials();
+    let active = without_trials.as_ref().unwrap_or(document);
+    warnings.extend(document::attach_changes(active, state.document()));
+    warnings.extend(stale_announcement_warnings(&state, active));
     let before = implied_sysctls(state.document());
-    for (name, reason) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
+    for (name, reason) in implied_sysctls(active).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {reason}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
     let version = cluster_version_after(&state, document);
-    warnings.extend(connection_expiry_warnings(&state, document, version));
+    warnings.extend(connection_expiry_warnings(&state, active, version));
     warnings.extend(missing_role_warnings(&state, document));
     let (all_directors, voting) = all_and_voting_directors(&state);
-    warnings.extend(failover_set_warnings(document, state.document(), &all_directors, &voting));
+    warnings.extend(failover_set_warnings(
+        document,
+        state.declared_document(),
+        &all_directors,
+        &voting,
+    ));
     let voters = lvsmesh_core::membership::voters(state.members());
     warnings.extend(document::advice_on_voters(document, voters.len(), voting.len()));
     warnings
@@ -377,7 +409,7 @@ fn all_and_voting_directors(state: &State) -> (Vec<&Member>, Vec<&Member>) {
 
 /// Applies the document to a copy of the state and returns what would change.
 pub(super) fn preview_apply(state: &State, apply: Apply) -> Result<v1::ApplyResponse, CallError> {
-    let changes = document::changes(state.document(), &apply.document);
+    let changes = document::changes(state.declared_document(), &apply.document);
     let mut copy = state.clone();
     match copy.apply(state.applied() + 1, Command::Apply(apply)) {
         Outcome::Applied { .. } => {

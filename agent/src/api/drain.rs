@@ -272,7 +272,7 @@ fn parse_targets(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>
         let reason = "a machine that reboots is drained for all services".to_owned();
         return Err(CallError::Field { field: "service", reason });
     }
-    if state.document().services.iter().all(|existing| existing.name != *service) {
+    if state.declared_document().services.iter().all(|existing| existing.name != *service) {
         return Err(explain_weights::unknown_service_error(state, service));
     }
     let for_service = |place| Place { service: Some(service.clone()), ..place };

@@ -98,7 +98,7 @@ async fn admit_on_leader(
     let candidate = parse_candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
     let _version_lock =
         pki.fleet.check_joiner_feature_level(&candidate.name, message.level).await?;
-    ensure_document_allows(state.document(), &candidate)?;
+    ensure_document_allows(state.declared_document(), &candidate)?;
     let request = parse_signing_request(&message.request)?;
     // Sign once as a test, so that a name that is invalid in a certificate fails before the token is consumed.
     sign_node_certificate(pki, &issuer, &request, &candidate.name, None)?;

@@ -159,7 +159,7 @@ pub(super) fn select_weight_explanations(
 
 /// Builds the error for an unknown service, with a hint about existing ones.
 pub(super) fn unknown_service_error(state: &State, service: &str) -> CallError {
-    let services = state.document().services.iter().map(|service| service.name.as_str());
+    let services = state.declared_document().services.iter().map(|service| service.name.as_str());
     CallError::NotThere {
         what: format!("service `{service}` not found"),
         hint: name_hint(service, services.collect(), "available services:"),

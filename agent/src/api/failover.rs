@@ -23,7 +23,7 @@ pub(super) async fn failover(
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let state = handover.fleet.applied_state();
-    let set = set_of_group(state.document(), &message.vip)?;
+    let set = set_of_group(state.declared_document(), &message.vip)?;
     if let Some(target) = state.member_by_name(&message.to) {
         check_directors(state.document(), &set, target)?;
         if message.force && !message.audit_only {
@@ -104,6 +104,10 @@ fn set_of_group(document: &Document, name: &str) -> Result<SetName, CallError> {
         None => Err(CallError::NotThere {
             what: format!("VIP group `{name}` not found"),
             hint: "`lvsctl vip status` lists the VIP groups".to_owned(),
+        }),
+        Some(vip) if vip.trial => Err(CallError::Field {
+            field: "vip",
+            reason: format!("VIP group {name} is on trial and has no holder"),
         }),
         Some(vip) if vip.is_routed() => Err(CallError::Field {
             field: "vip",

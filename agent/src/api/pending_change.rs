@@ -35,7 +35,7 @@ pub(super) async fn propose_tentative_change(
         if let Some(outcome) = state.idempotency_cache().get(&context.author, request_id) {
             return Ok(outcome);
         }
-        let (base, document) = (state.revision(), state.document());
+        let (base, document) = (state.revision(), state.declared_document());
         let expected = apply.expected_revision.filter(|expected| *expected != base);
         if let Some(expected) = expected.filter(|_| apply.document != **document) {
             let since = state.history().summaries().filter(|summary| summary.revision > expected);

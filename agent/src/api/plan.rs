@@ -64,7 +64,7 @@ pub(super) async fn plan_change(
         let unclaimable =
             vip_interface_check::groups_without_interface(&kernel.fleet, &document).await;
         let (author, message) = (context.author.clone(), String::new());
-        let delta = DocumentDelta::between(state.document(), &document);
+        let delta = DocumentDelta::between(state.declared_document(), &document);
         let apply =
             Apply { document, expected_revision, author: author.clone(), message, unix_ms: 0 };
         let preview = preview_apply(&state, apply)?;

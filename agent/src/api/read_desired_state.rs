@@ -66,7 +66,7 @@ pub(super) fn get_document(
     let current = state.revision();
     let requested = if revision == 0 { current } else { revision };
     let document = if requested == current {
-        Arc::clone(state.document())
+        Arc::clone(state.declared_document())
     } else {
         let stored = state.get_revision(requested).ok_or_else(|| CallError::UnknownRevision {
             revision,

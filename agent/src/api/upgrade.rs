@@ -42,6 +42,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::SecondPath,
         Feature::OlderEvents,
         Feature::OperatorLifetimes,
+        Feature::Trials,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

@@ -17,7 +17,7 @@ pub(super) async fn interface_warnings(
     state: &State,
     document: &Document,
 ) -> Vec<String> {
-    let before = state.document();
+    let before = state.declared_document();
     let mut warnings = Vec::new();
     let has_new_interface =
         !needed_interfaces(state, document).is_subset(&needed_interfaces(state, before));

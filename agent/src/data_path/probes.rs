@@ -173,7 +173,7 @@ impl DataPath {
     pub(crate) async fn send_syns(&self, request: SendSynsRequest) -> Option<SendSynsResponse> {
         let state = self.fleet.applied_state();
         let vips: BTreeSet<&IpAddr> =
-            state.document().vips.iter().flat_map(|it| &it.addresses).collect();
+            state.declared_document().vips.iter().flat_map(|it| &it.addresses).collect();
         let parse_target =
             |text: &String| text.parse().ok().filter(|it: &SocketAddr| vips.contains(&it.ip()));
         let targets: Vec<SocketAddr> =

@@ -159,7 +159,7 @@ impl Doctor {
         let (config, state, id) =
             (Arc::clone(&self.config), Arc::clone(state), self.fleet.identity.id);
         let examine = move || {
-            let interfaces = own_interfaces(&config, state.document());
+            let interfaces = own_interfaces(&config, state.declared_document());
             Some(doctor::internal::check_addressing(&state, state.member(id)?, &interfaces))
         };
         tokio::task::spawn_blocking(examine).await.ok().flatten().unwrap_or_default()

@@ -53,7 +53,7 @@ pub(crate) async fn monitor_items(
     loop {
         // Before the monitors run, so that the first result of a new item affects no other set.
         let state = Arc::clone(&applied.borrow_and_update().state);
-        tracked.send_if_modified(|it| it.assign_sets(&config.track, state.document()));
+        tracked.send_if_modified(|it| it.assign_sets(&config.track, state.declared_document()));
         drop(state);
         let names_sets = config.track.items.values().any(|item| !item.sets.is_empty());
         for (name, tracker) in &config.track.items {

@@ -69,7 +69,7 @@ pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
                 .extend(removal.map(|it| Finding::fault(Check::Membership, &it.reason, it.hint())));
             let plan = plan_node_holding(&state, node_id, &Holdings::all_sets(state.document()));
             purpose.plan = Some(config.interfaces.plan(plan));
-            let interfaces = own_interfaces(&config, state.document());
+            let interfaces = own_interfaces(&config, state.declared_document());
             findings.extend(
                 state
                     .member(node_id)

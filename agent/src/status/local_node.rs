@@ -107,7 +107,7 @@ impl LocalStatus for LocalNode {
         let unleased = lease_status.unleased.filter(|_| holding);
         let tracked = self.tracked_results.borrow().clone();
         let unknown_sets =
-            unknown_set_warnings(&self.current_config.borrow().track, applied.document());
+            unknown_set_warnings(&self.current_config.borrow().track, applied.declared_document());
         let log_fault = self.raft.fault();
         let (checks, readiness) = (
             self.observer.check_progress.borrow().clone(),

@@ -11,7 +11,7 @@ use crate::state::State;
 #[must_use]
 pub fn with_reverted_routing(state: &State) -> Option<State> {
     let before = &state.pending_change()?.before;
-    let mut document = Document::clone(state.document());
+    let mut document = Document::clone(state.declared_document());
     for vip in &mut document.vips {
         let old = before.vips.iter().find(|old| old.name == vip.name);
         // A prefix length implies a route to its network.
@@ -19,7 +19,7 @@ pub fn with_reverted_routing(state: &State) -> Option<State> {
             .map(|old| (old.routes.clone(), old.rules.clone(), old.prefixes.clone()))
             .unwrap_or_default();
     }
-    (document != **state.document()).then(|| {
+    (document != **state.declared_document()).then(|| {
         let (mut view, (author, message)) = (state.clone(), Default::default());
         view.apply_locally(
             0,
@@ -40,7 +40,7 @@ pub fn with_reverted_routing(state: &State) -> Option<State> {
 pub fn lockout_warnings(state: &State, document: &Document) -> Vec<String> {
     let routing = |vip: &Vip| (vip.routes.clone(), vip.rules.clone());
     let is_changed =
-        |vip: &Vip| !state.document().vips.iter().any(|old| routing(old) == routing(vip));
+        |vip: &Vip| !state.declared_document().vips.iter().any(|old| routing(old) == routing(vip));
     let warning = |(index, vip): (usize, &Vip)| {
         let directors = state.members().filter(|member| member.is_director());
         let pairs = directors.flat_map(|from| state.members().map(move |to| (from, to)));

@@ -244,6 +244,7 @@ fn vip() -> impl Strategy<Value = Vip> {
                     labels: Vec::new(),
                     failover_set: SetName::DEFAULT,
                     directors: Vec::new(),
+                    trial: false,
                     routes: Vec::new(),
                     rules: Vec::new(),
                     routed: Routed::default(),

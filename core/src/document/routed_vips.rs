@@ -40,7 +40,8 @@ const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3
 pub(super) const ADDRESS_COUNT: RangeInclusive<usize> = 1..=200;
 
 /// The VIP group keys that a routed group reads. It refuses all others.
-const ROUTED_GROUP_KEYS: [&str; 5] = ["name", "addresses", "attach", "routed", "directors"];
+const ROUTED_GROUP_KEYS: [&str; 6] =
+    ["name", "addresses", "attach", "routed", "directors", "trial"];
 
 /// Why a routed group refuses a key, for the keys with a more specific reason than that it has no holder.
 const REFUSAL_REASONS: [(&str, &str); 12] = [

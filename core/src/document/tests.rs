@@ -7,7 +7,7 @@ use super::*;
 use crate::model;
 
 #[path = "arbitrary.rs"]
-mod arbitrary;
+pub(crate) mod arbitrary;
 
 /// Builds a `Value` from YAML-like flow syntax.
 macro_rules! tree {

@@ -49,8 +49,8 @@ settings! {
     Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)),
         "Up to 1000 policy rules that the holder adds").up_to(1000) => rules.since(4);
     Key::new("routed", Kind::Map(&routed_vips::ROUTED),
-        "Settings for `attach: routed`. The only other keys allowed in such a group are `name`, `addresses` and \
-         `directors`");
+        "Settings for `attach: routed`. The only other keys allowed in such a group are `name`, `addresses`, \
+         `directors` and `trial`");
     Key::new("probe", Kind::Boolean,
         "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
          every request. That needs `no_quorum: strict` or `sticky`").defaults_to(literal!(true)) => probe.since(5);
@@ -63,6 +63,10 @@ settings! {
     Key::new("directors", Kind::List(&Kind::Name),
         "The only directors that may hold the group, and so its failover set. In a routed group, the same as \
          `routed.directors`").up_to(1000).default("all") => directors.since(6);
+    Key::new("trial", Kind::Boolean,
+        "Only watches the group, while another program serves it. Health checks run, but the fleet never claims the \
+         addresses, and changes no kernel for the group or its services. Ending a trial cannot be undone")
+        .defaults_to(literal!(false)) => trial.since(9);
 }
 
 settings! {
@@ -127,7 +131,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
                 "remove one of them",
             );
         }
-        return Vip { prefixes, routed, ..Vip::new_routed(&name, addresses) };
+        let trial = map.optional("trial", super::grammar::boolean).unwrap_or_default();
+        return Vip { prefixes, routed, trial, ..Vip::new_routed(&name, addresses) };
     }
     if map.contains_key("routed") {
         map.reject_key(

@@ -14,7 +14,8 @@ pub struct ForwardingPath {
 }
 
 /// Returns the services that forward to `pool`, also as a sorry pool. Empty if none of the pool's checks goes through
-/// the VIP.
+/// the VIP. Services on trial count only if no other service uses the pool, because a failure on their path would take
+/// the real server away from the others.
 pub(super) fn services_using_pool<'a>(
     document: &'a Document,
     pool: &Pool,
@@ -24,7 +25,10 @@ pub(super) fn services_using_pool<'a>(
     }
     let uses_pool = |service: &&Service| document.tiers(service).any(|tier| tier.name == pool.name);
     let services = document.services.iter().filter(uses_pool);
-    services.filter_map(|service| Some((service, document.vip(&service.vip)?))).collect()
+    let (on_trial, active): (Vec<_>, Vec<_>) = services
+        .filter_map(|service| Some((service, document.vip(&service.vip)?)))
+        .partition(|(_, vip)| vip.trial);
+    if active.is_empty() { on_trial } else { active }
 }
 
 /// Returns the distinct paths to a real server, sorted. Skips VIPs of the other IP version, because the agent has no

@@ -28,7 +28,7 @@ pub fn queries(state: &State, pool: &str, real_server: SocketAddr) -> Option<Vec
     let pool = state.document().pool(pool)?;
     let server = *state.real_servers(pool).iter().find(|it| it.socket_addr() == real_server)?;
     let paths = forwarding_paths::paths_to_real_server(
-        &forwarding_paths::services_using_pool(state.document(), pool),
+        &forwarding_paths::services_using_pool(state.declared_document(), pool),
         &server,
     );
     let agent = probe_location::agent_addresses(state).get(&real_server.ip()).copied();

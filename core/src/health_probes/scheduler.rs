@@ -180,7 +180,7 @@ impl ProbeScheduler {
                 continue;
             }
             let name: Arc<str> = pool.name.as_str().into();
-            let services = forwarding_paths::services_using_pool(state.document(), pool);
+            let services = forwarding_paths::services_using_pool(state.declared_document(), pool);
             for configured in state.real_servers(pool).iter() {
                 let real_server = configured.socket_addr();
                 let paths = forwarding_paths::paths_to_real_server(&services, configured);

@@ -76,6 +76,11 @@ pub(super) fn plan_director_settings(
         let name = Sysctl(format!("net/ipv4/vs/{EXPIRE_NODEST_CONN}"));
         director.sysctls.insert(name, Want::Exactly(1));
     }
+    if state.has_trials() && state.document().services.is_empty() {
+        // These settings apply to the whole IPVS table, which only another program uses.
+        director.globals = WantedGlobals::default();
+        director.sysctls.retain(|name, _| !name.0.starts_with("net/ipv4/vs/"));
+    }
     for vip in state.document().routed() {
         let addresses =
             vip.served().filter(|address| !real_server_config.addresses.contains(address));

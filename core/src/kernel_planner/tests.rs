@@ -17,6 +17,7 @@ mod readiness;
 mod routed;
 mod sorry;
 mod suspects;
+mod trials;
 mod weight_explanations;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -52,6 +52,9 @@ pub struct Vip {
     /// Names of the only directors that may hold the group. Empty allows all. A routed group uses
     /// [`Routed::directors`] instead.
     pub directors: Vec<String>,
+    /// Whether the fleet only watches the group: no agent claims it, or changes its kernel for it (ADR 0007).
+    #[doc(hidden)]
+    pub trial: bool,
 }
 
 impl Vip {
@@ -80,6 +83,7 @@ impl Vip {
             routes: Vec::new(),
             rules: Vec::new(),
             routed: Routed::default(),
+            trial: false,
         }
     }
 

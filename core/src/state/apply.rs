@@ -214,7 +214,12 @@ impl State {
             }
             Command::Seen(facts) => {
                 self.raise_cluster_version(Feature::Events.level());
-                self.events.record_facts(facts, &self.members, self.history.document(), unix_ms);
+                self.events.record_facts(
+                    facts,
+                    &self.members,
+                    self.history.active_document(),
+                    unix_ms,
+                );
                 Outcome::Noted
             }
         }

@@ -35,7 +35,7 @@ impl State {
     ) -> Result<Outcome, Rejection> {
         let TentativeChange { amend, within_ms, well: healthy_before } = change;
         let author = amend.author.clone();
-        let (revision, mut before) = (self.revision(), Arc::clone(self.document()));
+        let (revision, mut before) = (self.revision(), Arc::clone(self.declared_document()));
         if revision == 0 {
             Arc::make_mut(&mut before).fleet.name.clone_from(&self.fleet_name);
         }

@@ -135,7 +135,7 @@ impl State {
 
     /// Whether `pool` is the pool of `service`, or one of its sorry pools.
     fn uses_pool(&self, service: &str, pool: &str) -> bool {
-        let document = self.document();
+        let document = self.declared_document();
         let first =
             document.services.iter().find(|it| it.name == service).map(|it| it.pool.as_str());
         let pools = std::iter::successors(first, |name| document.pool(name)?.sorry_pool());

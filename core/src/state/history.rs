@@ -20,6 +20,8 @@ pub struct History {
     current_summary: Option<Arc<RevisionSummary>>,
     /// The current document; empty before the first revision.
     current_document: Arc<Document>,
+    /// The current document without its groups on trial, if it has any.
+    without_trials: Option<Arc<Document>>,
 }
 
 /// A superseded revision, stored as a delta.
@@ -52,6 +54,7 @@ impl History {
         let history = Self {
             earlier_revisions: earlier.into_iter().map(Arc::new).collect(),
             current_summary: Some(Arc::new(current.summary)),
+            without_trials: current.document.without_trials().map(Arc::new),
             current_document: current.document,
         };
         let oldest_restored =
@@ -87,7 +90,21 @@ impl History {
             self.earlier_revisions
                 .push_back(Arc::new(EarlierRevision { summary, document: reverse_delta }));
         }
+        self.without_trials = document.without_trials().map(Arc::new);
         self.current_document = document;
+    }
+
+    /// Returns the current document without its groups on trial and their services.
+    pub(super) const fn active_document(&self) -> &Arc<Document> {
+        match &self.without_trials {
+            Some(document) => document,
+            None => &self.current_document,
+        }
+    }
+
+    /// Makes the groups on trial part of the active document.
+    pub(super) fn activate_trials(&mut self) {
+        self.without_trials = None;
     }
 
     /// Records the client address from which the current revision was requested.

@@ -172,7 +172,7 @@ async fn restore_snapshot(
         custom => custom.to_owned(),
     };
     let request = v1::ApplyRequest {
-        document: Some(v1::Document::from(&**backup.state.document())),
+        document: Some(v1::Document::from(&**backup.state.declared_document())),
         expected_revision: Some(current.revision),
         message,
         unverified_author: submit_revision::local_author(),
@@ -180,7 +180,7 @@ async fn restore_snapshot(
         // No request ID is needed, because `expected_revision` identifies a repeated request.
         request_id: String::new(),
     };
-    let required_level = RequiredLevel::for_document(backup.state.document());
+    let required_level = RequiredLevel::for_document(backup.state.declared_document());
     let preview = call_apply(client, &required_level, request.clone()).await?;
     if preview.unchanged || args.dry_run {
         let pending = !preview.unchanged;

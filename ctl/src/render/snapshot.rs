@@ -28,7 +28,7 @@ fn raft_role(backup: &Backup, id: u64) -> &'static str {
 
 pub(crate) fn render_summary(name: &str, backup: &Backup) -> String {
     let Backup { header, state } = backup;
-    let document = state.document();
+    let document = state.declared_document();
     let oldest = state.history().summaries().next().map_or(0, |oldest| oldest.revision);
     let revision = match state.revision() {
         0 => "none (no configuration had been applied)".to_owned(),
@@ -117,7 +117,12 @@ pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
         taken_by: &header.taken_by,
         version: &header.version,
         stale: header.stale,
-        services: state.document().services.iter().map(|service| service.name.as_str()).collect(),
+        services: state
+            .declared_document()
+            .services
+            .iter()
+            .map(|service| service.name.as_str())
+            .collect(),
         nodes: nodes.collect(),
     }
 }

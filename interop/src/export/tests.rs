@@ -320,6 +320,7 @@ fn sample_vip_group() -> Vip {
         vrrp,
         routed: Default::default(),
         failover_set: Default::default(),
+        trial: false,
         directors: Vec::new(),
     }
 }

@@ -231,6 +231,7 @@ fn build_vips_and_services(
                 attach: Attach::default(),
                 preference: group.preference.clone(),
                 failover_set: group.failover_set.clone(),
+                trial: false,
                 directors: group.directors.clone(),
                 garp: group.garp,
                 arbiters: Vec::new(),

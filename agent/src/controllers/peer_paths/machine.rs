@@ -75,7 +75,8 @@ fn read(config: &Config, state: &State, own_id: NodeId, is_enabled: bool) -> Opt
         true => Offering::Director(&interfaces),
         false => Offering::Witness(&member.addresses),
     };
-    let vips = state.document().vips.iter().flat_map(|vip| vip.addresses.clone()).collect();
+    let vips =
+        state.declared_document().vips.iter().flat_map(|vip| vip.addresses.clone()).collect();
     let listens_everywhere =
         [config.listen.grpc, config.listen.lease].iter().all(|it| it.ip().is_unspecified());
     let has_address = addresses.iter().any(|(_, own)| own.addr() == registered);

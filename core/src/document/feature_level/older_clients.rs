@@ -19,6 +19,7 @@ use crate::model::{
     KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
     WebhookUrl,
 };
+use crate::version::Feature;
 use crate::version::UNDECLARED;
 
 /// Whether a client at feature `level` must not see the webhook, because it would reject its `url_file` key.
@@ -88,6 +89,7 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
         restore_hidden_vip_groups(sent, current, level, &mut restored);
     }
     restore_vip_keys(sent, current, level, &mut restored);
+    restore_trials(sent, current, level, &mut restored);
     if level < 4 {
         restore_hidden_checks(sent, current, &mut restored);
         let mut hidden = take_level_4_keys(&mut current.clone());
@@ -177,6 +179,19 @@ fn restore_ipv6_loopback_servers(
         for (position, server) in listed.iter().enumerate().filter(|(_, it)| is_ipv6_loopback(it)) {
             sent_servers.insert(position.min(sent_servers.len()), *server);
             restored.push(format!("pools[{index}].real_servers[{position}]"));
+        }
+    }
+}
+
+/// Restores `trial` where [`restore_vip_keys`] does not, because the group is routed before or after the change.
+fn restore_trials(sent: &mut Document, current: &Document, level: u32, restored: &mut Vec<String>) {
+    if level >= Feature::Trials.level() {
+        return;
+    }
+    for (index, group) in current.vips.iter().enumerate().filter(|(_, it)| it.trial) {
+        if let Some(sent) = sent.vips.iter_mut().find(|it| it.name == group.name && !it.trial) {
+            sent.trial = true;
+            restored.push(format!("vips[{index}].trial"));
         }
     }
 }

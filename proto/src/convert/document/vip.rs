@@ -80,6 +80,7 @@ impl From<&Vip> for v1::Vip {
             routed: vip.is_routed().then(|| (&vip.routed).into()),
             arbiters: vip.arbiters.iter().map(ToString::to_string).collect(),
             unnumbered: vip.unnumbered,
+            trial: vip.trial,
             probe: (!vip.probe).then_some(false),
             routes: vip.routes.iter().map(Into::into).collect(),
             rules: vip.rules.iter().map(Into::into).collect(),

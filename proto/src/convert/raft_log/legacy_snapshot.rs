@@ -32,7 +32,7 @@ pub(crate) fn encode_legacy_snapshot(state: &State) -> Vec<u8> {
     .encode_to_vec();
     let Some(summary) = state.history().summaries().next_back() else { return snapshot };
 
-    let mut wire = v1::Document::from(&for_client(state.document(), UNDECLARED));
+    let mut wire = v1::Document::from(&for_client(state.declared_document(), UNDECLARED));
     let pools = std::mem::take(&mut wire.pools);
     let mut document = wire.encode_to_vec();
     for wire in pools {

@@ -36,8 +36,9 @@ pub(crate) fn encode_snapshot_for_level(client_level: u32, state: &State) -> Vec
     let events = state.events().clone().readable_at(client_level);
     let mut parts = Parts { version: client_level, events, ..state.parts() };
     let earlier = parts.history.earlier().map(|earlier| &earlier.document.new);
-    if earlier.chain([&**state.document()]).any(|document| level(document) > client_level) {
-        let document = Arc::new(for_client(state.document(), client_level));
+    if earlier.chain([&**state.declared_document()]).any(|document| level(document) > client_level)
+    {
+        let document = Arc::new(for_client(state.declared_document(), client_level));
         let current = parts.history.revisions().next().map(|it| Revision { document, ..it });
         parts.history = History::from_revisions(current.into_iter().collect()).unwrap_or_default();
         // A pending confirmation refers to an earlier revision, which was just dropped.

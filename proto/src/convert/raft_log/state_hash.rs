@@ -74,7 +74,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         ("audit log", Snapshot { acts, answered, recent_changes, ..empty() }),
         ("events", Snapshot { events, known, routes, ..empty() }),
     ];
-    let document = ("document", v1::Document::from(&**state.document()).encode_to_vec());
+    let document = ("document", v1::Document::from(&**state.declared_document()).encode_to_vec());
     let parts = [document].into_iter().chain(parts.map(|(name, it)| (name, it.encode_to_vec())));
     let hash =
         |bytes| Sha256::digest(bytes)[..8].iter().fold(0, |sum, it| sum << 8 | u64::from(*it));

@@ -1,0 +1,37 @@
+//! Access to the VIP groups on trial, which [`State::document`] omits (ADR 0007).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::State;
+use super::document_diff::DocumentDiff;
+use crate::model::Document;
+
+impl State {
+    /// Returns the current document as it was applied, including its groups on trial.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn declared_document(&self) -> &Arc<Document> {
+        self.history.document()
+    }
+
+    /// Whether [`Self::document`] omits a group on trial.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_trials(&self) -> bool {
+        !Arc::ptr_eq(self.document(), self.declared_document())
+    }
+
+    /// Returns the state as if all trials had ended. It is only for previews: no plan from it may be applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_if_trials_ended(&self) -> Cow<'_, Self> {
+        if !self.has_trials() {
+            return Cow::Borrowed(self);
+        }
+        let mut state = self.clone();
+        state.history.activate_trials();
+        state.document_diff = DocumentDiff::default();
+        Cow::Owned(state)
+    }
+}
