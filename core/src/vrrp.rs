@@ -11,6 +11,7 @@
 //! the fleet's `no_quorum` policy allows it ([`no_quorum_fallback`]).
 
 pub mod address_conflicts;
+pub(crate) mod advert_comparison;
 pub mod foreign_master_coexistence;
 mod master;
 pub mod no_quorum_fallback;

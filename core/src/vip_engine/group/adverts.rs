@@ -14,6 +14,7 @@ use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertFault, Event};
 use crate::vip_engine::input::ReceivedAdvert;
+use crate::vrrp::advert_comparison::{rejection, shares_only_vrid};
 use crate::vrrp::foreign_master_coexistence::{Foreign, Input, State};
 use crate::vrrp::no_quorum_fallback::Policy;
 use crate::vrrp::packet::Received;
@@ -36,7 +37,7 @@ impl Group {
         let advert = packet.decoded.as_ref().ok().map(|received| &received.advert);
         let is_from_agent = packet.marked && (is_listed_member || self.is_learned_source(source));
         if let Some(advert) =
-            advert.filter(|advert| !is_from_agent && self.shares_only_vrid(advert))
+            advert.filter(|advert| !is_from_agent && shares_only_vrid(&self.vip, advert))
         {
             self.record_unrelated_advert(UnrelatedRouter {
                 source,
@@ -89,9 +90,8 @@ impl Group {
             Ok(received) => {
                 self.receive_foreign_advert(source, &received, context);
                 if self.foreign_master(now).is_some_and(|master| master.source == source) {
-                    self.routers.rejection = self
-                        .fatal_difference(&received.advert, packet.destination)
-                        .map(|it| format!("the VRRP master {source} cannot accept the fleet's adverts: it uses {it}"));
+                    self.routers.rejection =
+                        rejection(&self.vip, &received.advert, source, packet.destination);
                 }
             }
             Err(error) => {
@@ -126,22 +126,6 @@ impl Group {
         self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
         self.record_served_by_router();
         self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
-    }
-
-    /// Returns a setting of the advert's sender with which no keepalived accepts this group's adverts. Addresses,
-    /// checksum variants and HMACs do not count, because some versions and options tolerate those differences.
-    fn fatal_difference(&self, advert: &Advert, destination: IpAddr) -> Option<String> {
-        let mismatch = Advert::from_vip(&self.vip).mismatch(advert);
-        let mismatch = mismatch.filter(|(kind, _)| *kind != Mismatch::Addresses);
-        let transport = match &self.vip.vrrp.peers {
-            Peers::Multicast if !destination.is_multicast() => Some("unicast instead of multicast"),
-            // A listed peer may be a router that accepts both.
-            Peers::Unicast(listed) if destination.is_multicast() && listed.is_empty() => {
-                Some("multicast instead of unicast")
-            }
-            Peers::Multicast | Peers::Unicast(_) => None,
-        };
-        mismatch.map(|(_, description)| description).or_else(|| transport.map(str::to_owned))
     }
 
     /// Returns why the sender would drop this node's adverts, although their contents match.
@@ -207,13 +191,6 @@ impl Group {
 
     fn matches_own(&self, advert: &Advert) -> bool {
         advert.mismatch(&Advert::from_vip(&self.vip)).is_none()
-    }
-
-    /// Whether the advert shares the group's VRID but none of its addresses. An empty list does not count, because
-    /// keepalived lists no addresses in version 2 over IPv6.
-    fn shares_only_vrid(&self, advert: &Advert) -> bool {
-        !advert.addresses.is_empty()
-            && !advert.addresses.iter().any(|address| self.vip.addresses.contains(address))
     }
 
     fn is_from_unleased_holder(&self, advert: &Advert) -> bool {
