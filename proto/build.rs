@@ -19,7 +19,7 @@ const SERIALIZED_MESSAGES: &str = "\
     RemoveNodeResponse ProbeServiceResponse ProbedHop ProbedPath RestoreIpvsResponse Revision RotateAuthorityResponse \
     Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus Stall StatusResponse Summary \
     Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse PoolServer \
-    FoundService";
+    FoundService VipTrial";
 
 /// Serde attributes, each with the fields that it applies to.
 const FIELD_ATTRIBUTES: [(&str, &str); 6] = [

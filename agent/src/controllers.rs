@@ -28,5 +28,6 @@ pub mod real_server_readiness;
 pub(crate) mod routing_rollback;
 pub(crate) mod set_authority;
 pub(crate) mod sole_voter_consent;
+pub(crate) mod trial_observer;
 pub mod uplinks;
 pub mod vip_handover;

@@ -38,6 +38,7 @@ mod set_moves;
 pub mod status_report_store;
 pub mod status_reports;
 pub mod timeouts;
+pub(crate) mod trial_groups;
 pub mod voter_shutdown_notices;
 pub(crate) mod watch_channel;
 

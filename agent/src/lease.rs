@@ -10,6 +10,7 @@
 //! | `thread.rs`, `thread/` | the event loop: the engine's inputs and effects |
 //! | `vip_group.rs`, `vip_group/` | one VIP group's addresses, packets and warnings |
 //! | `segment.rs`, `interface.rs`, `arp_responder.rs` | the sockets that the groups of an interface share |
+//! | `listening_sockets.rs` | the same sockets for groups on trial, which the lease thread never sees |
 //! | `address_renewal.rs`, `report_inbox.rs` | addresses on interfaces; received fitness reports |
 //! | `egress_filter.rs` | the eBPF filter that enforces the lease's expiry in the kernel |
 //! | `failover_timing.rs`, `clock.rs` | timestamps of a failover, for its trace; the clock and suspend detection |
@@ -27,6 +28,7 @@ mod egress_filter;
 mod failover_timing;
 mod handle;
 mod interface;
+mod listening_sockets;
 mod persisted_lease_promise;
 mod probe_inbox;
 mod realtime;
@@ -47,9 +49,11 @@ pub use counters::Counters;
 pub use egress_filter::remove_egress_filters;
 pub use failover_timing::Takeover;
 pub use handle::LeaseHandle;
+pub(crate) use listening_sockets::ListeningSockets;
 pub use realtime::{Demotion, RealTimeHandle};
 pub use status::{FilterFault, Foreign, LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
+pub(crate) use vip_group::DisplayMac;
 pub(crate) use vip_list::{format_addresses, format_vips};
 
 pub use crate::released_paths::aliases::lease::*;

@@ -29,6 +29,7 @@ pub use interface_monitor::{Links, monitor};
 pub use iteration::ReorderRequest;
 use iteration::RoundRunner;
 use iteration::found_services::DELETION_POLL_INTERVAL;
+pub(crate) use iteration::interface_fault;
 use lvsmesh_core::doctor::internal::former_member_hint;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::NodeId;

@@ -21,6 +21,7 @@ mod sole_voter;
 mod summary;
 mod takeover;
 pub(crate) mod traffic;
+mod trials;
 mod vip_groups;
 mod warnings;
 pub(crate) mod watch;
@@ -84,12 +85,13 @@ fn fleet_status_at(
     let leader = leader_with_quorum.or_else(|| last_known_leader(responses));
     let node_name =
         |id: NodeId| state.member(id).map_or(String::new(), |member| member.name.clone());
-    let services = kernel_planner::explain(state);
+    let mut services = kernel_planner::explain(state);
     let (facts, impact) = (
         verdict_facts(state, responses, leader_with_quorum.is_some()),
         FailureImpact::new(state, &raft.voters, responses),
     );
     let mut critical_nodes = critical_real_server_nodes(state, &services);
+    services.extend(kernel_planner::explain_trials(state));
     let to_service_status = |view| v1::ServiceStatus {
         pending_checks: count_unchecked_real_servers(view, state, raft, responses),
         ..service_status(view, &facts)
@@ -140,7 +142,7 @@ fn fleet_status_at(
     let has_broken_link = !impact.broken_links().is_empty();
     let evidence = Evidence { state, raft, responses, status: &status, has_broken_link };
     let causes = evidence.causes(warnings.with_topics());
-    let mut summary = summary::summarize(&status, state.document(), &facts, causes);
+    let mut summary = summary::summarize(&status, state.declared_document(), &facts, causes);
     let is_outage = [Level::Down, Level::Unknown].iter().any(|it| it.name() == summary.state);
     // A rollback needs a quorum.
     if is_outage && status.quorum && evidence.may_be_misconfigured(warnings.with_topics()) {
@@ -315,6 +317,7 @@ fn collect_warnings(
     vip_groups::add_holder_warnings(&mut warnings, state, responses, facts, &status.vips);
     directors::add_vip_group_warnings(&mut warnings, state, responses, facts, &status.vips);
     routed_vips::add_warnings(&mut warnings, state, facts, &status.vips);
+    trials::add_warnings(&mut warnings, state, responses, facts, &status.vips);
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
         // An unreachable node must be diagnosed locally.
@@ -408,7 +411,7 @@ fn collect_warnings(
     warnings.set_context(Severity::Note, ADD_DIRECTOR_COMMAND);
     warnings.extend(only_director_note(state));
     warnings.set_context(Severity::Note, "lvsctl get");
-    for vip in &state.document().vips {
+    for vip in &state.declared_document().vips {
         let preferred = vip.preference.iter().map(|name| ("preference", name));
         for (key, name) in preferred.chain(vip.directors.iter().map(|name| ("directors", name))) {
             let listed_member = state.member_by_name(name);

@@ -35,6 +35,8 @@ mod weight_explanation;
 mod weights;
 
 pub use director_settings::implied_sysctls;
+#[doc(hidden)]
+pub use explain::explain_trials;
 pub use explain::{
     Quorum, RealServerAvailability, RealServerView, ServiceView, SorryView, explain, quorums,
     real_server_availability, service_keys, sorry_pool_activity,

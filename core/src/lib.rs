@@ -52,6 +52,8 @@ pub mod service_registration;
 pub mod sole_voter;
 pub mod state;
 pub mod time;
+#[doc(hidden)]
+pub mod trial_observer;
 pub mod version;
 pub mod vip_engine;
 pub mod vrrp;

@@ -120,6 +120,15 @@ pub enum Reason {
         /// Whether every real server that gets new connections is one of them.
         all: bool,
     },
+    /// Nobody answers for a VIP group on trial.
+    #[doc(hidden)]
+    TrialUnserved,
+    /// It is unknown who serves a VIP group on trial. Holds the cause.
+    #[doc(hidden)]
+    TrialUnobserved(String),
+    /// A service on trial would not work after a takeover. Holds the cause.
+    #[doc(hidden)]
+    TakeoverWouldFail(String),
 }
 
 impl Reason {
@@ -151,6 +160,9 @@ impl Reason {
             Self::FamilyNotAnnounced(_) => "family-not-announced",
             Self::SeveralHolders => "several-holders",
             Self::RealServersSuspect { .. } => "real-servers-suspect",
+            Self::TrialUnserved => "trial-unserved",
+            Self::TrialUnobserved(_) => "trial-unobserved",
+            Self::TakeoverWouldFail(_) => "takeover-would-fail",
         }
     }
 
@@ -163,6 +175,7 @@ impl Reason {
             | Self::NotAnnounced
             | Self::NotInKernel
             | Self::NoRealServer
+            | Self::TrialUnserved
             | Self::Sorry { .. } => Level::Down,
             Self::HolderUnknown
             | Self::Silent
@@ -176,6 +189,7 @@ impl Reason {
             | Self::FamilyNotAnnounced(_)
             | Self::SeveralHolders
             | Self::ForeignMaster
+            | Self::TrialUnobserved(_)
             | Self::RealServersSuspect { all: true, .. }
             | Self::Unchecked { all: true, .. } => Level::Unknown,
             Self::Unleased
@@ -183,6 +197,7 @@ impl Reason {
             | Self::BelowQuorum(_)
             | Self::RealServersDown { .. }
             | Self::Path(_)
+            | Self::TakeoverWouldFail(_)
             | Self::RealServersSuspect { all: false, .. }
             | Self::Unchecked { all: false, .. } => Level::Degraded,
         }
@@ -208,6 +223,8 @@ impl Reason {
                 | Self::NotAnnounced
                 | Self::AnnouncementUnknown
                 | Self::DirectorsNotReady { .. }
+                | Self::TrialUnserved
+                | Self::TrialUnobserved(_)
         )
     }
 
@@ -278,6 +295,11 @@ impl fmt::Display for Reason {
             Self::RealServersSuspect { suspect, .. } => {
                 write!(f, "{suspect} real servers are suspect")
             }
+            Self::TrialUnserved => f.write_str(
+                "nobody answers for the VIP, and the fleet does not claim a group on trial",
+            ),
+            Self::TrialUnobserved(cause) => write!(f, "it is unknown who serves the VIP: {cause}"),
+            Self::TakeoverWouldFail(cause) => write!(f, "after a takeover, {cause}"),
             Self::Unchecked { why: cause, .. } => write!(f, "a health check cannot run: {cause}"),
         }
     }
@@ -323,6 +345,9 @@ pub struct Facts {
     pub routed: BTreeMap<String, Announced>,
     /// By service name: the worst data path fault that its forwarding directors report.
     pub paths: BTreeMap<String, Fault>,
+    /// The problem of each VIP group on trial, if it has one. No other field applies to these groups.
+    #[doc(hidden)]
+    pub trials: BTreeMap<String, Option<Reason>>,
 }
 
 /// The problems of a routed VIP group. The default has none.
@@ -512,6 +537,9 @@ impl Facts {
     /// Returns the worst problem of a VIP group, if any.
     #[must_use]
     pub fn of_group(&self, group: &str) -> Option<Reason> {
+        if let Some(reason) = self.trials.get(group) {
+            return reason.clone();
+        }
         if let Some(announced) = self.routed.get(group) {
             return announced.reason.clone();
         }
@@ -558,6 +586,13 @@ impl Facts {
         if let Some((count, reason_text)) = self.unchecked.get(&view.pool) {
             reasons
                 .push(Reason::Unchecked { all: *count >= view.ready(), why: reason_text.clone() });
+        }
+        if self.trials.contains_key(&view.vip) {
+            // Clients use another program's table, so the fleet's results do not affect them yet.
+            let is_outage = |it: &&mut Reason| !it.is_about_vip() && it.level() > Level::Degraded;
+            for reason in reasons.iter_mut().filter(is_outage) {
+                *reason = Reason::TakeoverWouldFail(reason.to_string());
+            }
         }
         reasons.sort_by_key(|reason| std::cmp::Reverse(reason.level()));
         Verdict(reasons)

@@ -88,7 +88,8 @@ fn what_still_works(status: &StatusResponse) -> Vec<String> {
     if !served.is_empty() {
         lines.push(format!("Still served: {}.", list_groups(&served)));
     }
-    let can_drain = served.iter().any(|vip| vip.routed.is_none()) && !status.services.is_empty();
+    let can_drain = served.iter().any(|vip| vip.routed.is_none() && vip.trial.is_none())
+        && !status.services.is_empty();
     let working = match can_drain {
         true => "health checks, `drain` and `override` of real servers",
         false => "tracking, notify scripts",

@@ -185,17 +185,18 @@ async fn foreign_master_warnings(
     let is_fleet = |master: &Master| matches!(master, Master::ThisAgent | Master::Member);
     let fleet_serves_all = fleet.lease.outlook.borrow().masters.values().all(is_fleet);
     // A witness receives no adverts. It leads while keepalived makes every director ineligible.
-    if fleet_serves_all && fleet.serving.is_holder() {
+    let state = fleet.serving.state();
+    if fleet_serves_all && fleet.serving.is_holder() && !state.has_trials() {
         return Vec::new();
     }
     let responses = fleet.query_directors().await;
-    let views = kernel_planner::explain(&fleet.serving.state());
+    let views = [kernel_planner::explain(&state), kernel_planner::explain_trials(&state)].concat();
     let affected = views.iter().filter(|view| {
         (only_service.is_empty() || view.name == only_service)
             && view.real_servers.iter().any(|it| drained.contains(&it.address))
     });
     affected
-        .filter_map(|view| crate::status::found_services::drain_warning(view, &responses))
+        .filter_map(|view| crate::status::found_services::drain_warning(&state, view, &responses))
         .collect()
 }
 
@@ -393,7 +394,8 @@ fn select_real_servers(
 
 /// Returns the real servers of `service` that match `places`.
 fn service_real_servers(state: &State, places: &[Place], service: &str) -> BTreeSet<SocketAddr> {
-    let pools = kernel_planner::explain_weights(state, service).unwrap_or_default();
+    let pools =
+        kernel_planner::explain_weights(&state.as_if_trials_ended(), service).unwrap_or_default();
     let service_addresses: BTreeSet<SocketAddr> =
         pools.iter().flat_map(|pool| &pool.real_servers).map(|chain| chain.address).collect();
     matching_real_servers(state, places, |real_server| {

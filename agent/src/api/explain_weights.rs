@@ -3,6 +3,7 @@
 //! *In*: a service's [`kernel_planner::explain_weights`], and the IPVS tables of all directors. *Out*: both side by
 //! side, with their differences.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -43,15 +44,18 @@ pub(super) async fn explain_service_weights(
     let context = CallContext::for_idempotent_call(&request);
     let v1::ExplainRequest { service, real_server } = request.into_inner();
     // Reject an unknown name before querying any node.
-    select_weight_explanations(&kernel.fleet.applied_state(), &service, &real_server)?;
+    let applied = kernel.fleet.applied_state();
+    select_weight_explanations(&applied.as_if_trials_ended(), &service, &real_server)?;
     let reports = kernel.fleet.collect_statuses().await;
-    let state = with_uncommitted_changes(kernel.fleet.applied_state(), &reports);
+    let current = with_uncommitted_changes(kernel.fleet.applied_state(), &reports);
+    let is_on_trial = current.declared_document().trial_group_of_service(&service).is_some();
+    let state = if is_on_trial { current.as_if_trials_ended() } else { Cow::Borrowed(&*current) };
     let pools = select_weight_explanations(&state, &service, &real_server)?;
     let document = state.document();
     let set =
         document.services.iter().find(|it| it.name == service).and_then(|it| document.set_of(it));
     let is_holder = |member: &Member| match (reports.get(&member.id), set) {
-        (Some(Ok(report)), Some(set)) => holds_set(report, set),
+        (Some(Ok(report)), Some(set)) => !is_on_trial && holds_set(report, set),
         (Some(Ok(_) | Err(_)) | None, _) => false,
     };
     let has_service = |member: &&Member| {
@@ -64,8 +68,9 @@ pub(super) async fn explain_service_weights(
             Some(Err(reason)) => Err(reason.to_string()),
             Some(Ok(_)) | None => read_table(kernel, &context, member).await,
         };
+        let has_whole_table = is_on_trial || is_holder(member);
         let desired =
-            kernel_planner::desired_service_table(&state, &service, member.id, is_holder(member));
+            kernel_planner::desired_service_table(&state, &service, member.id, has_whole_table);
         DirectorTables { name: member.name.clone(), desired, observed }
     });
     let directors = join_all(directors).await;
@@ -75,13 +80,14 @@ pub(super) async fn explain_service_weights(
     let not_listening = not_listening.collect();
     let holder = holder.map(|member| member.name.clone()).unwrap_or_default();
     let mut response = build_response(&state, &service, holder, &pools, &directors);
+    response.trial = is_on_trial;
     let has_quorum = quorum_leader(&kernel.fleet.raft.status.borrow(), &reports).is_some();
     if let Some(view) = kernel_planner::explain(&state).iter().find(|view| view.name == service) {
-        if let Some(vip) = state.document().routed().find(|vip| vip.name == view.vip) {
+        if let Some(vip) = current.document().routed().find(|vip| vip.name == view.vip) {
             let status = routed_vips::group_status(&state, vip, &reports);
             (response.holder, response.routed) = (status.holder, status.routed);
         }
-        let verdict = verdict_facts(&state, &reports, has_quorum).verdict(view);
+        let verdict = verdict_facts(&current, &reports, has_quorum).verdict(view);
         verdict.level().name().clone_into(&mut response.verdict);
         response.reasons = verdict.0.iter().map(Into::into).collect();
     }

@@ -18,6 +18,13 @@ pub(super) async fn probe_service(
 ) -> Result<v1::ProbeServiceResponse, CallError> {
     let (context, request) = (CallContext::for_idempotent_call(&request), request.into_inner());
     let state = handles.fleet.applied_state();
+    if let Some(vip) = state.declared_document().trial_group_of_service(&request.service) {
+        let reason = format!(
+            "its VIP group {} is on trial, so the fleet has no data path to probe",
+            vip.name
+        );
+        return Err(CallError::Field { field: "service", reason });
+    }
     select_weight_explanations(&state, &request.service, &request.real_server)?;
     let service = state.document().services.iter().find(|it| it.name == request.service);
     let set = service.and_then(|it| state.document().set_of(it));

@@ -14,6 +14,7 @@ use super::tasks::Spawner;
 use crate::api::Api;
 use crate::api::{ChangeHandles, Handles, PoolSync, Traces};
 use crate::controllers::failover_readiness;
+use crate::controllers::trial_observer::TrialObserverTask;
 use crate::controllers::{
     auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
     failback, failover_trace, hash_scheduler_sync, local_journal_commit, mandatory_tracking,
@@ -279,6 +280,14 @@ impl<'a> Wiring<'a> {
                 routes: self.observer_senders.routes.clone(),
             };
             spawn.spawn_task("routed VIPs", routed_vips::run(routed, self.shutdown_token()));
+            let trials = TrialObserverTask {
+                own_id: fleet.identity.id,
+                interfaces: interfaces.clone(),
+                applied: fleet.raft.state.clone(),
+                links: links.clone(),
+                observations: self.observer_senders.trials.clone(),
+            };
+            spawn.spawn_task("groups on trial", self.until_shutdown(trials.run()));
         }
         let reconciler = Reconciler {
             routing: routing_faults,

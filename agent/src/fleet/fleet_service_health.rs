@@ -19,6 +19,7 @@ use super::node_status::{
 };
 use super::route_announcement_status::{director_routes, forwarding_directors};
 use super::set_holders::{external_priority, group_holder, is_contested, lagging_holder};
+use super::trial_groups::trial_problems;
 
 /// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
 pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum: bool) -> Facts {
@@ -67,6 +68,7 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
             successful_responses(responses).map(|(_, response)| response),
         ),
         routed: state.document().routed().map(group_announcement).collect(),
+        trials: trial_problems(state, responses),
     }
 }
 

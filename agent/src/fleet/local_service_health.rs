@@ -14,6 +14,7 @@ use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::service_health::{Facts, Holder, Holding, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::trial_observer::Observation;
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
@@ -132,6 +133,8 @@ pub struct Observer {
     pub(crate) own_path_faults: watch::Receiver<BTreeMap<String, Fault>>,
     /// Data path faults on the other directors, by service. Empty unless this node is the leader.
     pub(crate) other_path_faults: watch::Receiver<BTreeMap<String, Fault>>,
+    /// By VIP group on trial: who serves it.
+    pub(crate) trials: watch::Receiver<BTreeMap<String, Observation>>,
 }
 
 /// The writing ends of an [`Observer`]. At startup, each task gets only the senders that it owns.
@@ -147,6 +150,7 @@ pub(crate) struct ObserverSenders {
     pub(crate) own_path_faults: watch::Sender<BTreeMap<String, Fault>>,
     pub(crate) other_path_faults: watch::Sender<BTreeMap<String, Fault>>,
     pub(crate) probe_templates: watch::Sender<ProbeTemplates>,
+    pub(crate) trials: watch::Sender<BTreeMap<String, Observation>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -183,6 +187,7 @@ impl Observer {
             notify_results: senders.notify_results.subscribe(),
             own_path_faults: senders.own_path_faults.subscribe(),
             other_path_faults: senders.other_path_faults.subscribe(),
+            trials: senders.trials.subscribe(),
         }
     }
 

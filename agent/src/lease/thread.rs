@@ -17,7 +17,7 @@ mod datagrams;
 mod effects;
 mod failovers;
 mod handle_commands;
-mod interface_poller;
+pub(super) mod interface_poller;
 mod named_sets;
 mod receive;
 mod socket_opener;

@@ -15,6 +15,7 @@ use lvsmesh_core::vip_engine::internal::{GroupEffect, GroupId};
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
 pub(super) use self::context::GroupContext;
+pub(crate) use self::warnings::DisplayMac;
 use super::advert_mismatch::Mismatches;
 use super::egress_filter::FilterRegistration;
 use super::interface::{Interface, ResolveError};

@@ -528,7 +528,8 @@ impl<K: Kernel> RoundRunner<K> {
         );
         report.warnings.extend(remaining_diff.withheld);
         report.warnings.extend(remaining_diff.warnings);
-        let ipvs = no_ipvs.then(|| describe_error(&ipvs_missing()));
+        report.missing_ipvs = observed.table.is_none().then(|| describe_error(&ipvs_missing()));
+        let ipvs = report.missing_ipvs.clone().filter(|_| needs_ipvs);
         report.warnings.extend(ipvs.clone());
         report.ineligible = if member.is_director() {
             ipvs.or_else(|| arp_fault(&observed, &plan.director))
@@ -604,7 +605,7 @@ fn non_routed_services(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
 }
 
 /// Returns why the VIP group cannot be claimed on its interface, if there is a reason.
-fn interface_fault(vip: &Vip, links: &Links) -> Option<String> {
+pub(crate) fn interface_fault(vip: &Vip, links: &Links) -> Option<String> {
     let (name, interface) = (&vip.name, &vip.interface);
     match links.get(interface) {
         None => Some(format!("vips/{name}: this machine has no interface {interface}")),

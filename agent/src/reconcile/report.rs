@@ -59,8 +59,10 @@ pub struct NodeReport {
     pub refused: BTreeSet<ServiceKey>,
     /// IPVS services that lvsmesh does not own.
     pub foreign: Vec<ServiceKey>,
-    /// The services on the document's VIPs that are left to another VRRP daemon, sorted by key.
+    /// The services on the document's VIPs that are on trial or left to another VRRP daemon, sorted by key.
     pub(crate) found: Vec<Preview>,
+    /// Describes the kernel's lack of IPVS, even if no service needs it yet.
+    pub(crate) missing_ipvs: Option<String>,
     /// The VIPs that are on their interface on this machine, or for which the agent answers ARP/NDP. Sorted.
     pub vips_attached: Vec<IpAddr>,
     /// A digest of the scheduling inputs of each owned service with a hash scheduler. Directors with equal digests pick
@@ -101,6 +103,7 @@ impl Default for NodeReport {
             refused: BTreeSet::new(),
             foreign: vec![],
             found: vec![],
+            missing_ipvs: None,
             vips_attached: vec![],
             hashed: BTreeMap::new(),
             warnings: vec![],

@@ -1,9 +1,10 @@
-//! Reports the IPVS services that are left to another VRRP daemon, and what taking them over would do.
+//! Reports the IPVS services that are on trial or left to another VRRP daemon, and what taking them over would do.
 
 use std::collections::BTreeSet;
 
 use lvsmesh_core::kernel_planner::found_services::Preview;
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
+use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
 use super::Severity;
@@ -41,7 +42,17 @@ fn is_part_of(found: &v1::FoundService, view: &ServiceView) -> bool {
 }
 
 /// Says why a drain has no effect on the service, if clients use a table that no agent programs.
-pub(crate) fn drain_warning(view: &ServiceView, responses: &NodeResponses) -> Option<String> {
+pub(crate) fn drain_warning(
+    state: &State,
+    view: &ServiceView,
+    responses: &NodeResponses,
+) -> Option<String> {
+    if state.declared_document().vip(&view.vip).is_some_and(|vip| vip.trial) {
+        return Some(format!(
+            "no effect on service {} yet: VIP group {} is on trial",
+            view.name, view.vip
+        ));
+    }
     let place = match master_node(&view.vip, responses) {
         Some(node) => {
             found_in(node, &view.vip).find(|it| is_part_of(it, view))?;
@@ -125,11 +136,17 @@ pub(super) fn add_warnings(
     status: &v1::StatusResponse,
     responses: &NodeResponses,
 ) {
-    for node in status.nodes.iter().filter(|node| !node.found.is_empty()) {
+    let on_trial: BTreeSet<&String> =
+        status.vips.iter().filter(|vip| vip.trial.is_some()).map(|vip| &vip.name).collect();
+    for node in &status.nodes {
+        let found: Vec<_> = node.found.iter().filter(|it| !on_trial.contains(&it.vip)).collect();
+        if found.is_empty() {
+            continue;
+        }
         let mut names: Vec<String> =
-            node.found.iter().take(MAX_LISTED).map(|it| it.service.clone()).collect();
-        if node.found.len() > MAX_LISTED {
-            names.push(format!("and {} more", node.found.len() - MAX_LISTED));
+            found.iter().take(MAX_LISTED).map(|it| it.service.clone()).collect();
+        if found.len() > MAX_LISTED {
+            names.push(format!("and {} more", found.len() - MAX_LISTED));
         }
         warnings.set_context(Severity::Note, format!("lvsctl ipvs list --node {}", node.name));
         let line = format!(
@@ -140,14 +157,20 @@ pub(super) fn add_warnings(
         warnings.push_about(Topic::Node(node.name.clone()), line);
     }
     for vip in &status.vips {
-        let Some(node) = master_node(&vip.name, responses) else { continue };
+        // A routed group has no master, and a keepalived without VRRP may have the VIP on any interface.
+        let any_table = || {
+            let has_table = |node: &&v1::NodeStatus| found_in(node, &vip.name).any(|it| it.exists);
+            status.nodes.iter().find(has_table).filter(|_| vip.trial.is_some())
+        };
+        let Some(node) = master_node(&vip.name, responses).or_else(any_table) else { continue };
         warnings.set_context(Severity::Trouble, format!("lvsctl ipvs list --node {}", node.name));
         let missing = found_in(node, &vip.name).filter(|it| !it.exists).take(MAX_LISTED);
-        warnings.extend(missing.map(|it| {
-            format!(
+        warnings.extend(missing.map(|it| match vip.trial {
+            Some(_) => format!("{}: a takeover would add the service", it.service),
+            None => format!(
                 "{}: the VRRP daemon on {} has the VIP, but no such IPVS service",
                 it.service, node.name
-            )
+            ),
         }));
         let mut changes = found_in(node, &vip.name).flat_map(|found| {
             found.changes.iter().map(|change| format!("{}: a takeover {change}", found.service))

@@ -1,6 +1,7 @@
 //! Assembles this node's status from all subsystems.
 
 mod named_sets;
+mod trials;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -161,6 +162,7 @@ impl LocalStatus for LocalNode {
             && applied.document().held().next().is_some();
         let config = Arc::clone(&self.current_config.borrow());
         let tracked_items = item_statuses(&config.track, &tracked, &self.tracked_details.borrow());
+        let trials = self.trial_reports(&applied, &report);
         let node = v1::NodeStatus {
             unready: unready_reason
                 .filter(|_| member.is_some_and(|own| own.is_director()))
@@ -232,9 +234,19 @@ impl LocalStatus for LocalNode {
                 .foreign
                 .into_iter()
                 .map(|it| (it.vip, it.priority.into()))
+                .chain(trials.external_priorities)
                 .collect(),
-            advert_rejections: lease_status.advert_rejections.into_iter().collect(),
-            local_conflicts: lease_status.local_conflicts.into_iter().collect(),
+            advert_rejections: lease_status
+                .advert_rejections
+                .into_iter()
+                .chain(trials.advert_rejections)
+                .collect(),
+            local_conflicts: lease_status
+                .local_conflicts
+                .into_iter()
+                .chain(trials.local_conflicts)
+                .collect(),
+            trials: trials.observations.into_iter().collect(),
             vrrp_daemon: readiness.vrrp_daemon,
             notify_failure: notify.current_or_recent_failure(),
             path_faults: self.observer.path_faults(),

@@ -100,6 +100,7 @@ fn group_clauses(
     for (vip, level) in groups {
         let names = holders(nodes, vip);
         let situation = match level {
+            _ if let Some(trial) = &vip.trial => trial_situation(trial, *level),
             Level::Down => "no director serves".to_owned(),
             Level::Unknown if names.len() > 1 => {
                 let quantifier = if names.len() == 2 { "both" } else { "all" };
@@ -128,6 +129,18 @@ fn group_clauses(
         }
     };
     by_situation.into_iter().map(clause).collect()
+}
+
+fn trial_situation(trial: &v1::VipTrial, level: Level) -> String {
+    let subject = match (level, trial.served_by.as_slice()) {
+        (Level::Down, _) => "nobody answers for".to_owned(),
+        (Level::Unknown, _) => "it is unknown who serves".to_owned(),
+        (Level::Serving | Level::Degraded, []) => "the fleet does not announce".to_owned(),
+        (Level::Serving | Level::Degraded, machines) => {
+            format!("another program on {} serves", join_names(machines))
+        }
+    };
+    format!("on trial: {subject}")
 }
 
 fn group_label(vip: &v1::VipStatus) -> String {

@@ -4,6 +4,7 @@
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use crate::fleet::node_status::{NodeResponses, set_ineligibility, successful_responses};
@@ -36,18 +37,33 @@ fn lack_of_directors(state: &State, vip: &Vip, responses: &NodeResponses) -> Opt
         if response.claimed_groups.contains(&vip.name) {
             return None;
         }
+        if vip.trial {
+            return obstacle_after_trial(vip, response);
+        }
         let ineligible = set_ineligibility(response, &vip.failover_set).map(str::to_owned);
         ineligible.or_else(|| Fitness::from(response).unclaimable.remove(&vip.name))
     };
     let reasons: Vec<String> = state
         .members()
-        .filter(|it| it.is_director() && state.document().may_hold(&vip.failover_set, it))
+        .filter(|it| it.is_director() && state.declared_document().may_hold(&vip.failover_set, it))
         .map(|director| Some(format!("{} ({})", director.name, reason(director)?)))
         .collect::<Option<_>>()?;
     if reasons.is_empty() {
         return Some("the fleet has no director that may hold it".to_owned());
     }
     Some(format!("no director can hold it: {}", reasons.join(", ")))
+}
+
+/// Returns why the director that sent `response` could not hold a group that is now on trial.
+fn obstacle_after_trial(vip: &Vip, response: &SelfResponse) -> Option<String> {
+    match response.trials.get(&vip.name) {
+        None => Some("it has not examined the group yet".to_owned()),
+        Some(observation) if !observation.obstacle.is_empty() => Some(observation.obstacle.clone()),
+        Some(_) => response
+            .local_conflicts
+            .contains(&vip.name)
+            .then(|| "another program there has its addresses".to_owned()),
+    }
 }
 
 fn advert_rejection(vip: &Vip, responses: &NodeResponses) -> Option<String> {
@@ -68,7 +84,15 @@ fn lack_of_adverts(state: &State, vip: &Vip, responses: &NodeResponses) -> Optio
         .find(|(_, it)| it.local_conflicts.contains(&vip.name))
         .and_then(|(id, _)| state.member(id))
         .map(|member| format!("another program on {} has its addresses", member.name));
-    let user = local_user.or_else(|| holder?.blocked_groups.get(&vip.name).cloned())?;
+    let answering_host = || {
+        let mut observations =
+            successful_responses(responses).filter_map(|(_, it)| it.trials.get(&vip.name));
+        let mac = &observations.find(|it| !it.answering_mac.is_empty())?.answering_mac;
+        Some(format!("{mac} answers for its addresses"))
+    };
+    let user = local_user
+        .or_else(|| holder?.blocked_groups.get(&vip.name).cloned())
+        .or_else(answering_host)?;
     Some(format!(
         "{user}, but no director receives adverts for VRID {} on {}; the master may use AH, other peers, another \
          multicast group or another link",

@@ -19,14 +19,16 @@ use crate::fleet::held_sets::sets_without_voter;
 use crate::fleet::node_status::{NodeResponses, successful_responses};
 use crate::fleet::set_holders::{external_priority, group_holder, has_group, lagging_holder};
 
-/// Returns the status of each VIP group, in the document's order.
+/// Returns the status of each VIP group, in the document's order, but with the groups on trial last.
 pub(super) fn statuses(
     state: &State,
     responses: &NodeResponses,
     facts: &Facts,
 ) -> Vec<v1::VipStatus> {
     let status = |vip: &Vip| {
-        let status = if vip.is_routed() {
+        let status = if vip.trial {
+            super::trials::group_status(state, vip, responses)
+        } else if vip.is_routed() {
             routed_vips::group_status(state, vip, responses)
         } else {
             held_group_status(state, vip, responses)
@@ -35,7 +37,13 @@ pub(super) fn statuses(
         let verdict = reason.as_ref().map_or(Level::Serving, Reason::level).name().to_owned();
         v1::VipStatus { verdict, reasons: reason.iter().map(Into::into).collect(), ..status }
     };
-    state.document().vips.iter().map(status).collect()
+    state
+        .document()
+        .vips
+        .iter()
+        .chain(state.declared_document().trial_groups())
+        .map(status)
+        .collect()
 }
 
 fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
@@ -133,7 +141,7 @@ fn awaited_release(
 }
 
 /// Adds warnings about groups that have no holder, no lease, or an address on another node, and about split sets.
-/// `statuses` has all groups, in the document's order.
+/// `statuses` is the result of [`statuses`].
 pub(super) fn add_holder_warnings(
     warnings: &mut Warnings,
     state: &State,
@@ -198,7 +206,8 @@ pub(super) fn add_holder_warnings(
     }
     warnings.set_context(Severity::Trouble, "lvsctl vip status");
     for set in state.document().named_sets() {
-        let groups = statuses.iter().filter(|it| it.failover_set == set.as_str());
+        let groups =
+            statuses.iter().filter(|it| it.failover_set == set.as_str() && it.trial.is_none());
         let holders: BTreeSet<String> = groups.map(|it| it.holder.clone()).collect();
         if holders.len() > 1 {
             let holders = join_names(&Vec::from_iter(holders));

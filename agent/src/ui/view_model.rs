@@ -69,7 +69,9 @@ fn state_label<'a>(status: &StatusResponse, node: &'a NodeStatus) -> &'a str {
         () if !node.reachable => DirectorState::Unreachable.name(),
         () if routes().any(|(vip, own)| route(vip, &vip.holder) == Some(own)) => "announcing",
         () if !is_ready => DirectorState::NotReady.name(),
-        () if status.vips.iter().any(|vip| vip.routed.is_none()) => DirectorState::Standby.name(),
+        () if status.vips.iter().any(|vip| vip.routed.is_none() && vip.trial.is_none()) => {
+            DirectorState::Standby.name()
+        }
         () => "ready",
     }
 }

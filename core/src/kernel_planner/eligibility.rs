@@ -268,6 +268,10 @@ fn readiness_obstacle(
     if let Some(reason) = node_incompatibility(lookup, service, real_server, node, &required) {
         return Some(Remedy::EditDocument.into_obstacle(reason));
     }
+    // Only a preview plans a group on trial. No agent configures anything for it, so there is no report to wait for.
+    if lookup.document_index.vip_group(service).is_some_and(|group| group.trial) {
+        return None;
+    }
     let Some(report) = lookup.state.readiness(node.id) else {
         return Some(Remedy::Wait.into_obstacle(format!("{name}: no readiness report yet")));
     };

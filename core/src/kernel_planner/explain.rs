@@ -1,6 +1,6 @@
 //! Describes the planner's decisions for status output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::eligibility::{self, Assessment};
@@ -92,6 +92,20 @@ impl RealServerView {
     pub const fn is_ready(&self) -> bool {
         self.serving && self.weight > 0
     }
+}
+
+/// Returns the status that each service on trial would have after a takeover, in document order.
+#[doc(hidden)]
+#[must_use]
+pub fn explain_trials(state: &State) -> Vec<ServiceView> {
+    let groups: BTreeSet<&String> =
+        state.declared_document().trial_groups().map(|vip| &vip.name).collect();
+    if groups.is_empty() {
+        return Vec::new();
+    }
+    let mut views = explain(&state.as_if_trials_ended());
+    views.retain(|view| groups.contains(&view.vip));
+    views
 }
 
 /// Returns the status of each service in document order, including whether each real server serves and why not.

@@ -97,7 +97,7 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
         )
         .with_hint("use an upgraded agent: --endpoint HOST")
     })?;
-    let unheld_vip = status.vips.iter().find(|vip| vip.holder.is_empty());
+    let unheld_vip = status.vips.iter().find(|vip| vip.lacks_holder());
     let reason = unheld_vip.map_or(outage, |vip| match vip.routed {
         Some(_) => render::routed_vips::unserved_message(vip),
         // That master may run on the node.

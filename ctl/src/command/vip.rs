@@ -100,7 +100,7 @@ impl Vip {
 
 /// Whether an external VRRP master serves a group of a named set. Unlike the default set, that then has no holder.
 pub(super) fn is_left_to_external_master(vip: &v1::VipStatus) -> bool {
-    !vip.failover_set.is_empty() && vip.holder.is_empty() && vip.external_priority > 0
+    !vip.failover_set.is_empty() && vip.lacks_holder() && vip.external_priority > 0
 }
 
 /// Submits a revision that sets the group's `vrrp.coexist` and `vrrp.priority`.

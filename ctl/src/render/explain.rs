@@ -17,6 +17,7 @@ pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> 
         reasons,
         routed,
         source_nat,
+        trial,
     } = response;
     let mut text = format!("service {service}  {}  {scheduler}\n", listens.join(", "));
     let routes = routed
@@ -24,6 +25,7 @@ pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> 
         .flat_map(|it| &it.directors)
         .map(|it| format!("{} ({})", it.director, super::routed_vips::route_state(it)));
     text += &match holder.as_str() {
+        _ if *trial => "on trial: these are the weights that a takeover would set\n".to_owned(),
         _ if routed.is_some() => {
             format!("routed through {}\n", routes.collect::<Vec<_>>().join(", "))
         }
@@ -32,7 +34,7 @@ pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> 
         holder => format!("{holder} holds the VIP\n"),
     };
     // Without a holder, the previous line already explains the verdict.
-    if !verdict.is_empty() && (!holder.is_empty() || routed.is_some()) {
+    if !verdict.is_empty() && (!holder.is_empty() || routed.is_some() || *trial) {
         let messages: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
         text += &format!(
             "{verdict}{}{}\n",

@@ -62,6 +62,9 @@ impl<'a> VipExplanation<'a> {
         set: Option<&'a SimulatedSet>,
     ) -> Self {
         let (directors, outlook) = match &vip.routed {
+            None if vip.trial.is_some() => {
+                (Vec::new(), super::vip_holder::describe_trial(&vip.name))
+            }
             Some(routed) => {
                 let standing = |route: &DirectorRoute| {
                     let node = status.nodes.iter().find(|node| node.name == route.director)?;

@@ -71,7 +71,7 @@ fn properties(status: &StatusResponse, node: &NodeStatus) -> [(&'static str, Str
         reason => format!("outage: {reason}"),
     };
     // Without a holder there is an outage already, and nothing is predicted.
-    let is_served = status.vips.iter().all(|vip| !vip.holder.is_empty());
+    let is_served = !status.vips.iter().any(|vip| vip.lacks_holder());
     let stop_outage = node.stop_outage.as_deref().filter(|_| node.reachable && is_served);
     [
         ("name", node.name.clone()),

@@ -126,8 +126,10 @@ fn service_table(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> 
     for service in services {
         let ServiceStatus { name, listens, scheduler, ready, total, real_servers, sorry, .. } =
             service;
+        let is_on_trial = vips.iter().any(|vip| vip.trial.is_some() && vip.name == service.vip);
+        let suffix = if is_on_trial { " (on trial)" } else { "" };
         rows.push([
-            format!("{name}  {}", listens.join(", ")),
+            format!("{name}  {}{suffix}", listens.join(", ")),
             format!("{ready}/{total} ready"),
             scheduler.clone(),
             ServiceHealth::for_service(service, vips).to_string(),
@@ -237,7 +239,10 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
     let mut lines = Vec::new();
     for vip in &status.vips {
         let name = &vip.name;
-        if vip.routed.is_some() {
+        if vip.trial.is_some() {
+            let problem = vip.reasons.first();
+            lines.extend(problem.map(|it| format!("VIP group {name} is on trial: {}", it.message)));
+        } else if vip.routed.is_some() {
             lines.extend(routed_vips::degraded_reasons(vip));
         } else if vip.holder.is_empty() && vip.silent {
             lines.push(format!("VIP group {name} is left to another VRRP router"));

@@ -46,7 +46,7 @@ pub(crate) fn render_vip_status(
     }
     let routed = routed_vips::render_table(groups.iter().map(|(_, observed)| *observed));
     let groups: Vec<&GroupWithStatus<'_>> =
-        groups.iter().filter(|(vip, _)| !vip.is_routed()).collect();
+        groups.iter().filter(|(vip, _)| !vip.is_routed() || vip.trial).collect();
     if groups.is_empty() {
         return routed;
     }
@@ -58,7 +58,7 @@ pub(crate) fn render_vip_status(
                 format_holder(observed),
                 format_epoch(observed),
                 format_lease(observed),
-                arp_responder_label(vip.attach).to_owned(),
+                if vip.trial { "-" } else { arp_responder_label(vip.attach) }.to_owned(),
                 or_dash(&observed.also_on.join(", ")),
             ]
         })
@@ -74,6 +74,12 @@ pub(crate) fn render_vip_status(
     let statuses: Vec<&VipStatus> = groups.iter().map(|(_, observed)| *observed).collect();
     let mut text = format_group_table(headings, rows, &statuses);
     for (vip, observed) in groups {
+        if vip.trial {
+            text +=
+                &format!("\n{}\n  {}\n", vip.name, super::vip_holder::describe_trial(&vip.name));
+            text.extend(observed.reasons.iter().map(|reason| format!("  {}\n", reason.message)));
+            continue;
+        }
         let split_brain = split_brain_lines(document, status, vip, observed);
         let fences = describe_fences(vip.attach, observed);
         let fences: Vec<&str> = fences.iter().map(String::as_str).collect();

@@ -25,7 +25,11 @@ pub(super) fn format_group_table<const N: usize>(
 
 /// Formats the Raft term in which the holder got the group. A named failover set has none.
 pub(super) fn format_epoch(vip: &VipStatus) -> String {
-    if vip.is_in_named_set() { "-".to_owned() } else { vip.epoch.to_string() }
+    if vip.is_in_named_set() || vip.trial.is_some() {
+        "-".to_owned()
+    } else {
+        vip.epoch.to_string()
+    }
 }
 
 /// Whether the VIP group is held under a lease. Also true if the status does not report how the group is held.
@@ -46,6 +50,12 @@ pub(super) fn format_lease(vip: &VipStatus) -> String {
 
 /// Formats the holder's name, with a note if it is not announcing the VIP.
 pub(super) fn format_holder(vip: &VipStatus) -> String {
+    if let Some(trial) = &vip.trial {
+        return match trial.served_by.as_slice() {
+            [] => "on trial".to_owned(),
+            machines => format!("on trial (served by {})", machines.join(", ")),
+        };
+    }
     match (vip.holder.as_str(), vip.silent) {
         ("", _) => "none".to_owned(),
         (holder, false) => holder.to_owned(),
@@ -82,4 +92,11 @@ pub(super) fn format_pending_failback(failback: &FailbackStatus, vip: &VipStatus
         // A condition that only a newer agent defines.
         None => format!("failback to {to}: {waits_for} {reason}"),
     }
+}
+
+/// Says what the fleet does with a group on trial, and how to end the trial.
+pub(super) fn describe_trial(group: &str) -> String {
+    format!(
+        "on trial: the fleet never claims the group; `lvsctl vip set {group} trial=false` ends the trial"
+    )
 }

@@ -164,6 +164,13 @@ impl v1::VipStatus {
         self.authority == LEASE_AUTHORITY
     }
 
+    /// Whether the fleet should serve the group, but no director does.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn lacks_holder(&self) -> bool {
+        self.holder.is_empty() && self.trial.is_none()
+    }
+
     /// Whether the group is in a named failover set, which is healthy without a lease.
     #[must_use]
     pub fn is_in_named_set(&self) -> bool {

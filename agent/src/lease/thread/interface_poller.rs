@@ -61,7 +61,7 @@ impl InterfacePoller {
 }
 
 /// Returns the addresses on the groups' interfaces. Lookup errors are ignored, because the affected groups report them.
-pub(super) fn local_addresses(vips: &[Vip]) -> LocalAddresses {
+pub(in crate::lease) fn local_addresses(vips: &[Vip]) -> LocalAddresses {
     let names: BTreeSet<&String> = vips.iter().map(|vip| &vip.interface).collect();
     let listed = names.into_iter().flat_map(|name| {
         let addresses = look_up(name).into_iter().flat_map(|found| found.addresses);

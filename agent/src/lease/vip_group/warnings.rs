@@ -268,7 +268,7 @@ fn describe_claim(AddressClaim { address, mac, .. }: AddressClaim) -> String {
     format!("{} answers ARP or NDP for {address}", DisplayMac(mac))
 }
 
-pub(super) struct DisplayMac(pub(super) Mac);
+pub(crate) struct DisplayMac(pub(crate) Mac);
 
 impl fmt::Display for DisplayMac {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,11 +1,11 @@
-//! What a takeover would change in found services.
+//! What a takeover would change in found services, and in those of VIP groups on trial.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::kernel_planner::holdings::vip_group_of;
-use crate::kernel_planner::{ServiceView, explain, plan_node};
-use crate::model::NodeId;
+use crate::kernel_planner::{ServiceView, explain, plan_node, service_keys};
+use crate::model::{Document, NodeId, Vip};
 use crate::plan::diff::ipvs_table;
 use crate::plan::{Action, Extent, Op, ServiceKey, Table, TableAction};
 use crate::state::State;
@@ -26,7 +26,7 @@ pub struct Preview {
     pub changes: Vec<String>,
 }
 
-/// Compares the `found` services with the table that `node` would have as holder.
+/// Compares the `found` services and those on trial with the table that `node` would have as holder.
 #[must_use]
 pub fn preview(
     state: &State,
@@ -34,13 +34,15 @@ pub fn preview(
     observed: &Table,
     found: &BTreeSet<ServiceKey>,
 ) -> Vec<Preview> {
-    let groups: Vec<(ServiceKey, String)> = found
-        .iter()
-        .filter_map(|key| Some((*key, vip_group_of(state.document(), key)?.name.clone())))
-        .collect();
+    let document = state.declared_document();
+    let found_groups =
+        found.iter().filter_map(|key| Some((*key, vip_group_of(document, key)?.name.clone())));
+    let groups: BTreeMap<ServiceKey, String> =
+        found_groups.chain(services_on_trial(document, observed)).collect();
     if groups.is_empty() {
         return Vec::new();
     }
+    let state = &state.as_if_trials_ended();
     let desired = plan_node(state, node, true).table;
     let views = explain(state);
     let views: BTreeMap<&ServiceKey, &ServiceView> =
@@ -59,6 +61,26 @@ pub fn preview(
         Some(Preview { key, group, exists: existing.is_some(), is_usable, changes })
     };
     groups.into_iter().filter_map(preview_one).collect()
+}
+
+/// Returns the IPVS services that the document or the kernel has on the groups on trial, each with its group.
+fn services_on_trial(document: &Document, observed: &Table) -> Vec<(ServiceKey, String)> {
+    let groups: BTreeMap<&String, &Vip> =
+        document.trial_groups().map(|it| (&it.name, it)).collect();
+    if groups.is_empty() {
+        return Vec::new();
+    }
+    let owners: BTreeMap<&IpAddr, &Vip> =
+        groups.values().flat_map(|vip| vip.addresses.iter().map(move |it| (it, *vip))).collect();
+    let existing = observed.keys().filter_map(|key| match key {
+        ServiceKey::Address { address, .. } => Some((*key, *owners.get(address)?)),
+        ServiceKey::Mark { .. } => None,
+    });
+    let listed = document.services.iter().filter_map(|it| Some((it, *groups.get(&it.vip)?)));
+    let listed = listed.flat_map(|(service, vip)| {
+        service_keys(service, vip).into_iter().map(move |key| (key, vip))
+    });
+    existing.chain(listed).map(|(key, vip)| (key, vip.name.clone())).collect()
 }
 
 fn list_changes(

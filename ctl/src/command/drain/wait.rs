@@ -250,7 +250,7 @@ fn lacks_needed_holder(status: &v1::StatusResponse, drained: &BTreeSet<&str>) ->
             servers.any(|server| drained.contains(server.address.as_str()))
         })
     };
-    status.vips.iter().any(|vip| vip.holder.is_empty() && (!has_named_sets || uses_drained(vip)))
+    status.vips.iter().any(|vip| vip.lacks_holder() && (!has_named_sets || uses_drained(vip)))
 }
 
 /// Removes the services of the VIP groups that another director holds.

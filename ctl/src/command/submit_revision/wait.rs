@@ -1,5 +1,6 @@
 //! `--wait`: waits for the rollout of a new revision, and prints the progress.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::service_health::Level;
@@ -19,7 +20,7 @@ pub(in crate::command) enum WaitUntil {
     /// Every node has applied the revision to its kernel.
     Applied,
     /// In addition, every VIP is served, every health check has a result, and every real server that should get
-    /// traffic does.
+    /// traffic does. For a VIP group on trial, the results are enough.
     Ready,
 }
 
@@ -67,6 +68,13 @@ pub(super) async fn wait_for_rollout(
                 warnings.for_each(|it| {
                     print_stderr(&format!("warning: service {}: {}", service.name, it.message));
                 });
+            }
+            for vip in
+                status.vips.iter().filter(|it| until == WaitUntil::Ready && it.trial.is_some())
+            {
+                for reason in &vip.reasons {
+                    print_stderr(&format!("warning: VIP group {}: {}", vip.name, reason.message));
+                }
             }
             return Ok(());
         }
@@ -124,7 +132,10 @@ impl RolloutProgress {
             status.nodes.len()
         );
         if until == WaitUntil::Ready {
-            let wanted = status.services.iter().flat_map(|service| {
+            let on_trial: BTreeSet<&String> =
+                status.vips.iter().filter(|vip| vip.trial.is_some()).map(|vip| &vip.name).collect();
+            let served = status.services.iter().filter(|service| !on_trial.contains(&service.vip));
+            let wanted = served.flat_map(|service| {
                 service.real_servers.iter().map(move |real| (&service.name, real))
             });
             let wanted: Vec<_> = wanted
@@ -149,6 +160,9 @@ impl RolloutProgress {
                         service.pending_checks
                     ));
                 }
+                if on_trial.contains(&service.vip) {
+                    continue;
+                }
                 // Two states are intended: no real server, and a VIP left to another VRRP router.
                 let verdict = service_health::ServiceHealth::for_service(service, &status.vips);
                 let yields = service.reasons.first().is_some_and(|it| {
@@ -171,6 +185,9 @@ impl RolloutProgress {
 
 /// Returns the reason why `vip` is not served, if any. A group that yields to another VRRP router counts as served.
 fn unserved_reason(vip: &VipStatus) -> Option<String> {
+    if let Some(trial) = &vip.trial {
+        return trial.pending.then(|| format!("looking for the master of VIP group {}", vip.name));
+    }
     if is_left_to_external_master(vip) {
         return None;
     }

@@ -40,6 +40,7 @@ fn healthy_status() -> StatusResponse {
         quorum: true,
         revision: 7,
         vips: vec![VipStatus {
+            trial: None,
             external_priority: 0,
             takeover_obstacle: None,
             takeover_risk: None,

@@ -19,6 +19,7 @@ fn document_with_attach(attach: &str) -> Document {
 
 fn status_with_holder(holder: &str) -> StatusResponse {
     let vip = VipStatus {
+        trial: None,
         external_priority: 0,
         takeover_obstacle: None,
         takeover_risk: None,

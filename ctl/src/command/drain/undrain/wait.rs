@@ -188,6 +188,10 @@ fn kernel_obstacle(
     explanation: &v1::ExplainResponse,
     server: &v1::ExplainedRealServer,
 ) -> Option<String> {
+    if explanation.trial {
+        // A drain has never changed the table that serves it.
+        return None;
+    }
     if explanation.holder.is_empty() {
         return Some("no director serves its VIP".to_owned());
     }

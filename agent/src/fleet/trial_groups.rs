@@ -1,0 +1,81 @@
+//! Combines the directors' observations of the VIP groups on trial.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lvsmesh_core::model::Vip;
+use lvsmesh_core::service_health::Reason;
+use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::v1::TrialObservation;
+use lvsmesh_proto::v1;
+
+use super::node_status::{NodeResponses, successful_responses};
+
+/// Returns the problem of each group on trial, by name.
+pub(super) fn trial_problems(
+    state: &State,
+    responses: &NodeResponses,
+) -> BTreeMap<String, Option<Reason>> {
+    let groups = state.declared_document().trial_groups();
+    groups.map(|vip| (vip.name.clone(), assess_trial(state, vip, responses).1)).collect()
+}
+
+/// Returns who serves a group on trial, and the problem if nobody is known to.
+pub(crate) fn assess_trial(
+    state: &State,
+    vip: &Vip,
+    responses: &NodeResponses,
+) -> (v1::VipTrial, Option<Reason>) {
+    let served_by = servers(state, vip, responses);
+    if vip.is_routed() || !served_by.is_empty() {
+        return (v1::VipTrial { served_by, pending: false }, None);
+    }
+    let document = state.declared_document();
+    let directors = successful_responses(responses).filter_map(|(id, response)| {
+        let director = state.member(id).filter(|it| document.may_hold(&vip.failover_set, it))?;
+        Some((director, response.trials.get(&vip.name)))
+    });
+    let mut pending = false;
+    let mut causes = Vec::new();
+    for (director, observation) in directors {
+        match observation {
+            Some(it) if it.is_unserved => {
+                return (v1::VipTrial::default(), Some(Reason::TrialUnserved));
+            }
+            Some(it) if !it.unknown_reason.is_empty() => {
+                causes.push(format!("{}: {}", director.name, it.unknown_reason));
+            }
+            Some(_) | None => pending = true,
+        }
+    }
+    let cause = match () {
+        () if pending => "the directors are still listening".to_owned(),
+        () if causes.is_empty() => "no director that may hold it is reachable".to_owned(),
+        () => causes.join("; "),
+    };
+    (v1::VipTrial { served_by, pending }, Some(Reason::TrialUnobserved(cause)))
+}
+
+/// Names the machines that serve the group, from the most precise kind of evidence that a director has.
+fn servers(state: &State, vip: &Vip, responses: &NodeResponses) -> Vec<String> {
+    let observations = || {
+        successful_responses(responses)
+            .filter_map(|(id, response)| Some((id, response, response.trials.get(&vip.name)?)))
+    };
+    let with_address = observations()
+        .filter(|(_, response, _)| response.local_conflicts.contains(&vip.name))
+        .filter_map(|(id, ..)| Some(state.member(id)?.name.clone()));
+    let reported = |field: fn(&TrialObservation) -> &String| {
+        observations().map(move |(.., it)| field(it).clone()).filter(|it| !it.is_empty())
+    };
+    let member_name = |source: String| {
+        let mut members = state.members();
+        let member = members.find(|it| it.addresses.iter().any(|own| own.to_string() == source));
+        member.map_or(source, |member| member.name.clone())
+    };
+    let candidates: [BTreeSet<String>; 3] = [
+        with_address.collect(),
+        reported(|it| &it.advert_source).map(member_name).collect(),
+        reported(|it| &it.answering_mac).collect(),
+    ];
+    candidates.into_iter().find(|names| !names.is_empty()).map(Vec::from_iter).unwrap_or_default()
+}

@@ -1,0 +1,71 @@
+//! The status of VIP groups on trial, and warnings about them.
+
+use lvsmesh_core::model::Vip;
+use lvsmesh_core::service_health::{Facts, Level};
+use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::Severity;
+use lvsmesh_proto::v1;
+
+use super::summary::join_names;
+use super::takeover::takeover_obstacle;
+use super::warnings::{Topic, Warnings};
+use crate::fleet::node_status::{NodeResponses, successful_responses};
+use crate::fleet::set_holders::external_priority;
+use crate::fleet::trial_groups::assess_trial;
+
+pub(super) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
+    let (trial, problem) = assess_trial(state, vip, responses);
+    v1::VipStatus {
+        name: vip.name.clone(),
+        addresses: vip.addresses.iter().map(ToString::to_string).collect(),
+        failover_set: vip.failover_set.as_str().to_owned(),
+        external_priority: external_priority(vip, responses).unwrap_or(0),
+        takeover_obstacle: takeover_obstacle(state, vip, responses).filter(|_| !vip.is_routed()),
+        // An older client then reports that the group is left to another router.
+        silent: problem.is_none(),
+        trial: Some(trial),
+        ..v1::VipStatus::default()
+    }
+}
+
+/// Adds warnings about groups on trial that are not served by exactly one machine, or that a director could not hold.
+pub(super) fn add_warnings(
+    warnings: &mut Warnings,
+    state: &State,
+    responses: &NodeResponses,
+    facts: &Facts,
+    vips: &[v1::VipStatus],
+) {
+    for (name, trial) in vips.iter().filter_map(|vip| Some((&vip.name, vip.trial.as_ref()?))) {
+        if let Some(reason) = facts.of_group(name) {
+            match reason.level() {
+                Level::Down => warnings.set_context(
+                    Severity::Outage,
+                    format!(
+                        "start keepalived, or end the trial: lvsctl vip set {name} trial=false"
+                    ),
+                ),
+                Level::Serving | Level::Degraded | Level::Unknown => {
+                    warnings.set_context(Severity::Trouble, "lvsctl vip status");
+                }
+            }
+            warnings.push(format!("VIP group {name} is on trial: {reason}"));
+        }
+        if trial.served_by.len() > 1 {
+            warnings.set_context(Severity::Trouble, "journalctl -u keepalived  # on each of them");
+            let machines = join_names(&trial.served_by);
+            warnings.push(format!("VIP group {name} is on trial, and {machines} each serve it"));
+        }
+        for (id, response) in successful_responses(responses) {
+            let obstacle = response.trials.get(name).map(|it| &it.obstacle);
+            let Some((director, obstacle)) = state.member(id).zip(obstacle) else { continue };
+            if !obstacle.is_empty() {
+                let director = &director.name;
+                warnings.set_context(Severity::Trouble, format!("lvsctl doctor {director}"));
+                let effect = format!("{director} could not hold VIP group {name} after its trial");
+                let line = format!("{effect}: {obstacle}");
+                warnings.push_about(Topic::fault(director, obstacle, effect), line);
+            }
+        }
+    }
+}
