@@ -24,6 +24,9 @@ use files::LocalFiles;
 /// Maximum number of errors that are listed below the report.
 const MAX_SHOWN_ERRORS: usize = 10;
 
+const TRIAL_REMARK: &str = "applying this document lets the fleet change kernels and claim the VIPs; \
+    to only watch a setup that serves clients, import with --trial";
+
 const VIP_PLACEMENT_HINT: &str = "specify the directors' interface: --vip-interface eth0; \
     for VIPs that BGP announces, use --vip-routed";
 
@@ -96,6 +99,10 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "ADDRESS")]
     vip_address: Vec<IpAddr>,
 
+    /// Put every VIP group on trial: the fleet then runs its health checks and previews the takeover, but changes nothing.
+    #[arg(long)]
+    trial: bool,
+
     /// Write the report to this file instead of standard error; as JSON if the name ends in `.json`.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
@@ -110,6 +117,16 @@ impl ImportOptions {
     /// Whether the options say what kind of VIP group gets the addresses that are in no VRRP instance.
     const fn has_vip_placement(&self) -> bool {
         self.vip_interface.is_some() || self.vip_routed
+    }
+
+    /// Puts the groups on trial if that was requested, and otherwise mentions the option in the report.
+    fn apply_trial(&self, mut imported: import::Import) -> import::Import {
+        if self.trial {
+            imported.document.vips.iter_mut().for_each(|vip| vip.trial = true);
+        } else if !imported.document.vips.is_empty() {
+            imported.report.remark(TRIAL_REMARK);
+        }
+        imported
     }
 }
 
@@ -136,7 +153,7 @@ impl Import {
                 let Text { name, text, .. } = files::read(&file)?;
                 render_import(
                     options.requested_format(),
-                    import::ipvsadm::import(&name, &text, &names),
+                    import_options.apply_trial(import::ipvsadm::import(&name, &text, &names)),
                     &import_options,
                 )
             }
@@ -152,7 +169,7 @@ impl Import {
                     .await?;
                 render_import(
                     options.requested_format(),
-                    import::live_ipvs_table::import(&response, &names),
+                    import_options.apply_trial(import::live_ipvs_table::import(&response, &names)),
                     &import_options,
                 )
             }
@@ -171,8 +188,8 @@ fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outc
         return Err(Failure::usage("no input: specify a keepalived.conf, or --node NAME=FILE"));
     }
     let names = validated_import_settings(&import.import_options)?;
-    let mut imported =
-        import::keepalived::import(&sources, &LocalFiles, import.id.as_deref(), &names);
+    let imported = import::keepalived::import(&sources, &LocalFiles, import.id.as_deref(), &names);
+    let mut imported = import.import_options.apply_trial(imported);
     local_scripts::report_refusals(&mut imported);
     let Some(directory) = import.out.as_ref().filter(|_| !imported.document.vips.is_empty()) else {
         if imported.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
