@@ -1,6 +1,7 @@
 //! `lvsctl vip`: shows the holders, edits VIP groups, and hands them to or from an external VRRP router.
 
 mod add;
+mod end_trial;
 mod take;
 
 use lvsmesh_core::model::{self, Coexist, Document, NoQuorum};
@@ -38,7 +39,7 @@ pub(crate) enum Vip {
     Remove(Remove),
     /// Take a VIP group over from an external VRRP master: advertise a higher priority, and claim the VIPs when it steps down. Sets `vrrp.coexist: contest`
     /// and `vrrp.priority` in the document, and waits for the claim. If the takeover is impossible, it fails with the
-    /// cause and leaves both keys as they were.
+    /// cause and leaves both keys as they were. If the group is on trial and passes the checks, its trial ends first.
     Take {
         /// The VIP group's name.
         #[arg(add = Names::Vips)]
@@ -113,9 +114,19 @@ async fn submit_coexistence(
 ) -> Result<v1::ApplyResponse, Failure> {
     let mut document = desired.document.clone();
     set_coexistence(&mut document, group, coexist, priority)?;
+    submit_document(client, desired, &document, message).await
+}
+
+/// Submits `document` as the revision that follows `desired`.
+async fn submit_document(
+    client: &Client,
+    desired: &DesiredState,
+    document: &Document,
+    message: String,
+) -> Result<v1::ApplyResponse, Failure> {
     let id = new_request_id();
     let request = v1::ApplyRequest {
-        document: Some(v1::Document::from(&document)),
+        document: Some(v1::Document::from(document)),
         // Do not overwrite a concurrent change.
         expected_revision: Some(desired.revision),
         message,
@@ -191,8 +202,11 @@ fn min_priority(document: &Document) -> u8 {
 fn find_vrrp_group<'a>(document: &'a Document, group: &str) -> Result<&'a model::Vip, Failure> {
     check_group_exists(document, group)?;
     document.held().find(|vip| vip.name == group).ok_or_else(|| {
-        Failure::usage(format!("VIP group {group} is routed and does not use VRRP"))
-            .with_hint("`lvsctl drain --director` moves traffic off a director")
+        let hint = match document.vip(group).is_some_and(|vip| vip.trial) {
+            true => format!("`lvsctl vip set {group} trial=false` makes the directors announce it"),
+            false => "`lvsctl drain --director` moves traffic off a director".to_owned(),
+        };
+        Failure::usage(format!("VIP group {group} is routed and does not use VRRP")).with_hint(hint)
     })
 }
 

@@ -7,13 +7,14 @@ use lvsmesh_proto::internal::status::TrackResult;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep};
 
+use super::end_trial::EndedTrial;
 use super::{fetch_status, find_vrrp_group, format_result, submit_coexistence};
 use crate::client::Client;
-use crate::command::get::fetch_latest_revision;
+use crate::command::get::{DesiredState, fetch_latest_revision};
 use crate::error::{Exit, Failure};
-use crate::output::{Format, Outcome};
+use crate::output::{Format, Outcome, print_stderr};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Advert intervals within which a master is detected, or a stopped one expires.
 const MASTER_DOWN_INTERVALS: u32 = 4;
 /// Further time for which an obstacle must last, because the directors' reports lag.
@@ -30,50 +31,114 @@ pub(super) async fn run(
     priority: u8,
     force: bool,
 ) -> Result<Outcome, Failure> {
-    let document = fetch_latest_revision(client).await?.document;
-    check_can_take(client, find_vrrp_group(&document, group)?, priority).await?;
-    if !force {
-        check_services_survive(client, group).await?;
+    let take = Take { client, group, priority, force, ended_trial: None };
+    take.check().await?;
+    // The checks may have taken seconds.
+    let desired = fetch_latest_revision(client).await?;
+    if !find_vrrp_group(&desired.document, group)?.trial {
+        return take.contest(format, &desired).await;
     }
 
-    // The check may have taken seconds.
-    let desired = fetch_latest_revision(client).await?;
-    let vip = find_vrrp_group(&desired.document, group)?;
-    let (settings, message) = ((Coexist::Contest, priority), format!("lvsctl vip take {group}"));
-    let response = submit_coexistence(client, &desired, group, settings, message).await?;
-    let still_contesting = |failure: Failure| {
-        failure.with_hint(format!(
+    let ended_trial = EndedTrial::submit(client, &desired, group).await?;
+    print_stderr(&ended_trial.describe());
+    let take = Take { ended_trial: Some(&ended_trial), ..take };
+    let prepare = async {
+        ended_trial.wait_for_real_servers(client).await?;
+        take.check().await?;
+        fetch_latest_revision(client).await
+    };
+    let desired = prepare.await.map_err(|failure| take.mention_ended_trial(failure))?;
+    take.contest(format, &desired).await
+}
+
+struct Take<'a> {
+    client: &'a Client,
+    group: &'a str,
+    priority: u8,
+    force: bool,
+    /// Set once this command has ended the group's trial.
+    ended_trial: Option<&'a EndedTrial>,
+}
+
+impl Take<'_> {
+    /// Fails if the takeover cannot work, or would end a service.
+    async fn check(&self) -> Result<(), Failure> {
+        let Self { client, group, priority, force, .. } = *self;
+        let document = fetch_latest_revision(client).await?.document;
+        let mut obstacle =
+            find_obstacle(client, find_vrrp_group(&document, group)?, priority).await?;
+        if obstacle.is_none() && !force {
+            obstacle = find_risk(client, group).await?;
+        }
+        let Some(v1::Reason { message, fix, .. }) = obstacle else { return Ok(()) };
+        let outcome = if self.ended_trial.is_none() { "; nothing was changed" } else { "" };
+        let message = format!("cannot take VIP group {group}: {message}{outcome}");
+        Err(Failure { hint: fix, ..Failure::new(Exit::Failed, message) })
+    }
+
+    /// Adds the state of the group to a failure that leaves it with its settings from before the contest.
+    fn mention_ended_trial(&self, mut failure: Failure) -> Failure {
+        failure.details.extend(self.ended_trial.map(|ended| {
+            format!(
+                "{}: the group now has `coexist: yield`, so the fleet claims it if no other master serves it",
+                ended.describe()
+            )
+        }));
+        failure
+    }
+
+    /// Submits the settings that preempt the master, waits for the claim, and undoes them if none follows.
+    async fn contest(&self, format: Format, desired: &DesiredState) -> Result<Outcome, Failure> {
+        let Self { client, group, priority, .. } = *self;
+        let vip = find_vrrp_group(&desired.document, group)?;
+        let settings = (Coexist::Contest, priority);
+        let response = submit_coexistence(
+            client,
+            desired,
+            group,
+            settings,
+            format!("lvsctl vip take {group}"),
+        )
+        .await
+        .map_err(|failure| self.mention_ended_trial(failure))?;
+        let still_contesting = |failure: Failure| {
+            failure.with_hint(format!(
             "revision {} is in force, but the fleet may not have the VIPs; check `lvsctl vip status` before you stop \
              keepalived",
             response.revision
         ))
-    };
-    let (status, vip_status) = poll_status(client, vip, CLAIM_MARGIN, |_, it| is_claimed(it))
-        .await
-        .map_err(still_contesting)?;
-    if is_claimed(&vip_status) {
-        return format_result(format, &response, vip, settings);
+        };
+        let (status, vip_status) = poll_status(client, vip, CLAIM_MARGIN, |_, it| is_claimed(it))
+            .await
+            .map_err(still_contesting)?;
+        if is_claimed(&vip_status) {
+            return format_result(format, &response, vip, settings);
+        }
+        restore_settings(client, vip, settings).await.map_err(still_contesting)?;
+        Err(self.mention_ended_trial(unclaimed_failure(&status, &vip_status)))
     }
-    restore_settings(client, vip, settings).await.map_err(still_contesting)?;
-    Err(unclaimed_failure(&status, &vip_status))
 }
 
-/// Fails if an obstacle lasts, or if the external master has a higher priority.
-async fn check_can_take(client: &Client, vip: &Vip, priority: u8) -> Result<(), Failure> {
+/// Returns an obstacle that lasts. Fails if the external master has a higher priority.
+async fn find_obstacle(
+    client: &Client,
+    vip: &Vip,
+    priority: u8,
+) -> Result<Option<v1::Reason>, Failure> {
     let is_decided = |status: &v1::StatusResponse, vip: &v1::VipStatus| {
         let has_master = is_claimed(vip) || vip.external_priority > 0;
         !status.quorum || (has_master && vip.takeover_obstacle.is_none())
     };
     let (status, vip) = poll_status(client, vip, OBSTACLE_MARGIN, is_decided).await?;
     // Without a quorum, the change fails with its own exit code.
-    let Some(obstacle) = vip.takeover_obstacle.as_ref().filter(|_| status.quorum) else {
-        return check_priority(&vip, priority);
-    };
-    Err(refusal(&vip.name, obstacle))
+    match vip.takeover_obstacle.clone().filter(|_| status.quorum) {
+        Some(obstacle) => Ok(Some(obstacle)),
+        None => check_priority(&vip, priority).map(|()| None),
+    }
 }
 
-/// Waits for the first health check results, and fails if a service that works now would have no healthy server.
-async fn check_services_survive(client: &Client, group: &str) -> Result<(), Failure> {
+/// Waits for the first health check results, and returns why a service that works now would have no healthy server.
+async fn find_risk(client: &Client, group: &str) -> Result<Option<v1::Reason>, Failure> {
     let started_at = Instant::now();
     let mut pending_at = started_at;
     loop {
@@ -84,21 +149,16 @@ async fn check_services_survive(client: &Client, group: &str) -> Result<(), Fail
         // A real server with an agent is left out of the table until it has applied the document.
         let is_behind = status.nodes.iter().any(|it| it.reachable && it.revision < status.revision);
         if !status.quorum || (risk.is_none() && !is_behind) {
-            return Ok(());
+            return Ok(None);
         }
         if is_pending && started_at.elapsed() < STARTUP_TIMEOUT {
             pending_at = Instant::now();
         }
         if pending_at.elapsed() >= OBSTACLE_MARGIN {
-            return risk.map_or(Ok(()), |risk| Err(refusal(group, risk)));
+            return Ok(risk.cloned());
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-fn refusal(group: &str, reason: &v1::Reason) -> Failure {
-    let message = format!("cannot take VIP group {group}: {}; nothing was changed", reason.message);
-    Failure { hint: reason.fix.clone(), ..Failure::new(Exit::Failed, message) }
 }
 
 fn check_priority(vip: &v1::VipStatus, priority: u8) -> Result<(), Failure> {
