@@ -19,6 +19,8 @@ const AGENT_PROCESS_NAME: &str = "lvs-agent";
 /// Known VRRP daemons, used to guess the owner of an unidentified socket.
 const VRRP_DAEMONS: [&str; 3] = ["keepalived", "vrrpd", "uvrrpd"];
 const IPPROTO_VRRP: u16 = 112;
+/// With `auth_type AH`, keepalived opens only a socket of this protocol. IPsec daemons may open one too.
+const IPPROTO_AH: u16 = 51;
 /// From include/net/tcp_states.h.
 const TCP_LISTEN: u8 = 0x0a;
 /// `TCP_CLOSE`, the state of a UDP socket that is not connected.
@@ -69,19 +71,42 @@ fn addresses_in_state(reader: impl io::BufRead, wanted_state: u8) -> Option<Vec<
     Some(sockets)
 }
 
-/// Returns the processes, other than agents, that have a VRRP socket. `None` is a process that cannot be identified.
+/// Returns the processes, other than agents, that have a VRRP socket, and the known VRRP daemons that have an AH
+/// socket. `None` is a process that cannot be identified.
 #[must_use]
 pub fn vrrp_speakers() -> Vec<Option<Program>> {
-    let inodes = vrrp_sockets();
-    let owners = find_socket_owners(&inodes);
-    // A socket that was closed during the search has no owner either.
-    let has_unknown_owner =
-        inodes.intersection(&vrrp_sockets()).any(|inode| !owners.contains_key(inode));
+    let is_known_daemon = |(name, _): &Program| VRRP_DAEMONS.contains(&name.as_str());
     let is_other = |(name, pid): &Program| name != AGENT_PROCESS_NAME && *pid != std::process::id();
-    let identified: BTreeSet<Program> = owners.into_values().filter(is_other).collect();
-    let guessed = (has_unknown_owner && identified.is_empty())
-        .then(|| processes().find(|(name, _)| VRRP_DAEMONS.contains(&name.as_str())));
-    identified.into_iter().map(Some).chain(guessed).collect()
+    let vrrp = SocketOwners::of_protocol(IPPROTO_VRRP);
+    let ah = SocketOwners::of_protocol(IPPROTO_AH);
+    let identified: BTreeSet<Program> = vrrp
+        .identified
+        .into_iter()
+        .filter(is_other)
+        .chain(ah.identified.into_iter().filter(is_known_daemon))
+        .collect();
+    if !identified.is_empty() || !(vrrp.has_unknown || ah.has_unknown) {
+        return identified.into_iter().map(Some).collect();
+    }
+    let guessed = processes().find(is_known_daemon);
+    if guessed.is_some() || vrrp.has_unknown { vec![guessed] } else { Vec::new() }
+}
+
+/// The processes that have a raw socket of one protocol.
+struct SocketOwners {
+    identified: Vec<Program>,
+    has_unknown: bool,
+}
+
+impl SocketOwners {
+    fn of_protocol(protocol: u16) -> Self {
+        let inodes = raw_sockets(&[protocol]);
+        let owners = find_socket_owners(&inodes);
+        // A socket that was closed during the search has no owner either.
+        let has_unknown =
+            inodes.intersection(&raw_sockets(&[protocol])).any(|inode| !owners.contains_key(inode));
+        Self { identified: owners.into_values().collect(), has_unknown }
+    }
 }
 
 /// Watches for other VRRP daemons on this machine. Searches the processes only when the VRRP sockets have changed.
@@ -95,7 +120,7 @@ pub struct VrrpDaemons {
 impl VrrpDaemons {
     /// Returns the current [`vrrp_speakers`].
     pub async fn current(&mut self) -> &[Option<Program>] {
-        let sockets = vrrp_sockets();
+        let sockets = raw_sockets(&[IPPROTO_VRRP, IPPROTO_AH]);
         if sockets != self.sockets {
             self.speakers = tokio::task::spawn_blocking(vrrp_speakers).await.unwrap_or_default();
             self.sockets = sockets;
@@ -107,11 +132,15 @@ impl VrrpDaemons {
 /// The inodes of all VRRP sockets, including this process's.
 #[must_use]
 pub fn vrrp_sockets() -> BTreeSet<u64> {
+    raw_sockets(&[IPPROTO_VRRP])
+}
+
+fn raw_sockets(protocols: &[u16]) -> BTreeSet<u64> {
     let tables = [read_proc_net_table("raw"), read_proc_net_table("raw6")].concat();
     tables
         .lines()
         .filter_map(parse_entry)
-        .filter(|socket| socket.local_address.port() == IPPROTO_VRRP)
+        .filter(|socket| protocols.contains(&socket.local_address.port()))
         .map(|socket| socket.inode)
         .collect()
 }
