@@ -12,6 +12,7 @@
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
 //! | `first_claim.rs` | waiting for the VRRP daemon that the fleet is to replace |
+//! | `unadvertised_master.rs` | the same for a master whose adverts do not arrive |
 //! | `fence.rs` | when a standby's kernel is kept from answering |
 //! | `status.rs` | what is reported |
 
@@ -28,6 +29,7 @@ mod shared_vrid;
 mod status;
 mod strangers;
 mod survey;
+mod unadvertised_master;
 mod unleased;
 
 use std::collections::BTreeMap;
@@ -43,6 +45,7 @@ pub use self::status::GroupState;
 use self::strangers::Strangers;
 use self::survey::Survey;
 pub(super) use self::survey::pace_surveys;
+use self::unadvertised_master::UnadvertisedMaster;
 use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
@@ -68,6 +71,7 @@ pub struct Group {
     learning: Learning,
     vrid_use: VridUse,
     history: History,
+    unadvertised_master: Option<UnadvertisedMaster>,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
     /// The advert priority under a lease.
@@ -112,6 +116,7 @@ impl Group {
             survey: Survey::default(),
             learning: Learning::default(),
             history: History::default(),
+            unadvertised_master: None,
             leased_since: None,
             leased_priority,
             is_down,
@@ -230,6 +235,7 @@ impl Group {
             self.vrid_deadline(),
             self.survey_deadline(),
             self.learning_deadline(),
+            self.unadvertised_master_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -249,6 +255,7 @@ impl Group {
         self.step_fallback(FallbackInput::Timer, context);
         self.probe_doubtful_addresses(context);
         self.send_due(last_announced_at, context);
+        self.probe_unadvertised_master(context);
         self.survey_if_due(context);
         self.learn_if_due(last_announced_at, context);
     }

@@ -156,6 +156,7 @@ impl Group {
             context.report(Event::AddressDefended(claim));
         }
         self.pass_claim_to_fallback(context);
+        self.defer_to_unadvertised_master(claim, context);
     }
 
     /// Records that another host claims `address`. Returns whether the claim affects the whole group.

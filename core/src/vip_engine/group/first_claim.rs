@@ -23,6 +23,8 @@ pub(super) struct History {
     /// Whether this machine's IPVS table has found services of the group.
     pub(super) has_found_services: bool,
     has_daemon: bool,
+    /// Whether a VRRP daemon has run on this machine since the group was added.
+    pub(super) has_seen_daemon: bool,
     /// Whether a VRRP daemon on this machine has the addresses. It may exit before their removal is noticed.
     is_daemon_master: bool,
 }
@@ -38,7 +40,7 @@ impl Group {
     }
 
     /// Whether the group waits like the backup with the lowest priority.
-    fn defers(&self) -> bool {
+    pub(super) fn defers(&self) -> bool {
         self.vip.vrrp.coexist == CoexistPolicy::Yield && !self.history.was_served_by_fleet
     }
 
@@ -88,6 +90,7 @@ impl Group {
         let history = &mut self.history;
         history.has_found_services = settings.found_groups.contains(&self.vip.name);
         history.has_daemon = settings.has_local_vrrp_daemon;
+        history.has_seen_daemon |= history.has_daemon;
         history.is_daemon_master =
             is_held_locally && (history.has_daemon || before.is_daemon_master);
         if is_held_locally {

@@ -111,3 +111,34 @@ fn keepalived_on_another_director_is_not_the_fleet_even_with_its_priority() {
     director.receive_advert(PEER_ADDRESS, advert(150));
     assert_eq!(director.group().master(), Master::Member);
 }
+
+/// Answers the director's probes for `ms`.
+fn answer_probes(director: &mut Director, ms: u64) {
+    for _ in 0..ms / 5 {
+        if director.take_effects().contains(&GroupEffect::Probe(VIP)) {
+            director.receive_claim(VIP);
+        }
+        director.run(5);
+    }
+}
+
+#[test]
+fn backup_of_a_master_that_only_answers_probes_goes_first() {
+    for answered_ms in [5000, 6500, 8000] {
+        let mut director = Director::standby(Policy::Strict, imported(Coexist::Yield));
+        director.send(Input::LocalVrrpDaemon(true));
+        director.elect();
+        answer_probes(&mut director, answered_ms);
+        assert_claims_only_after(&mut director, 3000 + BACKUP_SKEW_MS);
+    }
+}
+
+#[test]
+fn answers_that_may_be_the_fleets_own_delay_no_claim() {
+    let mut director = Director::standby(Policy::Strict, imported(Coexist::Yield));
+    director.elect();
+    answer_probes(&mut director, 5000);
+    assert!(!director.group().is_claimed());
+    director.run(300);
+    assert!(director.group().is_claimed());
+}
