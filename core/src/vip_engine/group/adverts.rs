@@ -254,6 +254,10 @@ impl Group {
         if advert.priority == PRIORITY_GOODBYE {
             return self.coexist.foreign(now).is_none_or(|master| master.source != source);
         }
+        // Every agent that knows named sets marks its adverts.
+        if !self.is_in_default_set() {
+            return false;
+        }
         // Allow one interval, because the previous holder's last adverts may be read late.
         let is_established_holder =
             self.leased_since.is_some_and(|since| now > since.after(self.vip.vrrp.advert_interval));

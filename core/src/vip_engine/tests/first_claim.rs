@@ -99,14 +99,7 @@ fn claim_waits_for_found_services_but_not_for_ever() {
 #[test]
 fn keepalived_on_another_director_is_not_the_fleet_even_with_its_priority() {
     let mut director = Director::standby(Policy::Strict, imported(Coexist::Yield));
-    let packet = ReceivedAdvert {
-        source: PEER_ADDRESS,
-        destination: GROUP.into(),
-        ttl: TTL,
-        marked: false,
-        decoded: Ok(Received { advert: advert(150), checksum: Checksum::Pseudo, hmac: false }),
-    };
-    director.send(Input::Packet(ID, Packet::Advert(packet)));
+    receive_unmarked(&mut director, PEER_ADDRESS, advert(150));
     assert_eq!(director.group().master(), Master::Router);
     director.receive_advert(PEER_ADDRESS, advert(150));
     assert_eq!(director.group().master(), Master::Member);
@@ -141,4 +134,25 @@ fn answers_that_may_be_the_fleets_own_delay_no_claim() {
     assert!(!director.group().is_claimed());
     director.run(300);
     assert!(director.group().is_claimed());
+}
+
+fn receive_unmarked(director: &mut Director, source: IpAddr, advert: Advert) {
+    let packet = ReceivedAdvert {
+        source,
+        destination: GROUP.into(),
+        ttl: TTL,
+        marked: false,
+        decoded: Ok(Received { advert, checksum: Checksum::Pseudo, hmac: false }),
+    };
+    director.send(Input::Packet(ID, Packet::Advert(packet)));
+}
+
+#[test]
+fn keepalived_with_the_priority_of_a_group_in_a_named_set_is_a_foreign_master() {
+    let vip = Vip { failover_set: SetName::new("db"), ..imported(Coexist::Yield) };
+    let mut director = Director::standby(Policy::Vrrp, vip);
+    receive_unmarked(&mut director, PEER_ADDRESS, advert(150));
+    receive_unmarked(&mut director, PEER_ADDRESS, advert(0));
+    director.run(BACKUP_SKEW_MS + 200);
+    assert!(director.group().foreign_master(director.now).is_some());
 }
