@@ -20,6 +20,8 @@ pub(super) struct History {
     last_master: Master,
     /// Whether the fleet has served the group since the agent's start or the last `vip yield`.
     was_served_by_fleet: bool,
+    /// Whether that rests only on IPv6 adverts, which a keepalived with the imported settings sends too.
+    is_fleet_presumed: bool,
     /// Whether this machine's IPVS table has found services of the group.
     pub(super) has_found_services: bool,
     has_daemon: bool,
@@ -56,7 +58,17 @@ impl Group {
     pub(super) const fn record_served_by_fleet(&mut self) {
         self.history.last_master = Master::Member;
         self.history.was_served_by_fleet = true;
+        self.history.is_fleet_presumed = false;
         self.coexist.set_deferring(false);
+    }
+
+    /// Call it on evidence of another VRRP daemon, which may have sent the adverts that passed for the fleet's.
+    fn doubt_presumed_member(&mut self) {
+        if std::mem::take(&mut self.history.is_fleet_presumed) {
+            self.history.last_master = Master::Unknown;
+            self.history.was_served_by_fleet = false;
+            self.coexist.set_deferring(self.defers());
+        }
     }
 
     /// Records an advert that looks like a member's. After an import, only the mark tells it from that of a keepalived
@@ -67,7 +79,9 @@ impl Group {
             return;
         }
         if is_marked || (source.is_ipv6() && !self.history.has_daemon) {
+            let is_certain = self.history.was_served_by_fleet && !self.history.is_fleet_presumed;
             self.record_served_by_fleet();
+            self.history.is_fleet_presumed = !is_marked && !is_certain;
         } else if source.is_ipv4() {
             self.record_served_by_router();
         }
@@ -75,6 +89,7 @@ impl Group {
 
     /// Call it after the coexistence state machine has seen the router's advert.
     pub(super) fn record_served_by_router(&mut self) {
+        self.doubt_presumed_member();
         if self.master() != Master::ThisAgent {
             self.history.last_master = Master::Router;
         }
@@ -85,6 +100,9 @@ impl Group {
 
     /// Waits in place of the adverts of a daemon on this machine, which the agent does not receive.
     pub(super) fn follow_local_daemon(&mut self, settings: &NodeSettings, now: Mono) {
+        if settings.has_local_vrrp_daemon {
+            self.doubt_presumed_member();
+        }
         let before = self.history;
         let is_held_locally = self.is_vetoed_locally();
         let history = &mut self.history;

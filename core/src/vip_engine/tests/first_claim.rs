@@ -1,7 +1,7 @@
 //! The first claim of a group that another VRRP daemon has served.
 
 use super::*;
-use crate::model::Coexist;
+use crate::model::{Coexist, VrrpVersion};
 use crate::vrrp::Master;
 
 /// The skew time of keepalived's backup, which has priority 100.
@@ -155,4 +155,23 @@ fn keepalived_with_the_priority_of_a_group_in_a_named_set_is_a_foreign_master() 
     receive_unmarked(&mut director, PEER_ADDRESS, advert(0));
     director.run(BACKUP_SKEW_MS + 200);
     assert!(director.group().foreign_master(director.now).is_some());
+}
+
+#[test]
+fn ipv6_adverts_from_before_the_local_daemons_start_do_not_end_the_deferral() {
+    let master: IpAddr = "fe80::1".parse().unwrap();
+    let mut vip =
+        Vip { addresses: vec!["2001:db8::100".parse().unwrap()], ..imported(Coexist::Yield) };
+    vip.vrrp.version = VrrpVersion::V3;
+    let advert = Advert::from_vip(&vip);
+    let mut director = Director::standby(Policy::Strict, vip);
+    receive_unmarked(&mut director, master, advert.clone());
+    assert_eq!(director.group().master(), Master::Member);
+
+    director.send(Input::LocalVrrpDaemon(true));
+    director.elect();
+    director.receive_claim(advert.addresses[0]);
+    receive_unmarked(&mut director, master, advert.clone());
+    receive_unmarked(&mut director, master, advert.goodbye());
+    assert_claims_only_after(&mut director, BACKUP_SKEW_MS);
 }
