@@ -13,6 +13,8 @@
 pub mod address_conflicts;
 pub(crate) mod advert_comparison;
 pub mod foreign_master_coexistence;
+#[doc(hidden)]
+pub mod hand_back_requests;
 mod master;
 pub mod no_quorum_fallback;
 pub mod packet;

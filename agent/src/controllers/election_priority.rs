@@ -14,6 +14,7 @@ use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_core::vrrp::hand_back_requests::HandBackRequests;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -91,6 +92,7 @@ async fn sync_election_settings(
 ) {
     let mut last_sent: Option<ElectionSettings> = None;
     let mut last_members: Option<Arc<State>> = None;
+    let mut hand_back_requests = HandBackRequests::default();
     loop {
         let voters = status.borrow().voters.clone();
         let advert_priority = lease_status.borrow_and_update().unleased_priority;
@@ -104,6 +106,9 @@ async fn sync_election_settings(
             address_commands(&applied, own_id)
                 .into_iter()
                 .for_each(|order| lease.send_command(order));
+        }
+        if let Some(groups) = hand_back_requests.update(&applied) {
+            lease.send_command(LeaseCommand::HandBackRequests(groups.clone()));
         }
         last_members = Some(applied);
         if previous.is_none_or(|previous| {

@@ -83,6 +83,9 @@ pub enum LeaseCommand {
     /// The VIP groups whose IPVS services are left to such a daemon.
     #[doc(hidden)]
     FoundGroups(BTreeSet<String>),
+    /// The VIP groups that an operator has asked to hand back to another router.
+    #[doc(hidden)]
+    HandBackRequests(BTreeSet<String>),
     /// The IPVS table is programmed for this tenure of a failover set.
     SetTableReady { set: SetName, epoch: u64 },
     /// This node's place in each named failover set. It must precede the [`Self::Vips`] of the same revision.

@@ -203,6 +203,7 @@ impl Engine {
                 self.settings.found_groups = groups;
                 self.apply_settings(now, out);
             }
+            Input::HandBackRequests(groups) => self.settings.hand_back_requests = groups,
             Input::FramesReceived(names, since) => {
                 self.for_each_group(now, out, |group, context| {
                     if names.contains(&group.vip().name) {

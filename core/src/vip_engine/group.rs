@@ -50,7 +50,7 @@ use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
 use super::settings::NodeSettings;
-use crate::model::{Coexist as CoexistPolicy, Vip, Vrrp};
+use crate::model::{Vip, Vrrp};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 use crate::vrrp::{Coexist, Fallback, foreign_master_coexistence};
@@ -155,8 +155,7 @@ impl Group {
         let may_skip_probes = !matches!(old.claim, Claim::Released)
             || context.settings.of(&self.vip).policy == Policy::Strict;
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
-        let is_yielded = (old.vip.vrrp.coexist, self.vip.vrrp.coexist)
-            == (CoexistPolicy::Contest, CoexistPolicy::Yield);
+        let is_yielded = context.settings.is_hand_back(&old.vip, &self.vip);
         self.inherit_history(old.history, is_yielded);
         let is_same_router =
             old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip);
@@ -169,6 +168,9 @@ impl Group {
             }
             if !self.is_virtual_mac_unavailable() {
                 self.coexist.inherit_from(&old.coexist);
+                if !is_yielded {
+                    self.coexist.cancel_hand_back();
+                }
             }
             if !was_claimed
                 && self.vip.addresses.iter().any(|address| !old.vip.addresses.contains(address))
@@ -187,8 +189,8 @@ impl Group {
         if self.has_changed_set {
             self.coexist.require_probes();
         }
-        let hands_back =
-            self.begin_named_hand_back(&old.vip, context.now) || self.coexist.should_hand_back();
+        let hands_back = (is_yielded && self.begin_named_hand_back(context.now))
+            || self.coexist.should_hand_back();
         if link.is_none() || self.is_virtual_mac_unavailable() {
             self.release(context);
         } else if was_claimed && hands_back {

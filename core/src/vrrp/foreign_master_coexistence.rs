@@ -210,6 +210,11 @@ impl Coexist {
         self.was_active = active && !self.hand_back_pending;
     }
 
+    /// Keeps an inherited claim, although the policy has changed from `contest` to `yield`.
+    pub(crate) fn cancel_hand_back(&mut self) {
+        self.was_active |= std::mem::take(&mut self.hand_back_pending);
+    }
+
     /// Records an advert from a member with a lease, so that the next claim needs no probes. Ignored while a foreign
     /// master advertises, because that master may have the addresses.
     pub fn record_member_ownership(&mut self, now: Mono) {

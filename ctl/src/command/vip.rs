@@ -5,6 +5,7 @@ mod end_trial;
 mod take;
 
 use lvsmesh_core::model::{self, Coexist, Document, NoQuorum};
+use lvsmesh_core::vrrp::hand_back_requests::YIELD_MESSAGE;
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Remove, Set, VIP};
@@ -85,7 +86,7 @@ impl Vip {
                 let desired = fetch_latest_revision(&client).await?;
                 let priority = priority.unwrap_or_else(|| min_priority(&desired.document));
                 let (settings, message) =
-                    ((Coexist::Yield, priority), format!("lvsctl vip yield {group}"));
+                    ((Coexist::Yield, priority), format!("{YIELD_MESSAGE}{group}"));
                 let response =
                     submit_coexistence(&client, &desired, &group, settings, message).await?;
                 format_result(

@@ -46,6 +46,7 @@ impl LeaseThread {
                 self.step(Input::LocalVrrpDaemon(is_running));
             }
             LeaseCommand::FoundGroups(groups) => self.step(Input::FoundGroups(groups)),
+            LeaseCommand::HandBackRequests(groups) => self.step(Input::HandBackRequests(groups)),
             LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
             LeaseCommand::SegmentRepaired(groups) => self.step(Input::SegmentRepaired(groups)),
             LeaseCommand::Opened => self.handle_opened_groups(),

@@ -3,7 +3,6 @@
 use super::Group;
 use super::claim::{Awaiting, Claim};
 use crate::lease::wire::fleet_hash;
-use crate::model::{Coexist as CoexistPolicy, Vip};
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::GroupEffect;
@@ -167,12 +166,10 @@ impl Group {
         self.adopt(context);
     }
 
-    /// If the policy of a named set's group has changed from `contest` to `yield`, gives a foreign backup time to take
-    /// over, and returns `true`. Standbys wait too, or they would act on the holder's priority-0 advert first.
-    pub(super) fn begin_named_hand_back(&mut self, old: &Vip, now: Mono) -> bool {
-        let hands_back = !self.is_in_default_set()
-            && (old.vrrp.coexist, self.vip.vrrp.coexist)
-                == (CoexistPolicy::Contest, CoexistPolicy::Yield);
+    /// If the group is in a named set, gives a foreign backup time to take over, and returns `true`. Standbys wait too,
+    /// or they would act on the holder's priority-0 advert first.
+    pub(super) fn begin_named_hand_back(&mut self, now: Mono) -> bool {
+        let hands_back = !self.is_in_default_set();
         if hands_back {
             let delay = self.coexist.master_down_interval(self.vip.vrrp.advert_interval);
             self.fallback.delay_takeover(now.after(delay));

@@ -175,3 +175,20 @@ fn ipv6_adverts_from_before_the_local_daemons_start_do_not_end_the_deferral() {
     receive_unmarked(&mut director, master, advert.goodbye());
     assert_claims_only_after(&mut director, BACKUP_SKEW_MS);
 }
+
+#[test]
+fn change_to_yield_hands_the_group_back_only_on_request_or_with_the_lowest_priority() {
+    for (is_requested, priority, is_kept) in
+        [(false, 150, true), (true, 150, false), (false, 2, false)]
+    {
+        let mut director = Director::holder(Policy::Strict, imported(Coexist::Contest));
+        if is_requested {
+            director.send(Input::HandBackRequests(["web".to_owned()].into()));
+        }
+        let mut vip = imported(Coexist::Yield);
+        vip.vrrp.priority = priority;
+        director.set_group(ID, vip);
+        let expected = if is_kept { GroupState::HoldingWithLease } else { GroupState::Yielding };
+        assert_eq!(director.state(), expected);
+    }
+}

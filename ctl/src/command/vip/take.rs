@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::model::{Coexist, Vip};
+use lvsmesh_core::vrrp::hand_back_requests::UNDO_TAKE_MESSAGE;
 use lvsmesh_proto::internal::status::TrackResult;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep};
@@ -226,7 +227,7 @@ async fn restore_settings(
     let settings = |vip: &Vip| (vip.vrrp.coexist, vip.vrrp.priority);
     let (desired, group) = (fetch_latest_revision(client).await?, &before.name);
     if desired.document.vip(group).map(settings) == Some(submitted) {
-        let message = format!("undo lvsctl vip take {group}");
+        let message = format!("{UNDO_TAKE_MESSAGE}{group}");
         submit_coexistence(client, &desired, group, settings(before), message).await?;
     }
     Ok(())
