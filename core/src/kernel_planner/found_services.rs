@@ -11,9 +11,10 @@ use std::time::Duration;
 
 pub use self::hand_back::hand_back;
 pub use self::preview::{Preview, preview};
+use super::directors_in_pools::must_not_receive_sync;
 use super::explain::service_keys;
 use crate::model::{Coexist, Document, Vip};
-use crate::plan::ipvs_settings::WantedGlobals;
+use crate::plan::ipvs_settings::{SyncDaemon, SyncRole, WantedGlobals};
 use crate::plan::{LOOPBACK, NodePlan, Owned, ServiceKey, Table, Want, arp_sysctls};
 use crate::time::Mono;
 use crate::vrrp::Master;
@@ -24,6 +25,7 @@ const ABANDON_TIMEOUT: Duration = Duration::from_secs(15);
 /// The VIP group of each of the document's IPVS services, and who serves it.
 #[derive(Debug)]
 pub struct ServiceGroups<'a> {
+    document: &'a Document,
     groups: BTreeMap<ServiceKey, &'a Vip>,
     masters: &'a BTreeMap<String, Master>,
 }
@@ -37,7 +39,7 @@ impl<'a> ServiceGroups<'a> {
             let Some(&vip) = vips.get(&service.vip) else { continue };
             groups.extend(service_keys(service, vip).into_iter().map(|key| (key, vip)));
         }
-        Self { groups, masters }
+        Self { document, groups, masters }
     }
 
     /// Returns who serves the service. Every director serves a routed group.
@@ -70,9 +72,9 @@ impl<'a> ServiceGroups<'a> {
     }
 
     /// Returns `plan` without the found services and what would alter their traffic, or `None` if the document has no
-    /// such service.
+    /// such service. `has_daemon` is whether the other VRRP daemon runs on this machine.
     #[must_use]
-    pub fn restrict(&self, plan: &NodePlan, owned: &Owned) -> Option<NodePlan> {
+    pub fn restrict(&self, plan: &NodePlan, owned: &Owned, has_daemon: bool) -> Option<NodePlan> {
         let groups = self.with_found_services(owned);
         if groups.is_empty() {
             return None;
@@ -97,7 +99,14 @@ impl<'a> ServiceGroups<'a> {
         let has_applied_settings = !plan.table.is_empty()
             && owned.sysctls.keys().any(|name| name.0.starts_with("net/ipv4/vs/"));
         if !serves && !has_applied_settings {
-            director.globals = WantedGlobals::default();
+            // A backup that has stopped no longer receives the master's connections, which a takeover needs.
+            let may_receive =
+                !has_daemon && !must_not_receive_sync(self.document, &plan.real_server);
+            let receiver = director.globals.daemon.take().filter(|_| may_receive);
+            director.globals = WantedGlobals {
+                daemon: receiver.map(|daemon| SyncDaemon { role: SyncRole::Backup, ..daemon }),
+                ..WantedGlobals::default()
+            };
             let arp_settings = arp_sysctls(&director.addresses);
             director.sysctls = arp_settings.map(|(name, min)| (name, Want::AtLeast(min))).collect();
         }
@@ -110,6 +119,7 @@ impl<'a> ServiceGroups<'a> {
 pub struct Marker {
     /// Since when each found service has been missing although the daemon runs, or another program here has its VIP.
     missing_since: BTreeMap<ServiceKey, Mono>,
+    had_daemon: bool,
 }
 
 impl Marker {
@@ -122,7 +132,12 @@ impl Marker {
         groups: &ServiceGroups<'_>,
         has_daemon: bool,
     ) -> BTreeSet<ServiceKey> {
-        let Owned { services: recorded, found, .. } = owned;
+        let Owned { services: recorded, found, daemons, .. } = owned;
+        let has_started = !std::mem::replace(&mut self.had_daemon, has_daemon) && has_daemon;
+        if has_started && !found.services.is_empty() {
+            // A starting keepalived replaces the sync daemon with its own, which looks the same.
+            daemons.retain(|daemon| daemon.role != SyncRole::Backup);
+        }
         let mut handed_back = BTreeSet::new();
         if has_daemon {
             found.services.extend(table.keys().filter(|key| !recorded.contains(key)));

@@ -29,6 +29,7 @@ pub(super) struct FoundServices {
     marker: Marker,
     masters: BTreeMap<String, Master>,
     have_masters_changed: bool,
+    has_daemon: bool,
     daemon_seen_at: Option<Instant>,
     /// The services that this director has taken over and serves, while the daemon may still delete them.
     watched: BTreeSet<ServiceKey>,
@@ -115,7 +116,9 @@ impl<K: Kernel> RoundRunner<K> {
         let may_delete = found.daemon_seen_at.is_some_and(|at| at.elapsed() < DAEMON_EXIT_TIME);
         let is_watched = |key: &ServiceKey| may_delete && groups.master(key) == Master::ThisAgent;
         found.watched = owned.found.taken.iter().copied().filter(is_watched).collect();
-        // The restrictions of the plan depend on who serves.
+        // The restrictions of the plan depend on who serves, and on the daemon.
+        self.pending_plan_change.others |=
+            std::mem::replace(&mut found.has_daemon, has_daemon) != has_daemon;
         self.pending_plan_change.others |= std::mem::take(&mut found.have_masters_changed);
         if owned == self.owned {
             return Ok(false);
@@ -152,7 +155,7 @@ impl<K: Kernel> RoundRunner<K> {
         }
         let groups = ServiceGroups::new(state.document(), &self.found.masters);
         self.found.groups = groups.with_found_services(&self.owned).into_keys().cloned().collect();
-        groups.restrict(&plan, &self.owned).map_or(plan, Arc::new)
+        groups.restrict(&plan, &self.owned, self.found.has_daemon).map_or(plan, Arc::new)
     }
 
     pub(super) fn report_found_services(&mut self, state: &State, observed: &Observed) {

@@ -1,6 +1,7 @@
 //! Kernel objects that keepalived or a real server's script created before the agent needed them.
 
-use lvsmesh_core::model::{Coexist, Pool, RealServer};
+use lvsmesh_core::model::{Coexist, Document, Pool, RealServer, Sync};
+use lvsmesh_core::plan::ipvs_settings::SyncRole;
 use lvsmesh_core::plan::{Destination, Method, Table};
 use lvsmesh_core::vrrp::Master;
 
@@ -200,4 +201,33 @@ async fn service_that_is_newer_than_the_cached_table_is_found_too() {
     machine.fleet.apply_document(document);
     machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert_eq!(machine.weights(), [9, 9]);
+}
+
+#[tokio::test]
+async fn connections_are_received_from_the_stop_of_the_local_keepalived_until_it_starts_again() {
+    let mut machine = Machine::beside_keepalived(LVS_1);
+    let mut document = Document::clone(machine.fleet.state.document());
+    document.fleet.ipvs.sync = Some(Sync {
+        interface: "eth0".to_owned(),
+        id: 51,
+        maxlen: None,
+        group: Sync::GROUP,
+        port: Sync::PORT,
+        ttl: 1,
+    });
+    machine.fleet = TestFleet::with_document(document);
+    let roles = |machine: &Machine| -> Vec<SyncRole> {
+        machine.kernel.state().globals.daemons.iter().map(|daemon| daemon.role).collect()
+    };
+    machine.run_under(Master::Router, HOLDING).await;
+    assert_eq!(roles(&machine), []);
+
+    machine.stop_keepalived();
+    machine.run_under(Master::Router, HOLDING).await;
+    assert_eq!(roles(&machine), [SyncRole::Backup], "although this node has the lease");
+
+    machine.start_keepalived();
+    machine.run_under(Master::Router, HOLDING).await;
+    machine.withdraw().await;
+    assert_eq!(roles(&machine), [SyncRole::Backup], "it is now keepalived's");
 }
