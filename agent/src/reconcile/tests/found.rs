@@ -2,7 +2,7 @@
 
 use lvsmesh_core::model::{Coexist, Document, Pool, RealServer, Sync};
 use lvsmesh_core::plan::ipvs_settings::SyncRole;
-use lvsmesh_core::plan::{Destination, Method, Table};
+use lvsmesh_core::plan::{Address, Destination, Method, Sysctl, Table};
 use lvsmesh_core::vrrp::Master;
 
 use super::*;
@@ -230,4 +230,25 @@ async fn connections_are_received_from_the_stop_of_the_local_keepalived_until_it
     machine.run_under(Master::Router, HOLDING).await;
     machine.withdraw().await;
     assert_eq!(roles(&machine), [SyncRole::Backup], "it is now keepalived's");
+}
+
+#[tokio::test]
+async fn arp_settings_stay_for_a_vip_that_a_script_has_put_on_another_device() {
+    let arp_ignore = Sysctl("net/ipv4/conf/all/arp_ignore".to_owned());
+    for (device, has_subnet, expected) in [("dummy0", false, 1), ("eth1", true, 0)] {
+        let mut machine = Machine::beside_keepalived(LVS_2);
+        machine.run_under(Master::Router, Tenure::None).await;
+        let address = |address, prefix| Address {
+            interface: device.to_owned(),
+            address,
+            prefix,
+            marked: false,
+        };
+        machine.kernel.state().addresses.insert(address(ip(100), 32));
+        machine.kernel.state().addresses.extend(has_subnet.then(|| address(ip(9), 24)));
+        for _ in 0..2 {
+            machine.withdraw().await;
+            assert_eq!(machine.kernel.state().sysctls[&arp_ignore], expected, "{device}");
+        }
+    }
 }

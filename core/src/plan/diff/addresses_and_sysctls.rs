@@ -190,7 +190,12 @@ fn diff_sysctls(
         }
     }
     let keeps_arp_sysctls = hides_found_address(observed, owned);
+    // The ownership record then forgets the VIP, so the settings become that program's for good.
+    let hands_over_arp_sysctls = hides_other_copy(observed, owned);
     for (name, &change) in owned.sysctls.iter().filter(|(name, _)| !desired.contains_key(name)) {
+        if hands_over_arp_sysctls && is_arp_sysctl(name) {
+            continue;
+        }
         let is_kept = keeps_arp_sysctls && is_arp_sysctl(name);
         match observed.sysctls.get(name).filter(|_| !is_kept) {
             Some(&value) if value == change.ours && value != change.before => {
@@ -223,6 +228,21 @@ fn hides_found_address(observed: &Observed, owned: &Owned) -> bool {
     let is_global = |name: &Sysctl| is_arp_sysctl(name) && name.0.contains("/all/");
     owned.sysctls.keys().any(is_global)
         && owned.found.addresses.iter().any(|vip| vip.is_ipv4() && is_on_loopback(observed, *vip))
+}
+
+/// Whether the ARP sysctls hide another program's copy of a VIP that lvsmesh has put on `lo`. Scripts put it on a
+/// device such as `dummy0` or `tunl0`. A device with a subnet of its own answers whatever these sysctls are.
+fn hides_other_copy(observed: &Observed, owned: &Owned) -> bool {
+    let is_vip = |it: &Address| {
+        it.address.is_ipv4() && owned.addresses.contains(&(LOOPBACK.to_owned(), it.address))
+    };
+    let has_subnet = |device: &str| {
+        let mut addresses = observed.addresses.iter().filter(|it| it.interface == device);
+        device != LOOPBACK
+            && addresses.any(|it| it.address.is_ipv4() && !has_host_prefix(it) && !is_vip(it))
+    };
+    let mut copies = observed.addresses.iter().filter(|it| is_vip(it) && !is_owned(it, owned));
+    owned.sysctls.keys().any(is_arp_sysctl) && copies.any(|it| !has_subnet(&it.interface))
 }
 
 /// Moves a write that lowers `sync_threshold` before the write of `sync_period`. The kernel requires the threshold to

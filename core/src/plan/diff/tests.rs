@@ -573,6 +573,9 @@ proptest! {
         // A machine that lvsmesh has never touched, and on which nothing has to be adopted.
         let mut before = before;
         before.addresses.retain(|address| !(address.marked || is_planned(address, &plan)));
+        // With a subnet of its own, the interface has no copy of a VIP that depends on the ARP sysctls.
+        let address = [198, 51, 100, 1].into();
+        before.addresses.insert(Address { interface: "eth0".into(), address, prefix: 24, marked: false });
         if let Some(table) = &mut before.table {
             table.retain(|key, _| !plan.table.contains_key(key));
         }
