@@ -16,7 +16,15 @@ pub async fn teardown<K: Kernel>(
     kernel: &mut K,
     record: &OwnerRecord,
 ) -> Result<Vec<String>, TeardownError> {
-    let owned = record.load()?;
+    let mut owned = record.load()?;
+    if !owned.found.taken.is_empty() && kernel.has_other_vrrp_daemon().await {
+        tracing::warn!(
+            "the services that the fleet took over keep its last weights: restart keepalived to reset them"
+        );
+        // The daemon had these services first, and would not create them again.
+        owned.services.retain(|key| !owned.found.taken.contains(key));
+        owned.found.services.append(&mut owned.found.taken);
+    }
     let scope = Scope::for_plan(!owned.services.is_empty(), &NodePlan::default(), &owned);
     let observed = kernel.observe(&scope).await?;
     let Plan { ops, record: before, settled, .. } = undo(&observed, &owned);

@@ -252,3 +252,15 @@ async fn arp_settings_stay_for_a_vip_that_a_script_has_put_on_another_device() {
         }
     }
 }
+
+#[tokio::test]
+async fn withdraw_leaves_a_service_that_was_taken_from_a_daemon_only_while_that_runs() {
+    for is_running in [true, false] {
+        let mut machine = Machine::beside_keepalived(LVS_1);
+        machine.run_under(Master::Router, HOLDING).await;
+        machine.run_under(Master::ThisAgent, HOLDING).await;
+        machine.kernel.state().has_other_vrrp_daemon = is_running;
+        machine.withdraw().await;
+        assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), usize::from(is_running));
+    }
+}
