@@ -341,7 +341,7 @@ async fn execute(
                 .await
                 .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             tracing::info!(
-                "left the fleet; all lvsmesh state was removed from this machine's kernel"
+                "left the fleet; lvsmesh's own state was removed from this machine's kernel"
             );
         }
         Command::Withdraw { .. } => {
@@ -349,7 +349,7 @@ async fn execute(
                 .await
                 .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             tracing::info!(
-                "withdrawn: all lvsmesh state was removed from this machine's kernel until its agent starts again"
+                "withdrawn: lvsmesh's own state was removed from this machine's kernel until its agent starts again"
             );
         }
         Command::Recover(Recover::Inspect { .. }) => {

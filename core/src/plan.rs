@@ -17,6 +17,7 @@ pub mod hash_schedulers;
 pub mod internal;
 pub mod ipvs_settings;
 mod ipvs_table;
+mod left_behind;
 mod observed_kernel_state;
 pub mod restore_ipvs_table;
 
@@ -32,6 +33,8 @@ pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
 pub use ipvs_table::{
     Counters, Destination, Extent, Method, ServiceKey, ServiceSpec, Table, VirtualService,
 };
+#[doc(hidden)]
+pub use left_behind::left_behind;
 pub use observed_kernel_state::{Found, Observed, Owned};
 
 pub use crate::released_paths::aliases::plan::*;

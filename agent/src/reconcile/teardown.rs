@@ -1,5 +1,6 @@
 //! Removes all of lvsmesh's kernel objects from a machine that leaves its fleet.
 
+use lvsmesh_core::plan::left_behind;
 use lvsmesh_core::plan::{NodePlan, Plan, teardown as undo};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
@@ -7,7 +8,7 @@ use super::execute::execute_ops;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 
 /// Removes all owned kernel objects and restores the sysctls, for `lvs-agent leave`. Returns one line per failed
-/// operation. Objects that could not be removed stay in the ownership record.
+/// operation. Objects that could not be removed stay in the ownership record. Logs what it leaves to other programs.
 ///
 /// # Errors
 ///
@@ -25,9 +26,16 @@ pub async fn teardown<K: Kernel>(
         owned.services.retain(|key| !owned.found.taken.contains(key));
         owned.found.services.append(&mut owned.found.taken);
     }
-    let scope = Scope::for_plan(!owned.services.is_empty(), &NodePlan::default(), &owned);
+    let scope = Scope::for_plan(
+        !owned.services.is_empty() || !owned.found.services.is_empty(),
+        &NodePlan::default(),
+        &owned,
+    );
     let observed = kernel.observe(&scope).await?;
     let Plan { ops, record: before, settled, .. } = undo(&observed, &owned);
+    for line in left_behind(&observed, &owned) {
+        tracing::warn!("{line}");
+    }
     record.store(&before)?;
     let failures = execute_ops(kernel, &ops).await.failures;
     record.store(if failures.is_empty() { &settled } else { &before })?;

@@ -224,7 +224,7 @@ fn diff_sysctls(
 
 /// Whether restoring the ARP sysctls could make the kernel answer for a VIP that stays on `lo`. The machine's own
 /// script may have written the same values after the agent.
-fn hides_found_address(observed: &Observed, owned: &Owned) -> bool {
+pub(in crate::plan) fn hides_found_address(observed: &Observed, owned: &Owned) -> bool {
     let is_global = |name: &Sysctl| is_arp_sysctl(name) && name.0.contains("/all/");
     owned.sysctls.keys().any(is_global)
         && owned.found.addresses.iter().any(|vip| vip.is_ipv4() && is_on_loopback(observed, *vip))
@@ -232,7 +232,7 @@ fn hides_found_address(observed: &Observed, owned: &Owned) -> bool {
 
 /// Whether the ARP sysctls hide another program's copy of a VIP that lvsmesh has put on `lo`. Scripts put it on a
 /// device such as `dummy0` or `tunl0`. A device with a subnet of its own answers whatever these sysctls are.
-fn hides_other_copy(observed: &Observed, owned: &Owned) -> bool {
+pub(in crate::plan) fn hides_other_copy(observed: &Observed, owned: &Owned) -> bool {
     let is_vip = |it: &Address| {
         it.address.is_ipv4() && owned.addresses.contains(&(LOOPBACK.to_owned(), it.address))
     };
@@ -325,7 +325,7 @@ fn is_owned(address: &Address, owned: &Owned) -> bool {
             || owned.addresses.contains(&(address.interface.clone(), address.address)))
 }
 
-fn is_on_loopback(observed: &Observed, vip: IpAddr) -> bool {
+pub(in crate::plan) fn is_on_loopback(observed: &Observed, vip: IpAddr) -> bool {
     find_on_loopback(observed, vip).is_some()
 }
 

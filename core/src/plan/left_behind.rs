@@ -1,0 +1,44 @@
+//! Names the kernel objects that a teardown leaves to other programs (ADR 0007).
+
+use super::diff::addresses_and_sysctls::{hides_found_address, hides_other_copy, is_on_loopback};
+use super::{LOOPBACK, Observed, Owned};
+
+/// Maximum number of objects that one line names.
+const MAX_NAMED: usize = 16;
+
+/// Returns one line for each kind of object that [`teardown`](super::teardown) leaves although lvsmesh has used it.
+#[must_use]
+pub fn left_behind(observed: &Observed, owned: &Owned) -> Vec<String> {
+    let mut lines = Vec::new();
+    let exists = |key: &&_| observed.table.as_ref().is_some_and(|table| table.contains_key(key));
+    if let Some(services) = list(owned.found.services.iter().filter(exists)) {
+        lines.push(format!(
+            "left in the IPVS table, for the VRRP daemon that created them: {services}"
+        ));
+    }
+    if let Some(vips) =
+        list(owned.found.addresses.iter().filter(|it| is_on_loopback(observed, **it)))
+    {
+        lines.push(format!(
+            "left on {LOOPBACK}, because another program had put them there first: {vips}; if nothing needs them, \
+             remove them with `ip address del`"
+        ));
+    }
+    if hides_found_address(observed, owned) || hides_other_copy(observed, owned) {
+        lines.push(
+            "left raised, because they hide a VIP that stays: arp_ignore and arp_announce"
+                .to_owned(),
+        );
+    }
+    lines
+}
+
+fn list(mut objects: impl Iterator<Item = impl ToString>) -> Option<String> {
+    let mut names: Vec<String> =
+        objects.by_ref().take(MAX_NAMED).map(|it| it.to_string()).collect();
+    match objects.count() {
+        0 => {}
+        more => names.push(format!("and {more} more")),
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}
