@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use lvsmesh_core::failover::TICK;
 use lvsmesh_core::kernel_planner::internal::{BlockedVips, Exclusion, blocked_vips};
-use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, NodeId, Vip};
+use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::socket_listing::VrrpDaemons;
 use tokio::sync::watch;
@@ -28,6 +29,9 @@ use crate::reconcile::exclusion_table::ExclusionTable;
 
 /// Interval at which the nftables table is verified, and a failed change is retried.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Advert intervals after the start in which a group without a known master may have one outside the fleet.
+const LISTENING_INTERVALS: u32 = 4;
 
 const STILL_BLOCKING: &str =
     "it still drops packets to the VIPs because of a mandatory tracked item";
@@ -129,10 +133,13 @@ async fn block_while_excluded(
     let mut exclusions = BTreeMap::<SetName, Exclusion>::new();
     let mut desired = Blocked::default();
     let mut next_check_at = Instant::now();
+    let mut listening_until = BTreeMap::new();
     loop {
         let masters = lease_status.borrow_and_update().masters.clone();
         let has_daemon = has_mandatory_item(&config) && !daemons.current().await.is_empty();
         let state = Arc::clone(&served.borrow_and_update().state);
+        let now = Instant::now();
+        listening_until = listening_periods(&listening_until, state.document(), now);
         let results = tracked.borrow_and_update().clone();
         let mut sets: BTreeSet<SetName> =
             state.document().failover_sets().into_iter().cloned().collect();
@@ -151,9 +158,13 @@ async fn block_while_excluded(
             *exclusion = exclusion.step(raw_now(), true, awaits_takeover);
             if *exclusion == Exclusion::Blocking {
                 let mut vips = blocked_vips(&state, own_id, &set);
-                // That daemon serves these clients, or is about to. After a start, the master is not known yet.
+                // That daemon serves these clients, or is about to.
                 let yielded = state.document().groups_in(&set).filter(|vip| {
-                    has_daemon && !masters.get(&vip.name).is_some_and(|it| it.is_fleet())
+                    let is_listening = listening_until.get(&vip.name).is_some_and(|it| now < *it);
+                    let may_be_foreign =
+                        |it: &Master| it.is_foreign() || (*it == Master::Unknown && is_listening);
+                    // A director that may not hold the group never learns its master.
+                    has_daemon && masters.get(&vip.name).is_none_or(may_be_foreign)
                 });
                 for address in yielded.flat_map(|vip| &vip.addresses) {
                     vips.remove(address);
@@ -170,6 +181,9 @@ async fn block_while_excluded(
         let is_handing_over =
             exclusions.values().any(|it| matches!(it, Exclusion::HandingOver { .. }));
         let needs_check = has_mandatory_item(&config) || table.may_exist();
+        let listening_ends_at =
+            listening_until.values().copied().filter(|it| has_daemon && now < *it).min();
+        let wake_at = listening_ends_at.map_or(next_check_at, |it| it.min(next_check_at));
         tokio::select! {
             biased;
             () = shutdown.cancelled() => break,
@@ -177,12 +191,25 @@ async fn block_while_excluded(
             Ok(()) = served.changed(), if !exclusions.is_empty() => {}
             Ok(()) = lease_status.changed(), if !exclusions.is_empty() => {}
             () = sleep(TICK), if is_handing_over => {}
-            () = sleep_until(next_check_at), if needs_check => {}
+            () = sleep_until(wake_at), if needs_check => {}
         }
     }
     if table.may_exist() {
         update_table(&mut table, &Blocked::default(), status).await;
     }
+}
+
+/// Returns for each group the time by which its master is known, if it has one. A new group's period starts `now`.
+fn listening_periods(
+    previous: &BTreeMap<String, Instant>,
+    document: &Document,
+    now: Instant,
+) -> BTreeMap<String, Instant> {
+    let period = |vip: &Vip| {
+        let new = || now + vip.vrrp.advert_interval * LISTENING_INTERVALS;
+        (vip.name.clone(), previous.get(&vip.name).copied().unwrap_or_else(new))
+    };
+    document.held().map(period).collect()
 }
 
 fn has_mandatory_item(config: &watch::Receiver<Arc<Config>>) -> bool {
