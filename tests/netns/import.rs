@@ -6,3 +6,4 @@ mod imported;
 mod interchange;
 mod migration;
 mod refused_takeover;
+mod trial;

@@ -25,7 +25,7 @@ vrrp_instance web {
 ";
 
 /// Runs keepalived on the first director. Asserts that `vip take` fails with `cause`, adds that many `revisions` and
-/// keeps the document, and that stopping keepalived works instead.
+/// keeps the document, and that stopping keepalived works instead. The group is first on trial, which only an attempt ends.
 fn assert_refused(config: &str, extra_vrrp_keys: &str, cause: &str, revisions: u64) {
     let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]);
     lab.add_network("eth1", [10, 0, 0]);
@@ -36,7 +36,23 @@ fn assert_refused(config: &str, extra_vrrp_keys: &str, cause: &str, revisions: u
     let _echoes = [LVS_1, LVS_2].map(|(name, _)| Echo::start(fleet.lab.node(name)));
     let responder = || eventually("the VIP answers", TIMEOUT, || probe_once(fleet.client(), VIP));
     assert_eq!(responder(), LVS_1.0);
-    fleet.apply(&Document { extra_vrrp_keys: extra_vrrp_keys.to_owned(), ..Document::vip_only() });
+    let document = Document { extra_vrrp_keys: extra_vrrp_keys.to_owned(), ..Document::vip_only() };
+    let on_trial = Document {
+        extra_vip_keys: "
+    trial: true"
+            .to_owned(),
+        ..document.clone()
+    };
+    let _ready = fleet.ctl.apply(&on_trial.to_yaml(), &["--wait", "ready"]).expect_success();
+    let _healthy = fleet.ctl.run(&["status"]).expect_success();
+    let take = fleet.ctl.run(&["vip", "take", "web"]);
+    assert!(take.code == 1 && take.err.contains(cause), "{take:?}");
+    let is_tried = revisions > 0;
+    assert_eq!(take.err.contains("the group now has `coexist: yield`"), is_tried, "{take:?}");
+    assert_eq!(fleet.ctl.run(&["get"]).expect_success().contains("trial: true"), !is_tried);
+    assert_eq!(fleet.wait_until_converged(), if is_tried { 2 + revisions } else { 1 });
+
+    fleet.apply(&document);
     let before = fleet.wait_for_status("lvs-2 has the lease", TIMEOUT, |status| {
         status.vips.iter().any(|vip| vip.holder == LVS_2.0)
     });
