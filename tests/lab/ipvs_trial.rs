@@ -1,7 +1,9 @@
 //! Trying lvsmesh beside a keepalived that serves clients, and removing it again.
 
+mod accidents;
 mod guide;
 mod setups;
+mod variants;
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
@@ -13,9 +15,11 @@ use std::time::Duration;
 use lvsmesh_tests::connections::Connections;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
-use lvsmesh_tests::{Lab, eventually};
+use lvsmesh_tests::{Lab, eventually, timing};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than any timer after which a yielding group is claimed.
+const CLAIM_TIME: Duration = Duration::from_secs(6);
 const MEMBERS: [&str; 3] = [LVS_1.0, LVS_2.0, RS_1.0];
 const CLIENTS: [(&str, Ipv4Addr); 4] = [
     CLIENT,
@@ -61,6 +65,27 @@ fn kernel_state(lab: &Lab, names: &[&str]) -> BTreeSet<String> {
         lines.extend(output_of(lab, name, script).lines().map(|line| format!("{name}: {line}")));
     }
     lines
+}
+
+/// Like [`kernel_state`], with the qdiscs and the IPv6 settings.
+fn full_kernel_state(lab: &Lab) -> BTreeSet<String> {
+    let script = "tc qdisc show; ip -6 rule; cd /proc/sys/net/ipv6; grep -r . conf/*/forwarding conf/*/accept_ra*";
+    let mut lines = kernel_state(lab, &MEMBERS);
+    for name in MEMBERS {
+        lines.extend(output_of(lab, name, script).lines().map(|line| format!("{name}: {line}")));
+    }
+    lines
+}
+
+/// Waits until the kernels of all members equal `expected`.
+#[track_caller]
+fn wait_for_kernel_state(lab: &Lab, expected: &BTreeSet<String>, step: &str) {
+    let mut differences = BTreeSet::new();
+    let _is_equal = timing::poll_until(TIMEOUT, || {
+        differences = expected ^ &full_kernel_state(lab);
+        differences.is_empty().then_some(())
+    });
+    assert_eq!(differences, BTreeSet::new(), "after {step}");
 }
 
 #[track_caller]

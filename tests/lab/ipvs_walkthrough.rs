@@ -73,9 +73,15 @@ fn go_back_to_keepalived(site: &Site) {
 #[test]
 fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
     Lab::require_ipvs();
-    let steps = section(MIGRATION_GUIDE, "## Walk-through").expect("the page has a walk-through");
-    let [install, import, check, apply, take, stop, discover, watch] =
-        &fenced_blocks(steps, Some("sh"))[..]
+    let blocks_of = |heading| {
+        fenced_blocks(
+            section(MIGRATION_GUIDE, heading).expect("the page has this part"),
+            Some("sh"),
+        )
+    };
+    let parts = ["## The trial", "## The takeover", "## Next steps"].map(blocks_of).concat();
+    let [install, import, check, apply, _back_out, end, take, stop, update, discover, watch] =
+        &parts[..]
     else {
         panic!("the page has commands that nobody runs")
     };
@@ -88,14 +94,29 @@ fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
     site.run_commands(import);
     site.run_commands(check);
     site.run_commands(apply);
-    wait_for_command_output(&site, "lvsctl status", |status| status.contains("yielding"));
+    wait_for_command_output(&site, "lvsctl status", |status| {
+        status.contains("on trial (served by lvs-1)")
+    });
     wait_until_served(&site, "keepalived, beside the fleet,");
+    site.run_commands(watch);
+    let [ca, cert, key] = ["ca", "cert", "key"]
+        .map(|name| site.machine(LVS_1.0).host_path(&format!("/root/lvsmesh/{name}.pem")));
+    let prometheus = Prometheus::start(&site.lab, client_node, &CertificateFiles { ca, cert, key });
+    // This includes alerts that are still waiting for their duration.
+    eventually("a healthy trial raises no alert", TIMEOUT, || {
+        let is_scraped = prometheus
+            .count_series("min(count_over_time(lvsmesh_converged[1m])) > 2 and sum(up) == 3")?
+            > 0;
+        (is_scraped && prometheus.count_series("ALERTS")? == 0).then_some(())
+    });
+    site.run_commands(end);
     site.run_commands(take);
     wait_for_command_output(&site, "lvsctl status -o json", |status| {
         status.contains(r#""holder": "lvs-2""#) && !status.contains("yielding")
     });
     site.run_commands(stop);
     wait_until_served(&site, "the fleet");
+    site.run_commands(update);
 
     let certificate =
         CertificateAuthority::new("consul").issue_node(&site.lab.directory(CLIENT.0), "consul");
@@ -114,10 +135,6 @@ fn migration_guide_turns_keepalived_and_consul_into_a_monitored_fleet() {
     assert_eq!(errors, [""; 0], "the pool changed its source under load");
     drop((client, consul));
 
-    site.run_commands(watch);
-    let [ca, cert, key] = ["ca", "cert", "key"]
-        .map(|name| site.machine(LVS_1.0).host_path(&format!("/root/lvsmesh/{name}.pem")));
-    let prometheus = Prometheus::start(&site.lab, client_node, &CertificateFiles { ca, cert, key });
     // This fleet has no sorry pool and tracks nothing.
     let applies = |query: &String| !query.contains("sorry") && !query.contains("lvsmesh_track_");
     let queries = Prometheus::alert_and_dashboard_queries().into_iter().filter(applies);

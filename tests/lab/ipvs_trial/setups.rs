@@ -1,4 +1,4 @@
-//! Other forwarding methods, restarts, and the setups in which lvsmesh must program IPVS beside another program.
+//! A yielding group: other forwarding methods, restarts, and the setups in which lvsmesh must program IPVS beside another program.
 
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::connections::start_tcp_echo;
@@ -96,7 +96,7 @@ fn wait_for_warning(fleet: &Fleet, text: &str) {
     fleet.wait_for_status(text, TIMEOUT, |status| status.all_warnings().contains(text));
 }
 
-fn withdraw(fleet: &Fleet, name: &str) {
+pub(super) fn withdraw(fleet: &Fleet, name: &str) {
     fleet.agent(name).process().signal(Signal::SIGTERM);
     eventually("the agent has stopped", TIMEOUT, || {
         fleet.agent(name).run_subcommand(&["withdraw"]).status.success().then_some(())
