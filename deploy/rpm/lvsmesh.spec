@@ -39,6 +39,19 @@ if [ "$1" = 0 ]; then
   if lvs-agent in-fleet 2>/dev/null && ! lvs-agent withdraw; then
     echo "cannot remove all lvsmesh state from the kernel; a reboot clears it" >&2
   fi
+  # firewalld drops its whole configuration if a rule names a missing service. Keep in step with debian/prerm.
+  service=/etc/firewalld/services/lvsmesh.xml
+  if [ ! -e $service ] && [ ! -L $service ] &&
+    grep -qszE "<(service|include)[^>]*[\"']lvsmesh[\"']" /etc/firewalld/*/*.xml /usr/lib/firewalld/*/*.xml; then
+    # A running firewalld notices a copy only after 5 s, and would meanwhile delete the service from its zones.
+    # Changing the service makes it write the copy itself.
+    firewall-cmd --permanent --service=lvsmesh --set-short=lvsmesh >/dev/null 2>&1 || true
+    if [ -e $service ] || install -D -m 644 /usr/lib/firewalld/services/lvsmesh.xml $service; then
+      echo "created $service, because firewalld's configuration names this service"
+    else
+      echo "cannot create $service; remove the firewalld rules that name this service before the next reload" >&2
+    fi
+  fi
 fi
 
 %postun

@@ -187,6 +187,37 @@ fn removing_the_package_restores_the_kernel_state() {
     }
 }
 
+/// firewalld rejects its whole configuration if a rule names a missing service.
+fn assert_removal_keeps_a_named_firewalld_service(machine: &Machine, install: &str, remove: &str) {
+    let copy = "/etc/firewalld/services/lvsmesh.xml";
+    let write_zone = |file: &str| {
+        let zone = r#"<zone><rule><service name="lvsmesh"/><accept/></rule></zone>"#;
+        format!("mkdir -p /etc/firewalld/zones; echo '{zone}' >/etc/firewalld/zones/{file}")
+    };
+    // firewalld ignores the backup that it makes of a changed zone.
+    machine.run_ok(&write_zone("public.xml.old"));
+    machine.run_ok(&format!("{install}; {remove}; test ! -e {copy}"));
+
+    machine.run_ok(&write_zone("public.xml"));
+    // The second installation is an upgrade.
+    machine.run_ok(&format!("{install}; {install}; test ! -e {copy}"));
+    let packaged = machine.run_ok("cat /usr/lib/firewalld/services/lvsmesh.xml");
+    machine.run_ok(remove);
+    assert_eq!(machine.run_ok(&format!("cat {copy}")), packaged);
+
+    machine.run_ok(&format!("echo mine >{copy}; {install}; {remove}; grep -x mine {copy}"));
+}
+
+#[test]
+fn purging_the_package_keeps_the_firewalld_service_if_a_zone_names_it() {
+    let site = Site::boot_nodes(&[LVS_1]);
+    assert_removal_keeps_a_named_firewalld_service(
+        site.machine(LVS_1.0),
+        "apt install --reinstall ./lvsmesh_*.deb",
+        "apt purge -y lvsmesh",
+    );
+}
+
 #[test]
 fn real_server_is_drained_on_reboot_but_not_on_restart_or_upgrade() {
     let mut site = Site::boot(Path::new("/"));
@@ -352,4 +383,9 @@ fn the_rpm_installs_upgrades_and_is_removed() {
     wait_for_success(machine, "it has its document", "lvsctl get | grep -q 192.168.3.100");
     machine.run_ok("rpm -e lvsmesh; test ! -e /usr/bin/lvs-agent -a -s /etc/lvsmesh/agent.toml");
     assert_eq!(machine.run_ok(DUMP_KERNEL_STATE), before);
+    assert_removal_keeps_a_named_firewalld_service(
+        machine,
+        "rpm --reinstall --nodeps lvsmesh.rpm",
+        "rpm -e lvsmesh",
+    );
 }
