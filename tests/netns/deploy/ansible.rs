@@ -292,6 +292,22 @@ fn existing_pair_shows_its_diff_is_only_reloaded_and_refuses_another_role() {
     assert_eq!(processes(), before);
 }
 
+#[test]
+fn role_starts_a_trial_but_neither_ends_nor_restarts_it() {
+    let site = Site::boot_nodes(&MACHINES[..2]);
+    write_guide_files(&site, &package_path(), "");
+    let play = |trial: bool| run_playbook(&site, "", &["-e", &format!("lvsmesh_trial={trial}")]);
+    assert!(play(true).0);
+    assert_eq!(run_and_count_unchanged(&site, &["-e", "lvsmesh_trial=true"]), 2);
+    assert!(matches!(play(false), (false, it) if it.contains("would end the trial")));
+
+    site.machine(A).run_ok("lvsctl get | grep 'trial: true'");
+    site.machine(A).run_ok("lvsctl vip set www trial=false --yes --wait ready");
+    assert!(matches!(play(true), (false, it) if it.contains("Set lvsmesh_trial to false")));
+    assert_eq!(run_and_count_unchanged(&site, &[]), 2);
+    Traffic::start(&site).wait_until_served_by("lvs");
+}
+
 /// Runs one task on this machine, with the role's variables and these.
 fn run_task(task: &serde_json::Value, variables: &serde_json::Value) {
     let directory = tempfile::tempdir().expect("a directory");
@@ -327,7 +343,8 @@ fn final_check_accepts_intended_states_and_rejects_failing_services() {
     let yielded = json!({ "name": "yielded", "holder": "a", "verdict": "unknown", "silent": true,
         "external_priority": 100, "reasons": [{ "kind": "vip-silent", "message": "" }] });
     let status = json!({
-        "quorum": true, "revision": 2, "vips": [yielded, { "name": "unannounced", "holder": "" }],
+        "quorum": true, "revision": 2,
+        "vips": [yielded, { "name": "unannounced", "holder": "" }, { "name": "tried", "holder": "" }],
         "nodes": [{ "name": "a", "reachable": true, "converged": true, "revision": 2 }],
         "services": [
             service("drained", "down", "no-real-server", true),
@@ -335,9 +352,17 @@ fn final_check_accepts_intended_states_and_rejects_failing_services() {
             service("degraded", "degraded", "real-servers-down", false),
             service("dead", "down", "no-real-server", false),
             service("stuck", "unknown", "clients-fail", true),
+            { "name": "tried", "total": 1, "verdict": "down", "pending_checks": 1,
+                "real_servers": [{ "intended": false }], "reasons": [] },
         ],
     });
-    let variables = json!({ "lvsmesh_fleet_status": status, "lvsmesh_node_name": "a" });
+    let document = json!({
+        "vips": [{ "name": "unannounced" }, { "name": "tried", "trial": true }],
+        "services": [{ "name": "dead", "vip": "unannounced" }, { "name": "tried", "vip": "tried" }],
+    });
+    let variables = json!({
+        "lvsmesh_fleet_status": status, "lvsmesh_fleet_document": document, "lvsmesh_node_name": "a",
+    });
     let directory = tempfile::tempdir().unwrap();
     let template =
         format!("{REPOSITORY_ROOT}/deploy/ansible/roles/lvsmesh/templates/problems.yml.j2");
@@ -350,6 +375,7 @@ fn final_check_accepts_intended_states_and_rejects_failing_services() {
         "VIP group unannounced is not served: it has no holder",
         "service dead is not served: no-real-server",
         "service stuck is not served: clients-fail",
+        "service tried has health checks without a result",
     ];
     assert_eq!(problems, expected);
 }

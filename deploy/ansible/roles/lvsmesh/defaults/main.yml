@@ -3,6 +3,8 @@
 
 # A template of the document to apply. If empty, the role does not change the document.
 lvsmesh_document: ""
+# Put that document's VIP groups on trial, except those with a `trial` key of their own. The role never ends a trial.
+lvsmesh_trial: false
 # Extra text for agent.toml, such as tracked items.
 lvsmesh_config: ""
 

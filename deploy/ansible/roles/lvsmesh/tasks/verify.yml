@@ -1,4 +1,13 @@
 ---
+# An agent that does not answer is reported below.
+- name: Read which VIP groups are on trial
+  ansible.builtin.command: lvsctl get -o json
+  delegate_to: "{{ lvsmesh_seed }}"
+  register: lvsmesh_get
+  changed_when: false
+  failed_when: false
+  no_log: true
+
 - name: Wait until the VIPs are served and every node is up
   ansible.builtin.command: lvsctl status -o json
   delegate_to: "{{ lvsmesh_seed }}"

@@ -28,6 +28,15 @@ lvsmesh_acts_for_fleet: >-
 lvsmesh_fleet_status: >-
   {{ {'quorum': false, 'revision': 0, 'nodes': [], 'vips': [], 'services': [], 'warnings': []}
      | combine(lvsmesh_status.stdout | default('{}', true) | from_json) }}
+lvsmesh_text: "{{ lookup('ansible.builtin.template', lvsmesh_document) }}"
+# The last output of `lvsctl get`.
+lvsmesh_fleet_document: "{{ lvsmesh_get.stdout | default('{}', true) | from_json }}"
+lvsmesh_groups: "{{ lvsmesh_fleet_document.vips | default([]) }}"
+lvsmesh_groups_on_trial: >-
+  {{ lvsmesh_groups | selectattr('trial', 'defined') | selectattr('trial') | map(attribute='name') | list }}
+lvsmesh_services_on_trial: >-
+  {{ lvsmesh_fleet_document.services | default([]) | selectattr('vip', 'in', lvsmesh_groups_on_trial)
+     | map(attribute='name') | list }}
 lvsmesh_applied: "{{ lvsmesh_apply.stdout | default('{}', true) | from_json }}"
 lvsmesh_superseded: >-
   {{ lvsmesh_applied.trial is defined and lvsmesh_fleet_status.revision > lvsmesh_applied.revision }}
