@@ -45,6 +45,7 @@ struct ElectionSettings {
     eligibility_and_rank: Standing,
     raft_priority: i64,
     vips: Vec<Vip>,
+    trial_vips: BTreeSet<IpAddr>,
     unclaimable_groups: BTreeSet<String>,
     other_director_addresses: Vec<BTreeSet<IpAddr>>,
     no_quorum_settings: WithoutQuorum,
@@ -118,6 +119,11 @@ async fn sync_election_settings(
         }
         if previous.is_none_or(|previous| previous.no_quorum_settings != next.no_quorum_settings) {
             lease.send_command(LeaseCommand::WithoutQuorum(next.no_quorum_settings.clone()));
+        }
+        if previous
+            .map_or(!next.trial_vips.is_empty(), |previous| previous.trial_vips != next.trial_vips)
+        {
+            lease.send_command(LeaseCommand::TrialVips(next.trial_vips.clone()));
         }
         // A set must be known before its groups, and its revision counts only after them.
         if previous
@@ -217,6 +223,12 @@ fn election_settings(
         no_quorum_settings: WithoutQuorum { policy, rank, directors },
         eligibility_and_rank,
         raft_priority: priority(eligibility_and_rank),
+        trial_vips: state
+            .declared_document()
+            .trial_groups()
+            .flat_map(|vip| &vip.addresses)
+            .copied()
+            .collect(),
         vips: if is_director { groups_allowed_on(state, own_id) } else { vec![] },
         unclaimable_groups: report.unclaimable.keys().cloned().collect(),
         other_director_addresses: state

@@ -161,7 +161,7 @@ async fn monitor_addresses(prober: &Prober) {
     loop {
         let (config, state) = (Arc::clone(&prober.config.borrow()), prober.fleet.applied_state());
         if let Ok(interfaces) =
-            spawn_blocking(move || own_interfaces(&config, state.document())).await
+            spawn_blocking(move || own_interfaces(&config, state.declared_document())).await
         {
             prober.readiness.send_modify(|readiness| readiness.interfaces = interfaces);
         }

@@ -67,9 +67,10 @@ impl TrialObserverTask {
         sockets: &mut ListeningSockets,
     ) {
         let vips = self.interfaces.vips(&observed_groups(state, self.own_id));
+        let all_vips = state.declared_document().all_vips();
         let mut owned = std::mem::take(sockets);
         let refresh = spawn_blocking(move || {
-            let states = owned.refresh(&vips);
+            let states = owned.refresh(&vips, &all_vips);
             (owned, Vec::from_iter(vips.into_iter().zip(states)))
         });
         let Ok((refreshed, mut groups)) = refresh.await else { return };

@@ -77,7 +77,7 @@ pub(crate) async fn probe_uplinks(
             let probed =
                 if has_other_directors { groups_allowed_on(&state, own_id) } else { Vec::new() };
             groups = interfaces.vips(&probed);
-            uplinks.resolve_targets(&groups, &members);
+            uplinks.resolve_targets(&groups, &state.declared_document().all_vips(), &members);
             own_senders::publish(&groups, &lease, &observer.evidence);
             let without_probe = groups.iter().filter(|vip| !uplinks.probes_gateway(&vip.name));
             senders
@@ -132,8 +132,7 @@ struct Uplinks {
 }
 
 impl Uplinks {
-    fn resolve_targets(&mut self, groups: &[Vip], members: &Members) {
-        let vips: BTreeSet<IpAddr> = groups.iter().flat_map(|vip| vip.addresses.clone()).collect();
+    fn resolve_targets(&mut self, groups: &[Vip], vips: &BTreeSet<IpAddr>, members: &Members) {
         let key = |vip: &Vip| (vip.name.clone(), (vip.interface.clone(), vip.arbiters.clone()));
         self.keys_by_group = groups.iter().map(key).collect();
         let mut segments = BTreeMap::new();
@@ -142,7 +141,7 @@ impl Uplinks {
             let references =
                 if arbiters.is_empty() { gateways(interface) } else { arbiters.clone() };
             segments.extend(
-                Segment::new(&link, &vips, &references, members).map(|it| (key.clone(), it)),
+                Segment::new(&link, vips, &references, members).map(|it| (key.clone(), it)),
             );
         }
         self.own_addresses = segments.values().filter_map(|it| it.neighbours.own).collect();

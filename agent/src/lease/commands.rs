@@ -86,6 +86,9 @@ pub enum LeaseCommand {
     /// The VIP groups that an operator has asked to hand back to another router.
     #[doc(hidden)]
     HandBackRequests(BTreeSet<String>),
+    /// The addresses of the groups on trial, which must not become the source of an advert or a probe.
+    #[doc(hidden)]
+    TrialVips(BTreeSet<IpAddr>),
     /// The IPVS table is programmed for this tenure of a failover set.
     SetTableReady { set: SetName, epoch: u64 },
     /// This node's place in each named failover set. It must precede the [`Self::Vips`] of the same revision.

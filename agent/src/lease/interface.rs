@@ -70,8 +70,12 @@ impl From<String> for ResolveError {
 }
 
 /// Looks up the interface of each group, with one query for each interface. May block on the kernel's RTNL lock.
-pub(super) fn resolve_interfaces(vips: &[Vip]) -> Vec<Result<Interface, ResolveError>> {
-    let all_vips = vips.iter().flat_map(|vip| vip.addresses.iter().copied()).collect();
+/// Like the groups' addresses, `other_vips` do not count as this machine's own.
+pub(super) fn resolve_interfaces(
+    vips: &[Vip],
+    other_vips: &BTreeSet<IpAddr>,
+) -> Vec<Result<Interface, ResolveError>> {
+    let all_vips = vips.iter().flat_map(|vip| &vip.addresses).chain(other_vips).copied().collect();
     let mut lookups: BTreeMap<&str, Lookup> = BTreeMap::new();
     let (mut interfaces, machine) = (Vec::new(), MachineAddresses::default());
     for vip in vips {

@@ -1,6 +1,6 @@
 //! Sockets for VIP groups on trial. They receive and probe, and offer no way to advertise, announce or answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::model::{Attach, Vip};
@@ -25,7 +25,11 @@ pub(crate) struct ListeningSockets {
 
 impl ListeningSockets {
     /// Opens and closes sockets as the groups need them, and returns the state of each group's interface. May block.
-    pub(crate) fn refresh(&mut self, vips: &[Vip]) -> Vec<InterfaceState> {
+    pub(crate) fn refresh(
+        &mut self,
+        vips: &[Vip],
+        all_vips: &BTreeSet<IpAddr>,
+    ) -> Vec<InterfaceState> {
         // With these settings no responder is opened, and the VIPs are probed like arbiters: from this machine's own
         // address.
         let as_observed = |vip: &Vip| Vip {
@@ -34,7 +38,7 @@ impl ListeningSockets {
             ..vip.clone()
         };
         let vips: Vec<Vip> = vips.iter().map(as_observed).collect();
-        let resolved = resolve_interfaces(&vips);
+        let resolved = resolve_interfaces(&vips, all_vips);
         let usable =
             vips.iter().zip(&resolved).filter_map(|(vip, it)| Some((vip, it.as_ref().ok()?)));
 

@@ -1,6 +1,7 @@
 //! VIP groups on trial, which the fleet only watches (ADR 0007).
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use super::{Document, Service, Vip};
 
@@ -9,6 +10,13 @@ impl Document {
     #[doc(hidden)]
     pub fn trial_groups(&self) -> impl Iterator<Item = &Vip> {
         self.vips.iter().filter(|vip| vip.trial)
+    }
+
+    /// Returns the addresses of all VIP groups. A machine never sends from one as if it were its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all_vips(&self) -> BTreeSet<IpAddr> {
+        self.vips.iter().flat_map(|vip| &vip.addresses).copied().collect()
     }
 
     /// Returns the VIP group of the named service, if that group is on trial.

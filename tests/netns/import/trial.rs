@@ -241,3 +241,17 @@ fn excluded_director_blocks_the_vip_after_a_restart_beside_an_unrelated_keepaliv
         assert_eq!(probe_once(pair.fleet.client(), own), None);
     }
 }
+
+#[test]
+fn served_group_sends_nothing_from_the_vip_of_a_trial() {
+    let pair = Pair::on_trial("");
+    let _added = pair
+        .run("vip add db 192.168.3.200 vrrp.vrid=52 arbiters=[192.168.3.3] --wait ready")
+        .expect_success();
+    // keepalived's VIP is nearer to this arbiter than the directors' own addresses are.
+    pair.fleet.lab.run_on(RS_1.0, "ip address add 192.168.3.99/24 dev eth0");
+    let _changed = pair.run("vip set db arbiters=[192.168.3.99] --wait ready").expect_success();
+    pair.fleet.lab.run_on(RS_1.0, "ip neighbour flush dev eth0");
+    std::thread::sleep(Duration::from_secs(3));
+    pair.fleet.lab.run_on(RS_1.0, &format!("! ip neighbour | grep '{VIP} '"));
+}

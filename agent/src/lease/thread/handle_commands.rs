@@ -22,6 +22,7 @@ impl LeaseThread {
             }
             LeaseCommand::Down(groups) => self.step(Input::DownGroups(groups)),
             LeaseCommand::Vips(vips) => self.set_desired_vips(vips),
+            LeaseCommand::TrialVips(addresses) => self.fleet.trial_vips = addresses,
             LeaseCommand::Probe => {
                 if let Some(probe) = self.transport.authenticator.write_probe() {
                     for voter in &self.fleet.voters {

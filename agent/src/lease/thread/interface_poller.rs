@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 
 use lvsmesh_core::model::Vip;
@@ -24,24 +25,27 @@ pub(super) struct InterfaceSnapshot {
 
 impl InterfaceSnapshot {
     /// Queries the kernel. May block on the RTNL lock.
-    pub(super) fn read(vips: &[Vip]) -> Self {
-        Self { group_interfaces: resolve_interfaces(vips), addresses: local_addresses(vips) }
+    pub(super) fn read(vips: &[Vip], trial_vips: &BTreeSet<IpAddr>) -> Self {
+        Self {
+            group_interfaces: resolve_interfaces(vips, trial_vips),
+            addresses: local_addresses(vips),
+        }
     }
 }
 
 /// Handle to the polling thread, which exits when the handle is dropped.
 pub(super) struct InterfacePoller {
-    requests: SyncSender<Vec<Vip>>,
+    requests: SyncSender<(Vec<Vip>, BTreeSet<IpAddr>)>,
     results: Receiver<InterfaceSnapshot>,
 }
 
 impl InterfacePoller {
     pub(super) fn start(inputs: LeaseInputs) -> io::Result<Self> {
-        let (requests, requests_rx) = sync_channel::<Vec<Vip>>(1);
+        let (requests, requests_rx) = sync_channel::<(Vec<Vip>, BTreeSet<IpAddr>)>(1);
         let (results_tx, results) = channel();
         std::thread::Builder::new().name("interfaces".to_owned()).spawn(move || {
-            for vips in requests_rx {
-                if results_tx.send(InterfaceSnapshot::read(&vips)).is_ok() {
+            for (vips, trial_vips) in requests_rx {
+                if results_tx.send(InterfaceSnapshot::read(&vips, &trial_vips)).is_ok() {
                     inputs.send_command(LeaseCommand::InterfacesPolled);
                 }
             }
@@ -50,8 +54,8 @@ impl InterfacePoller {
     }
 
     /// Requests a snapshot, unless a request is already queued. [`LeaseCommand::InterfacesPolled`] signals the result.
-    pub(super) fn request_snapshot(&self, vips: Vec<Vip>) {
-        let _busy = self.requests.try_send(vips);
+    pub(super) fn request_snapshot(&self, vips: Vec<Vip>, trial_vips: BTreeSet<IpAddr>) {
+        let _busy = self.requests.try_send((vips, trial_vips));
     }
 
     /// Returns the newest unread snapshot, and discards older ones.

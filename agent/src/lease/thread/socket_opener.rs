@@ -1,8 +1,9 @@
 //! Resolves the groups' interfaces and opens their sockets. On a busy machine that can block for longer than a lease,
 //! so a holder does it on a separate thread, and keeps its current groups until the new ones are ready.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use lvsmesh_core::model::Vip;
@@ -15,6 +16,7 @@ use crate::lease::segment::{Segment, SegmentKey, SegmentSpec};
 #[derive(Clone)]
 pub(super) struct SetupRequest {
     pub(super) vips: Vec<Vip>,
+    pub(super) trial_vips: BTreeSet<IpAddr>,
     /// The segments that are already open.
     pub(super) open_segments: BTreeMap<SegmentKey, SegmentSpec>,
 }
@@ -27,7 +29,7 @@ pub(super) struct Setup {
 
 impl SetupRequest {
     pub(super) fn run(self) -> Setup {
-        let interfaces = resolve_interfaces(&self.vips);
+        let interfaces = resolve_interfaces(&self.vips, &self.trial_vips);
         let groups: Vec<_> = self.vips.into_iter().zip(interfaces).collect();
         let usable =
             groups.iter().filter_map(|(vip, interface)| Some((vip, interface.as_ref().ok()?)));

@@ -93,6 +93,8 @@ pub(super) struct FleetView {
     pub(super) director_addresses: Vec<BTreeSet<IpAddr>>,
     /// The VIPs that other programs on this machine have, as last passed to the engine.
     pub(super) local_conflicts: LocalAddresses,
+    /// The addresses of the groups on trial. Another program may put them on an interface, but nothing is sent from them.
+    pub(super) trial_vips: BTreeSet<IpAddr>,
 }
 
 /// The channels, counters and shared memory through which the lease thread reports.
@@ -188,6 +190,7 @@ impl LeaseThread {
                 voters: BTreeSet::new(),
                 director_addresses: vec![],
                 local_conflicts: LocalAddresses::new(),
+                trial_vips: BTreeSet::new(),
             },
             named_sets: NamedSets::default(),
             previous_run: PreviousRun::new(

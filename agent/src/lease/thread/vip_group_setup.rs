@@ -23,7 +23,7 @@ impl LeaseThread {
         let now = self.clock.now();
         let is_due = now >= self.timers.next_periodic_check_at;
         if (std::mem::take(&mut self.is_interface_poll_due) || is_due) && !self.groups.is_empty() {
-            self.interface_poller.request_snapshot(self.vips());
+            self.interface_poller.request_snapshot(self.vips(), self.fleet.trial_vips.clone());
         }
         if !is_due {
             return;
@@ -133,7 +133,8 @@ impl LeaseThread {
             .filter(|(_, segment)| !segment.responder.has_fault())
             .map(|(key, segment)| (*key, segment.spec.clone()))
             .collect();
-        let request = SetupRequest { vips, open_segments };
+        let request =
+            SetupRequest { vips, trial_vips: self.fleet.trial_vips.clone(), open_segments };
         if self.engine.is_holding() {
             let Err(error) = self.socket_opener.start(request.clone()) else { return };
             tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");
