@@ -83,9 +83,9 @@ pub enum LeaseCommand {
     /// The VIP groups whose IPVS services are left to such a daemon.
     #[doc(hidden)]
     FoundGroups(BTreeSet<String>),
-    /// The VIP groups that an operator has asked to hand back to another router.
+    /// The VIP groups that an operator has asked to hand back to another router, each with the revision.
     #[doc(hidden)]
-    HandBackRequests(BTreeSet<String>),
+    HandBackRequests(BTreeMap<String, u64>),
     /// The addresses of the groups on trial, which must not become the source of an advert or a probe.
     #[doc(hidden)]
     TrialVips(BTreeSet<IpAddr>),

@@ -50,7 +50,7 @@ use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
 use super::settings::NodeSettings;
-use crate::model::{Vip, Vrrp};
+use crate::model::{Coexist as CoexistPolicy, Vip, Vrrp};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 use crate::vrrp::{Coexist, Fallback, foreign_master_coexistence};
@@ -71,6 +71,8 @@ pub struct Group {
     learning: Learning,
     vrid_use: VridUse,
     history: History,
+    /// The revision of the operator's latest request to hand the group back, while the group yields.
+    hand_back_request: Option<u64>,
     unadvertised_master: Option<UnadvertisedMaster>,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
@@ -103,7 +105,13 @@ impl Group {
         ] {
             let _none_while_idle = fallback.step(now, input);
         }
+        let yields = vip.vrrp.coexist == CoexistPolicy::Yield;
         let mut group = Self {
+            hand_back_request: settings
+                .hand_back_requests
+                .get(&vip.name)
+                .copied()
+                .filter(|_| yields),
             routers: Routers::new(now, *advert_interval),
             vrid_use: VridUse::new(&vip, now),
             vip,
@@ -155,7 +163,7 @@ impl Group {
         let may_skip_probes = !matches!(old.claim, Claim::Released)
             || context.settings.of(&self.vip).policy == Policy::Strict;
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
-        let is_yielded = context.settings.is_hand_back(&old.vip, &self.vip);
+        let is_yielded = self.is_hand_back(&old.vip, old.hand_back_request);
         self.inherit_history(old.history, is_yielded);
         let is_same_router =
             old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip);
@@ -168,9 +176,7 @@ impl Group {
             }
             if !self.is_virtual_mac_unavailable() {
                 self.coexist.inherit_from(&old.coexist);
-                if !is_yielded {
-                    self.coexist.cancel_hand_back();
-                }
+                self.coexist.set_hand_back(is_yielded);
             }
             if !was_claimed
                 && self.vip.addresses.iter().any(|address| !old.vip.addresses.contains(address))

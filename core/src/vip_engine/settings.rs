@@ -8,7 +8,7 @@ use super::input::{Link, LocalAddresses};
 use super::peers::Peers;
 use crate::failover::{Penalty, Posture};
 use crate::model::internal::SetName;
-use crate::model::{Coexist, NodeId, Vip};
+use crate::model::{NodeId, Vip};
 use crate::packet::arp::Mac;
 use crate::vrrp::no_quorum_fallback::{
     FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
@@ -17,9 +17,6 @@ use crate::vrrp::no_quorum_fallback::{
 /// How long a holder without a lease ignores further ARP conflicts after the first, from the lowest rank to the
 /// highest. Each value ends between two announcements of a burst.
 const CONFLICT_GRACE_MS: [u64; 4] = [100, 200, 500, 1000];
-
-/// The highest priority that `lvsctl vip yield` sets by default. A script may set it in another way.
-const MAX_YIELD_PRIORITY: u8 = 2;
 
 #[derive(Clone, Debug)]
 pub(super) struct SetSettings {
@@ -79,8 +76,8 @@ pub(super) struct NodeSettings {
     pub(super) has_local_vrrp_daemon: bool,
     /// The groups whose IPVS services are left to another VRRP daemon.
     pub(super) found_groups: BTreeSet<String>,
-    /// The groups that an operator has asked to hand back.
-    pub(super) hand_back_requests: BTreeSet<String>,
+    /// The groups that an operator has asked to hand back, each with the revision.
+    pub(super) hand_back_requests: BTreeMap<String, u64>,
 }
 
 impl NodeSettings {
@@ -101,7 +98,7 @@ impl NodeSettings {
             local_addresses: LocalAddresses::new(),
             has_local_vrrp_daemon: false,
             found_groups: BTreeSet::new(),
-            hand_back_requests: BTreeSet::new(),
+            hand_back_requests: BTreeMap::new(),
         }
     }
 
@@ -201,14 +198,6 @@ impl NodeSettings {
             source: link.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |link| link.advert_source),
             arbiters: link.is_some_and(|link| link.has_arbiters),
         }
-    }
-
-    /// Whether changing a group from `old` to `new` returns it to a foreign router. Any other change to
-    /// `coexist: yield` leaves the VIPs where they are.
-    pub(super) fn is_hand_back(&self, old: &Vip, new: &Vip) -> bool {
-        (old.vrrp.coexist, new.vrrp.coexist) == (Coexist::Contest, Coexist::Yield)
-            && (self.hand_back_requests.contains(&new.name)
-                || new.vrrp.priority <= MAX_YIELD_PRIORITY)
     }
 
     /// Whether another program on this machine has `address` on the group's interface.

@@ -210,9 +210,11 @@ impl Coexist {
         self.was_active = active && !self.hand_back_pending;
     }
 
-    /// Keeps an inherited claim, although the policy has changed from `contest` to `yield`.
-    pub(crate) fn cancel_hand_back(&mut self) {
-        self.was_active |= std::mem::take(&mut self.hand_back_pending);
+    /// Decides whether an inherited claim is handed back or kept, whatever the change of policy suggests.
+    pub(crate) const fn set_hand_back(&mut self, hands_back: bool) {
+        let was_active = self.was_active || self.hand_back_pending;
+        self.hand_back_pending = was_active && hands_back;
+        self.was_active = was_active && !hands_back;
     }
 
     /// Records an advert from a member with a lease, so that the next claim needs no probes. Ignored while a foreign

@@ -4,7 +4,7 @@
 //! equal the result of `vip yield --priority`, so only the revision's message shows the intent. All releases of
 //! `lvsctl` send the same messages.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::model::Coexist;
 use crate::state::State;
@@ -19,27 +19,27 @@ pub const UNDO_TAKE_MESSAGE: &str = "undo lvsctl vip take ";
 pub struct HandBackRequests {
     /// The newest revision that has been examined.
     revision: u64,
-    groups: BTreeSet<String>,
+    /// The revision of each group's latest request.
+    groups: BTreeMap<String, u64>,
 }
 
 impl HandBackRequests {
-    /// Examines the revisions since the last call. Returns the groups if they have changed.
-    pub fn update(&mut self, state: &State) -> Option<&BTreeSet<String>> {
+    /// Examines the revisions since the last call. Returns the requests if they have changed.
+    pub fn update(&mut self, state: &State) -> Option<&BTreeMap<String, u64>> {
         let examined = std::mem::replace(&mut self.revision, state.revision());
         // A node that sees its first revision has claimed nothing.
         if examined == 0 || examined == state.revision() {
             return None;
         }
-        let new = state.history().summaries().rev().take_while(|it| it.revision > examined);
-        let requested = new.filter_map(|summary| {
+        let mut groups = self.groups.clone();
+        for summary in state.history().summaries().filter(|it| it.revision > examined) {
             let prefixes = [YIELD_MESSAGE, UNDO_TAKE_MESSAGE];
-            prefixes.iter().find_map(|it| summary.message.strip_prefix(it)).map(str::to_owned)
-        });
-        let yields = |name: &String| {
+            let group = prefixes.iter().find_map(|it| summary.message.strip_prefix(it));
+            groups.extend(group.map(|name| (name.to_owned(), summary.revision)));
+        }
+        groups.retain(|name, _| {
             state.document().vip(name).is_some_and(|vip| vip.vrrp.coexist == Coexist::Yield)
-        };
-        let groups: BTreeSet<String> =
-            self.groups.iter().cloned().chain(requested).filter(yields).collect();
+        });
         (std::mem::replace(&mut self.groups, groups) != self.groups).then_some(&self.groups)
     }
 }
@@ -73,10 +73,10 @@ mod tests {
 
         apply(&mut state, Coexist::Yield, "lvsctl vip yield web");
         apply(&mut state, Coexist::Yield, "another change");
-        assert_eq!(requests.update(&state), Some(&["web".to_owned()].into()));
+        assert_eq!(requests.update(&state), Some(&[("web".to_owned(), 2)].into()));
 
         apply(&mut state, Coexist::Contest, "lvsctl vip take web");
-        assert_eq!(requests.update(&state), Some(&BTreeSet::new()));
+        assert_eq!(requests.update(&state), Some(&BTreeMap::new()));
         apply(&mut state, Coexist::Yield, "the imported file");
         assert_eq!(requests.update(&state), None);
     }

@@ -183,12 +183,25 @@ fn change_to_yield_hands_the_group_back_only_on_request_or_with_the_lowest_prior
     {
         let mut director = Director::holder(Policy::Strict, imported(Coexist::Contest));
         if is_requested {
-            director.send(Input::HandBackRequests(["web".to_owned()].into()));
+            director.send(Input::HandBackRequests([("web".to_owned(), 5)].into()));
         }
         let mut vip = imported(Coexist::Yield);
         vip.vrrp.priority = priority;
         director.set_group(ID, vip);
         let expected = if is_kept { GroupState::HoldingWithLease } else { GroupState::Yielding };
         assert_eq!(director.state(), expected);
+    }
+}
+
+#[test]
+fn each_request_hands_a_yielding_group_back_once() {
+    let mut director = Director::holder(Policy::Strict, imported(Coexist::Yield));
+    director.send(Input::HandBackRequests([("web".to_owned(), 5)].into()));
+    for (priority, expected) in [(50, GroupState::Yielding), (60, GroupState::HoldingWithLease)] {
+        let mut vip = imported(Coexist::Yield);
+        vip.vrrp.priority = priority;
+        director.set_group(ID, vip);
+        assert_eq!(director.state(), expected);
+        director.run(6000);
     }
 }

@@ -359,16 +359,16 @@ fn contest_takes_a_group_from_a_foreign_master_and_yield_returns_it() {
     fleet.run(2000);
     fleet.apply(with_policy(Coexist::Yield));
     fleet.run(3000);
-    assert_eq!(fleet.transitions(0), [(1, CLAIM)], "nobody has asked for a hand-back");
+    assert!(!fleet.transitions(0).contains(&(1, RELEASE)), "nobody has asked for a hand-back");
 
     fleet.apply(with_policy(Coexist::Contest));
     fleet.run(100);
     (0..2).for_each(|node| {
-        fleet.send(node, Input::HandBackRequests([group(0, "a", &[]).name].into()))
+        fleet.send(node, Input::HandBackRequests([(group(0, "a", &[]).name, 5)].into()));
     });
     fleet.apply(with_policy(Coexist::Yield));
     fleet.run(3000);
-    assert_eq!(fleet.transitions(0), [(1, CLAIM), (1, RELEASE)]);
+    assert_eq!((fleet.transitions(0).pop(), fleet.holders(0)), (Some((1, RELEASE)), vec![]));
     fleet.run(1500);
     assert_eq!(fleet.holders(0).len(), 1, "no foreign backup has taken over");
 }
