@@ -91,7 +91,12 @@ pub fn examine(machine: &Machine, purpose: &Purpose) -> Vec<Finding> {
         modules::check_modules(&machine.modules, purpose),
         machine.ports.iter().map(Port::to_finding).collect(),
         network::check_vips(&machine.interfaces, &machine.addresses, purpose),
-        machine.programs.iter().map(Program::to_finding).collect(),
+        machine
+            .programs
+            .iter()
+            .filter(|_| !purpose.is_all_on_trial)
+            .map(Program::to_finding)
+            .collect(),
         machine.foreign.iter().map(Foreign::to_finding).collect(),
         network::check_rp_filter(
             &machine.interfaces,

@@ -4,8 +4,8 @@ groups:
   - name: lvsmesh
     rules:
       - alert: LvsmeshVipsDark
-        # Does not fire if every VIP group is routed or in a named failover set, because those need no lease.
-        expr: (max by (fleet) (lvsmesh_holding) unless on (fleet) (lvsmesh_set_holding unless on (fleet) lvsmesh_set_holding{set="default"}) unless on (fleet) (max by (fleet) (lvsmesh_vip_groups{attach="routed"} > 0) unless on (fleet) lvsmesh_vip_groups{attach!="routed"} > 0)) == 0
+        # Does not fire if every VIP group is routed, on trial or in a named failover set, because those need no lease.
+        expr: (max by (fleet) (lvsmesh_holding) unless on (fleet) (lvsmesh_set_holding unless on (fleet) lvsmesh_set_holding{set="default"}) unless on (fleet) (max by (fleet) (lvsmesh_vip_groups{attach="routed"} > 0 or lvsmesh_vip_groups_on_trial > 0) unless on (fleet) lvsmesh_vip_groups{attach!="routed"} > 0)) == 0
         for: 10s
         labels: { severity: critical }
         annotations:

@@ -177,8 +177,9 @@ async fn record_reachability(fleet: &FleetHandle) {
 async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     let state = fleet.serving.state();
     // The leader has the lease even if no VIP needs it.
-    let is_lease_unused =
-        state.document().is_all_routed() || state.document().has_only_named_sets();
+    let is_lease_unused = state.document().is_all_routed()
+        || state.document().has_only_named_sets()
+        || state.is_all_on_trial();
     let is_about_lease = |fact: &Fact| matches!(fact, Fact::Holds { .. } | Fact::Unheld { .. });
     facts.retain(|fact| state.is_news(fact) && !(is_lease_unused && is_about_lease(fact)));
     if facts.is_empty() || !state.allows(Feature::Events) {

@@ -366,6 +366,7 @@ impl Doctor {
         let probed = pools.map(|pool| state.real_servers(pool).len()).sum();
         let neighbors = self.observer.routes.borrow().bgp_neighbors();
         Purpose {
+            is_all_on_trial: state.is_all_on_trial(),
             uplinks: neighbors.into_iter().filter_map(next_hop).map(|it| it.interface).collect(),
             roles: member.map(|member| member.roles.clone()).unwrap_or_default(),
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),

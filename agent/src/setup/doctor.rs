@@ -68,6 +68,7 @@ pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
             findings
                 .extend(removal.map(|it| Finding::fault(Check::Membership, &it.reason, it.hint())));
             let plan = plan_node_holding(&state, node_id, &Holdings::all_sets(state.document()));
+            purpose.is_all_on_trial = state.is_all_on_trial();
             purpose.plan = Some(config.interfaces.plan(plan));
             let interfaces = own_interfaces(&config, state.declared_document());
             findings.extend(

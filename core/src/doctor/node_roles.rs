@@ -20,6 +20,9 @@ pub struct Purpose {
     pub probed: usize,
     /// Interfaces that lead to the machine's BGP neighbors.
     pub uplinks: BTreeSet<String>,
+    /// Whether all VIP groups are on trial, so that another VRRP daemon must keep running.
+    #[doc(hidden)]
+    pub is_all_on_trial: bool,
 }
 
 impl Purpose {

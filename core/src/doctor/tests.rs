@@ -59,6 +59,7 @@ fn healthy_machine() -> (Machine, Purpose) {
     plan.real_server.sysctls = crate::plan::arp_sysctls(&[VIP.into()].into()).collect();
     plan.real_server.paths.tunnels.insert(tunnel.name(), tunnel);
     let purpose = Purpose {
+        is_all_on_trial: false,
         uplinks: [].into(),
         roles: [Role::Director, Role::RealServer].into(),
         addresses: vec![[192, 0, 2, 1].into()],

@@ -22,6 +22,13 @@ impl State {
         !Arc::ptr_eq(self.document(), self.declared_document())
     }
 
+    /// Whether the document has VIP groups, and all of them are on trial.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_all_on_trial(&self) -> bool {
+        self.has_trials() && self.document().vips.is_empty()
+    }
+
     /// Returns the state as if all trials had ended. It is only for previews: no plan from it may be applied.
     #[doc(hidden)]
     #[must_use]

@@ -111,7 +111,7 @@ impl<'a> VipExplanation<'a> {
         lines.extend(self.services.iter().map(|ServiceVerdict { name, verdict }| {
             format!("  service {name}: {verdict}; see `lvsctl explain {name}`")
         }));
-        lines.push(String::new());
+        lines.extend((!self.directors.is_empty()).then(String::new));
         lines.extend(self.directors.iter().flat_map(Standing::lines));
         if !self.outlook.is_empty() {
             lines.extend([String::new(), self.outlook.clone()]);

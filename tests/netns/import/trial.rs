@@ -108,6 +108,7 @@ fn status_follows_keepalived_and_the_fleet_claims_nothing_until_the_trial_ends()
     );
     assert!(pair.run("node can-stop lvs-1").expect_success().contains("can be stopped"));
     assert_fails_with(&pair.run("failover --vip web"), "on trial");
+    assert!(!pair.run("doctor --all").out.contains("keepalived"));
 
     pair.keepalived.remove(0).stop();
     pair.wait_for_headline(0, "on trial: another program on lvs-2 serves web");

@@ -95,6 +95,8 @@ tests:
       - { series: 'lvsmesh_set_holding{fleet="sets",instance="n2",set="default"}', values: 0+0x20 }
       - { series: 'lvsmesh_set_holding{fleet="sets",instance="n1",set="db"}', values: 0+0x20 }
       - { series: 'lvsmesh_set_holding{fleet="sets",instance="n2",set="db"}', values: 1+0x20 }
+      - { series: 'lvsmesh_holding{fleet="trial",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_vip_groups_on_trial{fleet="trial",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_holding{fleet="named",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_set_holding{fleet="named",instance="n1",set="db"}', values: 1+0x20 }
       - { series: 'lvsmesh_set_holding{fleet="named",instance="n2",set="dns"}', values: 1+0x20 }
