@@ -121,7 +121,9 @@ pub fn change_faults(current: &Document, next: &Document, client_level: u32) -> 
         };
         faults.hint(
             &key_path(next, on_trial, "trial"),
-            format!("{subject} is not on trial now; a trial cannot start again, because the fleet would stop serving it"),
+            format!(
+                "{subject} is not on trial now; a trial cannot start again, because the fleet would stop serving it"
+            ),
             format!(
                 "remove `trial: true` from the file, or start from the output of `lvsctl get`. To return the VIP to \
                  keepalived, use `lvsctl vip yield {}`",

@@ -79,7 +79,8 @@ pub enum Input {
     LocalVrrpDaemon(bool),
     /// The groups whose IPVS services are left to such a daemon. A claim waits until its group is no longer listed.
     FoundGroups(BTreeSet<String>),
-    /// The groups that an operator has asked to hand back, each with the revision. Send it before that revision's groups.
+    /// The groups that an operator has asked to hand back, each with the revision.
+    /// Send it before that revision's groups.
     HandBackRequests(BTreeMap<String, u64>),
     /// The interfaces of the named groups have received frames since the given time.
     FramesReceived(BTreeSet<String>, Mono),

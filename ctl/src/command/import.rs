@@ -99,7 +99,8 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "ADDRESS")]
     vip_address: Vec<IpAddr>,
 
-    /// Put every VIP group on trial: the fleet then runs its health checks and previews the takeover, but changes nothing.
+    /// Put every VIP group on trial: the fleet then runs its health checks and previews the takeover, but changes
+    /// nothing.
     #[arg(long)]
     trial: bool,
 

@@ -1,4 +1,5 @@
-//! A yielding group: other forwarding methods, restarts, and the setups in which lvsmesh must program IPVS beside another program.
+//! A yielding group: other forwarding methods, restarts, and the setups in which lvsmesh must program IPVS beside
+//! another program.
 
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::connections::start_tcp_echo;

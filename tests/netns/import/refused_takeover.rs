@@ -25,7 +25,8 @@ vrrp_instance web {
 ";
 
 /// Runs keepalived on the first director. Asserts that `vip take` fails with `cause`, adds that many `revisions` and
-/// keeps the document, and that stopping keepalived works instead. The group is first on trial, which only an attempt ends.
+/// keeps the document, and that stopping keepalived works instead.
+/// The group is first on trial, which only an attempt ends.
 fn assert_refused(config: &str, extra_vrrp_keys: &str, cause: &str, revisions: u64) {
     let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]);
     lab.add_network("eth1", [10, 0, 0]);

@@ -93,7 +93,7 @@ pub(super) struct FleetView {
     pub(super) director_addresses: Vec<BTreeSet<IpAddr>>,
     /// The VIPs that other programs on this machine have, as last passed to the engine.
     pub(super) local_conflicts: LocalAddresses,
-    /// The addresses of the groups on trial. Another program may put them on an interface, but nothing is sent from them.
+    /// The addresses of the groups on trial. Nothing is sent from them, even if they are on an interface.
     pub(super) trial_vips: BTreeSet<IpAddr>,
 }
 
