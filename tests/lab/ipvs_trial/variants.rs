@@ -25,7 +25,7 @@ fn instance(name: &str, vip: IpAddr, vrid: u8, is_master: bool, settings: &str) 
 fn virtual_server(vip: IpAddr) -> String {
     let server = if vip.is_ipv4() { IpAddr::from(RS_1.1) } else { ipv6_address(RS_1.1).into() };
     format!(
-        "virtual_server {vip} 80 {{\n lb_algo wrr\n lb_kind DR\n protocol TCP\n \
+        "virtual_server {vip} 80 {{\n delay_loop 2\n lb_algo wrr\n lb_kind DR\n protocol TCP\n \
          real_server {server} 80 {{\n weight 3\n TCP_CHECK {{\n connect_ip {}\n connect_timeout 5\n }}\n }}\n}}\n",
         RS_1.1
     )
@@ -148,11 +148,11 @@ fn take_refuses_a_group_on_trial_that_would_lose_a_service() {
     trial.keepalived.remove(1).stop();
     let (ctl, imported) = (&trial.fleet.ctl, &trial.imported);
     let without_services = imported.split("pools:").next().unwrap();
-    let failing = imported.replace("kind: tcp", "kind: tcp\n      port: 81");
+    let failing = imported.replace("kind: tcp", "kind: tcp\n    port: 81");
     for (document, cause) in
         [(without_services, "has no such service"), (&failing, "no healthy real server")]
     {
-        let _applied = ctl.apply(document, &["--yes"]).expect_success();
+        let _applied = ctl.apply(document, &["--yes", "--wait", "ready"]).expect_success();
         let take = ctl.run(&["vip", "take", "web"]);
         assert!(
             take.code == 1 && take.err.contains(cause) && take.err.contains("nothing was changed"),
