@@ -1,6 +1,6 @@
 //! Shorter trials beside other kinds of keepalived setups.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpListener};
 
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::connections::start_tcp_echo;
@@ -26,9 +26,15 @@ fn virtual_server(vip: IpAddr) -> String {
     let server = if vip.is_ipv4() { IpAddr::from(RS_1.1) } else { ipv6_address(RS_1.1).into() };
     format!(
         "virtual_server {vip} 80 {{\n delay_loop 2\n lb_algo wrr\n lb_kind DR\n protocol TCP\n \
-         real_server {server} 80 {{\n weight 3\n TCP_CHECK {{\n connect_ip {}\n connect_timeout 5\n }}\n }}\n}}\n",
-        RS_1.1
+         real_server {server} 80 {{\n weight 3\n TCP_CHECK {{\n connect_timeout 5\n }}\n }}\n}}\n"
     )
+}
+
+/// The echo server listens only on IPv4.
+fn answer_ipv6_health_checks(lab: &Lab) {
+    let bind = || TcpListener::bind((ipv6_address(RS_1.1), 80));
+    let listener = lab.node(RS_1.0).namespace.run_inside(bind).expect("the port is free");
+    std::thread::spawn(move || listener.incoming().for_each(drop));
 }
 
 struct Trial {
@@ -46,6 +52,7 @@ impl Trial {
         Lab::require_ipvs();
         let lab = Lab::dual_stack(&[&[LVS_1, LVS_2, RS_1], &CLIENTS[..]].concat());
         start_tcp_echo(lab.node(RS_1.0), 80);
+        answer_ipv6_health_checks(&lab);
         add_hidden_vip(&lab, RS_1.0, "lo");
         if !config(true).contains("vrrp_instance") {
             lab.run_on(LVS_1.0, &format!("ip address add {VIP}/32 dev eth0"));
