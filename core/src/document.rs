@@ -38,6 +38,8 @@ mod vrrp;
 mod warnings;
 
 pub use discovery::is_url;
+#[doc(hidden)]
+pub use grammar::FirstFaults;
 use grammar::{At, Difference, Faults, Findings, Map, write_list, write_object};
 pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
 pub(crate) use routed_vips::routing_loop_message;
@@ -108,14 +110,23 @@ pub fn objects() -> impl Iterator<Item = &'static Object> {
 /// Returns all faults: parse errors in tree order, then rule violations. A violation that depends on an unparsable
 /// value is omitted.
 pub fn decode(value: &Value) -> Result<Document, Vec<Fault>> {
-    let (document, mut faults) = parse_unvalidated(value);
-    let parse_fault_count = faults.len();
-    for finding in collect_violations(&document).0 {
-        if !finding.involves_parse_error(&faults[..parse_fault_count]) {
-            faults.push(finding.fault);
-        }
-    }
-    if faults.is_empty() { Ok(document) } else { Err(faults) }
+    decode_keeping_first_faults(value, usize::MAX).map_err(|all| all.faults)
+}
+
+/// Like [`decode`], for a caller that cannot show all faults. Each service can have a fault with each real server, so
+/// they can take far more memory than the document.
+///
+/// # Errors
+///
+/// Returns up to `max_faults` faults, and the number of all.
+#[doc(hidden)]
+pub fn decode_keeping_first_faults(
+    value: &Value,
+    max_faults: usize,
+) -> Result<Document, FirstFaults> {
+    let (document, parse_faults) = parse_unvalidated(value);
+    let found = collect_violations(&document, Findings::after_parsing(parse_faults, max_faults));
+    if found.count == 0 { Ok(document) } else { Err(found) }
 }
 
 /// Decodes a document without checking cross-field rules, or limits narrower than a value's type.
@@ -150,7 +161,7 @@ pub fn encode(document: &Document) -> Value {
 /// Returns all rule violations in document order; empty if the document is valid.
 #[must_use]
 pub fn faults(document: &Document) -> Vec<Fault> {
-    collect_violations(document).0.into_iter().map(|finding| finding.fault).collect()
+    collect_violations(document, Findings::default()).faults
 }
 
 /// Returns one line for each changed object, in document order: `services/web: scheduler wlc -> rr`.
@@ -199,14 +210,15 @@ fn parse_unvalidated(value: &Value) -> (Document, Vec<Fault>) {
     let fleet = map.required("fleet", fleet_settings::read).unwrap_or_default();
     let vips = map.list("vips", vip::read);
     let pools = map.list("pools", pool::read);
-    let mut document = Document { fleet, vips, pools, services: Vec::new() };
-    document.services = map.list("services", |at, faults| service::read(at, &document, faults));
-    (document, faults.0)
+    let routed_groups =
+        vips.iter().filter(|vip| vip.is_routed()).map(|vip| vip.name.as_str()).collect();
+    let services =
+        map.list("services", |at, faults| service::read(at, &fleet.ipvs, &routed_groups, faults));
+    (Document { fleet, vips, pools, services }, faults.0)
 }
 
-/// Returns all rule violations, each with the paths that it depends on.
-fn collect_violations(document: &Document) -> Findings {
-    let mut findings = Findings(Vec::new());
+/// Adds all rule violations to `findings`.
+fn collect_violations(document: &Document, mut findings: Findings) -> FirstFaults {
     fleet_settings::validate(&document.fleet, &mut findings);
     vip::validate(document, &mut findings);
     vrrp::validate_no_quorum_priority(document, &mut findings);
@@ -217,7 +229,7 @@ fn collect_violations(document: &Document) -> Findings {
     routed_vips::validate(document, &mut findings);
     failover_sets::validate(document, &mut findings);
     trials::validate(document, &mut findings);
-    findings
+    findings.finish()
 }
 
 pub use crate::released_paths::aliases::document::*;

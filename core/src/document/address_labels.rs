@@ -49,12 +49,13 @@ pub(super) fn validate(group_path: &str, vip: &Vip, findings: &mut Findings) {
             .hint("only then are the addresses on the holder's interface")
             .depends_on([format!("{group_path}.attach")]);
     }
+    let addresses: BTreeSet<&IpAddr> = vip.addresses.iter().collect();
     let mut seen = BTreeSet::new();
     for (index, (address, label)) in vip.labels.iter().enumerate() {
         let path = format!("{group_path}.labels[{index}].address");
         if address.is_ipv6() {
             findings.add(path, format!("{address} is IPv6, and Linux labels only IPv4 addresses"));
-        } else if !vip.addresses.contains(address) {
+        } else if !addresses.contains(address) {
             findings
                 .add(path, format!("{address} is not an address of this group"))
                 .depends_on(["addresses", "excluded"].map(|key| format!("{group_path}.{key}")));

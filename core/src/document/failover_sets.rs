@@ -17,6 +17,9 @@ use crate::model::{
 /// Maximum number of failover sets, including the default set if it has a group.
 const MAX_SETS: usize = 64;
 
+/// The dependency of a rule that compares the sets of groups.
+const SET_OF_ANY_GROUP: &str = "vips[*].failover_set";
+
 impl Scalar for SetName {
     fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
         let (path, fault_count) = (at.path.clone(), faults.0.len());
@@ -59,17 +62,11 @@ fn held_groups(document: &Document) -> impl Iterator<Item = (usize, &Vip)> {
     document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed())
 }
 
-/// Returns the paths of `key` in all groups, for a rule that compares groups.
-fn group_key_paths(document: &Document, key: &str) -> Vec<String> {
-    (0..document.vips.len()).map(|index| format!("vips[{index}].{key}")).collect()
-}
-
 /// Checks that each set has a director, and that no group prefers a director that it excludes.
 fn validate_directors(document: &Document, findings: &mut Findings) {
     let mut allowed: BTreeMap<&SetName, BTreeSet<&String>> = BTreeMap::new();
     for (index, vip) in held_groups(document).filter(|(_, vip)| !vip.directors.is_empty()) {
         let path = format!("vips[{index}].directors");
-        let item_paths = || (0..vip.directors.len()).map(|position| format!("{path}[{position}]"));
         let directors: BTreeSet<&String> = vip.directors.iter().collect();
         for (position, name) in vip.preference.iter().enumerate() {
             if !directors.contains(name) {
@@ -79,7 +76,7 @@ fn validate_directors(document: &Document, findings: &mut Findings) {
                         format!("`{name}` is not in `directors`, so it never holds this group"),
                     )
                     .hint("remove it, or add it to `directors`")
-                    .depends_on(item_paths());
+                    .depends_on([format!("{path}[*]")]);
             }
         }
         let set = &vip.failover_set;
@@ -96,8 +93,8 @@ fn validate_directors(document: &Document, findings: &mut Findings) {
                     ),
                 )
                 .hint("list one of them, or give this group another `failover_set`")
-                .depends_on(item_paths())
-                .depends_on(group_key_paths(document, "failover_set"));
+                .depends_on([format!("{path}[*]")])
+                .depends_on([SET_OF_ANY_GROUP.to_owned()]);
         }
     }
 }
@@ -137,11 +134,18 @@ fn validate_named_sets(document: &Document, findings: &mut Findings) {
 
 /// Rejects a route whose source address another director may hold.
 fn validate_route_sources(document: &Document, findings: &mut Findings) {
+    let mut owners: BTreeMap<IpAddr, &Vip> = BTreeMap::new();
+    for vip in document.held() {
+        for address in &vip.addresses {
+            owners.entry(*address).or_insert(vip);
+        }
+    }
     for (index, vip) in held_groups(document) {
         for (position, route) in vip.routes.iter().enumerate() {
             let Some(source) = route.source else { continue };
-            let owner = document.held().find(|it| it.addresses.contains(&source));
-            if let Some(owner) = owner.filter(|it| it.failover_set != vip.failover_set) {
+            if let Some(owner) =
+                owners.get(&source).filter(|it| it.failover_set != vip.failover_set)
+            {
                 findings
                     .add(
                         format!("vips[{index}].routes[{position}].source"),
@@ -151,7 +155,7 @@ fn validate_route_sources(document: &Document, findings: &mut Findings) {
                         ),
                     )
                     .hint("move the route to that group, or give both groups the same `failover_set`")
-                    .depends_on(group_key_paths(document, "failover_set"));
+                    .depends_on([SET_OF_ANY_GROUP.to_owned()]);
             }
         }
     }
@@ -185,7 +189,7 @@ fn validate_gateways(document: &Document, findings: &mut Findings) {
                     ),
                 )
                 .hint("give both groups the same `failover_set`")
-                .depends_on(group_key_paths(document, "failover_set"));
+                .depends_on([SET_OF_ANY_GROUP.to_owned()]);
             continue;
         }
         let mut conflict = None;
@@ -215,7 +219,7 @@ fn validate_gateways(document: &Document, findings: &mut Findings) {
                 ),
             )
             .hint("use another port on the real server, or `source_nat`, or one `failover_set` for both services")
-            .depends_on(group_key_paths(document, "failover_set"));
+            .depends_on([SET_OF_ANY_GROUP.to_owned()]);
     }
 }
 

@@ -9,6 +9,7 @@ mod object_declarations;
 mod read;
 pub(super) mod scalars;
 pub(super) mod simple_fields;
+mod unparsed_paths;
 mod validation_error;
 mod validation_rules;
 mod value;
@@ -24,7 +25,7 @@ pub(super) use read::{
     Keywords, PLACEHOLDER_ADDRESS, address, duration, integer, network, non_empty, number,
     read_keyword, read_range, report_wrong_type, secret_string, spelling_hint,
 };
-pub use validation_error::{Fault, Faults, nearest};
+pub use validation_error::{Fault, Faults, FirstFaults, nearest};
 pub(super) use validation_rules::{
     Findings, is_link_local, is_multiple_of, out_of_range_message, validate_interface_name,
     validate_unique_names,

@@ -177,7 +177,7 @@ pub fn routing_loops<'a>(
         .flat_map(|it| it.addresses.iter().map(move |address| (*address, it)));
     let (directors, pools): (BTreeMap<IpAddr, &Member>, _) =
         (directors.collect(), pools_by_name(document));
-    let mut findings = Findings(Vec::new());
+    let mut findings = Findings::default();
     for service in &document.services {
         let Some(vip) = document.routed_group(service) else { continue };
         for (server_path, real_server) in static_real_servers(&pools, service) {
@@ -190,7 +190,7 @@ pub fn routing_loops<'a>(
             }
         }
     }
-    findings.0.into_iter().map(|finding| finding.fault).collect()
+    findings.finish().faults
 }
 
 /// Returns a fault for each VIP group in `document` that would take the last director from an address that has one in
@@ -216,7 +216,7 @@ pub fn abandoned_groups<'a>(
         .filter(|vip| has_director(current, vip))
         .flat_map(|vip| &vip.addresses)
         .collect();
-    let mut findings = Findings(Vec::new());
+    let mut findings = Findings::default();
     for (index, vip) in
         document.vips.iter().enumerate().filter(|(_, vip)| !has_director(document, vip))
     {
@@ -242,7 +242,7 @@ pub fn abandoned_groups<'a>(
             }
         }
     }
-    findings.0.into_iter().map(|finding| finding.fault).collect()
+    findings.finish().faults
 }
 
 /// Returns a warning for each group of `document` with an address that changes between routed and non-routed.

@@ -4,9 +4,10 @@ mod addresses;
 pub(super) mod listen;
 pub(super) mod loopback;
 pub(super) mod persistence;
+mod references;
 mod source_nat;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::grammar::limits::{MARK, PORT_OR_ALL};
 use super::grammar::{
@@ -18,9 +19,10 @@ use super::{discovery, forwarding, grammar};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{
-    Connections, Document, Encapsulation, Forwarding, Listen, Persistence, Pool, PoolSource,
-    Protocol, Scheduler, SchedulerFlag, Service, Through, TunnelChecksum, tiers,
+    Connections, Document, Encapsulation, Forwarding, Ipvs, Listen, Persistence, Pool, PoolSource,
+    Protocol, Scheduler, SchedulerFlag, Service, Through, TunnelChecksum,
 };
+use references::References;
 
 settings! {
     SERVICE, SETTINGS: Service {
@@ -79,8 +81,13 @@ pub(crate) const FLAG: Keywords<SchedulerFlag> = Keywords {
     planned: &[],
 };
 
-/// Reads a service. The fleet's settings and the VIP groups of `document` decide its default scheduler.
-pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Service {
+/// Reads a service. The fleet's IPVS settings and the kind of its VIP group decide its default scheduler.
+pub(super) fn read(
+    at: At<'_>,
+    ipvs: &Ipvs,
+    routed_groups: &BTreeSet<&str>,
+    faults: &mut Faults,
+) -> Service {
     let mut map = Map::open(at, &SERVICE, faults);
     let name = map.required("name", string).unwrap_or_default();
     let vip = map.required("vip", string).unwrap_or_default();
@@ -90,7 +97,7 @@ pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Serv
     let scheduler = map.optional_keyword("scheduler", &SCHEDULER);
     let flags = map.list("flags", |at, faults| read_keyword(at, faults, &FLAG));
     let flags: BTreeSet<_> = flags.into_iter().flatten().collect();
-    let (ipvs, routed) = (&document.fleet.ipvs, document.routed().any(|it| it.name == vip));
+    let routed = routed_groups.contains(vip.as_str());
     let prefers_mh = routed || (ipvs.connections == Connections::Keep && ipvs.sync.is_none());
     let default_to_mh_port = prefers_mh && !has_scheduler && !map.contains_key("flags");
     let scheduler = match scheduler {
@@ -161,21 +168,18 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         services.iter().map(|service| service.name.as_str()),
         findings,
     );
-    let mut pools: BTreeMap<&str, usize> = BTreeMap::new();
-    for (index, pool) in document.pools.iter().enumerate() {
-        pools.entry(&pool.name).or_insert(index);
-    }
+    let references = References::new(document);
     let mut claims = addresses::Claims::default();
     for (index, service) in services.iter().enumerate() {
         let path = format!("services[{index}]");
-        addresses::validate(&path, service, document, findings);
+        addresses::validate(&path, service, &references, findings);
         listen::validate(&path, service, findings);
         validate_scheduling(&path, service, findings);
         persistence::validate(&path, service, findings);
-        validate_references(&path, service, document, &pools, findings);
-        validate_gateway(&path, service, document, findings);
+        validate_references(&path, service, &references, findings);
+        validate_gateway(&path, service, &references, findings);
         source_nat::validate(&path, service, document, findings);
-        claims.add(index, document, findings);
+        claims.add(index, &references, findings);
     }
 }
 
@@ -210,11 +214,11 @@ fn validate_scheduling(path: &str, service: &Service, findings: &mut Findings) {
 fn validate_references(
     path: &str,
     service: &Service,
-    document: &Document,
-    pools: &BTreeMap<&str, usize>,
+    references: &References<'_>,
     findings: &mut Findings,
 ) {
-    if document.vip(&service.vip).is_none() {
+    let document = references.document;
+    if references.vip(&service.vip).is_none() {
         let names = document.vips.iter().map(|vip| vip.name.as_str());
         findings.report_dangling_reference(
             &format!("{path}.vip"),
@@ -224,8 +228,8 @@ fn validate_references(
             "vips",
         );
     }
-    let pool_index = |name: &str| pools.get(name).copied();
-    let Some(first) = pool_index(&service.pool) else {
+    let pools = references.pools_of(service);
+    if pools.is_empty() {
         let names = document.pools.iter().map(|pool| pool.name.as_str());
         findings.report_dangling_reference(
             &format!("{path}.pool"),
@@ -235,16 +239,13 @@ fn validate_references(
             "pools",
         );
         return;
-    };
+    }
     let dependencies = ["port", "fwmark", "forwarding"].map(|key| format!("{path}.{key}"));
-    let pool_chain = tiers(&document.pools[first], |name| document.pools.get(pool_index(name)?));
-    let pool_indices: BTreeSet<usize> =
-        pool_chain.filter_map(|pool| pool_index(&pool.name)).collect();
-    for index in pool_indices {
-        validate_real_server_ports(service, &document.pools[index], index, &dependencies, findings);
-        validate_gue_checksum(service, &document.pools[index], index, path, findings);
-        validate_check_through_vip(service, &document.pools[index], index, path, findings);
-        loopback::validate(service, &document.pools[index], index, path, findings);
+    for (index, pool) in pools {
+        validate_real_server_ports(service, pool, index, &dependencies, findings);
+        validate_gue_checksum(service, pool, index, path, findings);
+        validate_check_through_vip(service, pool, index, path, findings);
+        loopback::validate(service, pool, index, path, findings);
     }
 }
 
@@ -372,11 +373,16 @@ fn validate_real_server_ports(
 }
 
 /// Validates `gateway`, the VIP group for the return route of NAT connections.
-fn validate_gateway(path: &str, service: &Service, document: &Document, findings: &mut Findings) {
+fn validate_gateway(
+    path: &str,
+    service: &Service,
+    references: &References<'_>,
+    findings: &mut Findings,
+) {
     let Some(gateway) = &service.gateway else { return };
     let gateway_path = format!("{path}.gateway");
     let uses_nat = service.forwarding == Forwarding::Nat
-        || document.tiers(service).any(|pool| match &pool.source {
+        || references.pools_of(service).values().any(|pool| match &pool.source {
             PoolSource::Listed(listed) => {
                 listed.iter().any(|server| server.forwarding == Some(Forwarding::Nat))
             }
@@ -407,16 +413,16 @@ fn validate_gateway(path: &str, service: &Service, document: &Document, findings
             .depends_on([format!("{path}.port")]);
     }
     let (Some(gateway_vip), Some(service_vip)) =
-        (document.vip(gateway), document.vip(&service.vip))
+        (references.vip(gateway), references.vip(&service.vip))
     else {
-        if document.vip(gateway).is_none() {
-            let names = document.vips.iter().map(|vip| vip.name.as_str());
+        if references.vip(gateway).is_none() {
+            let names = references.document.vips.iter().map(|vip| vip.name.as_str());
             findings.report_dangling_reference(&gateway_path, "VIP group", gateway, names, "vips");
         }
         return;
     };
     for ipv6 in [false, true] {
-        let serves_family = service.served(service_vip).any(|it| it.is_ipv6() == ipv6);
+        let serves_family = addresses::served(service, service_vip).any(|it| it.is_ipv6() == ipv6);
         if serves_family && gateway_vip.addresses.iter().all(|it| it.is_ipv6() != ipv6) {
             let family = if ipv6 { "IPv6" } else { "IPv4" };
             findings

@@ -50,6 +50,7 @@ impl From<f64> for Literal {
 mod check;
 mod failover_sets;
 mod ipv6;
+mod many_faults;
 mod member_addresses;
 mod notifications;
 mod pool;

@@ -56,7 +56,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         findings
             .add(path, message)
             .hint("give both groups the same `trial` in one change, for example with `lvsctl edit`")
-            .depends_on((0..document.vips.len()).map(|index| format!("vips[{index}].trial")));
+            .depends_on(["vips[*].trial".to_owned()]);
     }
 }
 

@@ -302,6 +302,7 @@ fn validate_router_addresses(
     findings: &mut Findings,
 ) {
     let (addresses_path, path) = (format!("{path}.addresses"), format!("{path}.vrrp.{key}"));
+    let is_ipv6_only = vip.is_ipv6_only();
     let mut seen = BTreeSet::new();
     for (index, &router) in listed.iter().enumerate() {
         let path = format!("{path}[{index}]");
@@ -314,7 +315,7 @@ fn validate_router_addresses(
                 .add(path.clone(), format!("{router} is an address of VIP group `{group}`"))
                 .hint("use the router's own address");
         }
-        let (advert_family, family) = match (vip.is_ipv6_only(), router.is_ipv6()) {
+        let (advert_family, family) = match (is_ipv6_only, router.is_ipv6()) {
             (true, false) => ("IPv6", "IPv4"),
             (false, true) => ("IPv4", "IPv6"),
             (true, true) | (false, false) => continue,

@@ -14,7 +14,7 @@ mod service_registration;
 mod tests;
 mod vip;
 
-use lvsmesh_core::document::{self, Fault};
+use lvsmesh_core::document::{self, Fault, FirstFaults};
 use lvsmesh_core::model::Document;
 
 use self::field_values::ToValue as _;
@@ -46,6 +46,18 @@ impl TryFrom<v1::Document> for Document {
 
     fn try_from(wire: v1::Document) -> Result<Self, Refused> {
         Self::try_from(&wire)
+    }
+}
+
+impl v1::Document {
+    /// Like the conversion to [`Document`], for a caller that cannot show all faults.
+    ///
+    /// # Errors
+    ///
+    /// Returns up to `max_faults` faults, and the number of all.
+    #[doc(hidden)]
+    pub fn validate(&self, max_faults: usize) -> Result<Document, FirstFaults> {
+        document::decode_keeping_first_faults(&self.to_value(), max_faults)
     }
 }
 

@@ -21,6 +21,14 @@ impl std::fmt::Display for Fault {
     }
 }
 
+/// The first faults of a document, and the number of all.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FirstFaults {
+    pub faults: Vec<Fault>,
+    pub count: usize,
+}
+
 /// Collects faults in the order in which they are found.
 #[derive(Debug, Default)]
 pub struct Faults(pub Vec<Fault>);

@@ -6,16 +6,73 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::limits;
-use super::validation_error::{Fault, nearest};
+use super::unparsed_paths::UnparsedPaths;
+use super::validation_error::{Fault, FirstFaults, nearest};
 use crate::model::text;
 
+/// Number of names that one validation compares to suggest corrections. Each wrong reference is compared with all
+/// names, so a document with thousands of them gets a suggestion only for the first ones.
+const MAX_COMPARED_NAMES: usize = 200_000;
+
 /// The validation rules that a document violates.
-pub(crate) struct Findings(pub(crate) Vec<Finding>);
+pub(crate) struct Findings {
+    reported: FirstFaults,
+    max_kept: usize,
+    unparsed: UnparsedPaths,
+    /// The latest finding, which may still get a hint and dependencies.
+    latest: Option<Finding>,
+    compared_names: usize,
+}
+
+impl Default for Findings {
+    fn default() -> Self {
+        Self::after_parsing(Vec::new(), usize::MAX)
+    }
+}
 
 impl Findings {
+    /// Starts with the parse errors, and omits the violations that their placeholders may cause. Faults beyond
+    /// `max_kept` are only counted.
+    pub(crate) fn after_parsing(mut faults: Vec<Fault>, max_kept: usize) -> Self {
+        let unparsed = UnparsedPaths::new(&faults);
+        let count = faults.len();
+        faults.truncate(max_kept);
+        Self {
+            reported: FirstFaults { faults, count },
+            max_kept,
+            unparsed,
+            latest: None,
+            compared_names: 0,
+        }
+    }
+
     pub(crate) fn add(&mut self, path: String, message: impl Into<String>) -> &mut Finding {
+        self.report_latest();
         let fault = Fault { path, message: message.into(), hint: None };
-        self.0.push_mut(Finding { fault, dependency_paths: Vec::new() })
+        self.latest.insert(Finding { fault, dependency_paths: Vec::new() })
+    }
+
+    pub(crate) fn finish(mut self) -> FirstFaults {
+        self.report_latest();
+        self.reported
+    }
+
+    fn report_latest(&mut self) {
+        let Some(Finding { fault, dependency_paths }) = self.latest.take() else { return };
+        if dependency_paths.iter().chain([&fault.path]).any(|path| self.unparsed.covers(path)) {
+            return;
+        }
+        self.reported.count += 1;
+        if self.reported.faults.len() < self.max_kept {
+            self.reported.faults.push(fault);
+        }
+    }
+
+    /// Whether a hint may still search `name_count` names. If so, counts them against [`MAX_COMPARED_NAMES`].
+    pub(crate) const fn may_compare(&mut self, name_count: usize) -> bool {
+        let is_allowed = self.compared_names < MAX_COMPARED_NAMES;
+        self.compared_names = self.compared_names.saturating_add(name_count);
+        is_allowed
     }
 
     pub(crate) fn validate_name(&mut self, path: &str, name: &str) {
@@ -113,33 +170,28 @@ impl Findings {
         names: impl ExactSizeIterator<Item = &'a str>,
         list: &str,
     ) {
-        let name_paths = (0..names.len()).map(|index| format!("{list}[{index}].name"));
+        // Comparing two texts takes the product of their lengths.
+        let is_searched = name.len() <= 2 * limits::NAME.end() && self.may_compare(names.len());
+        let closest = if is_searched { nearest(name, names) } else { None };
         let finding = self.add(path.to_owned(), format!("no {noun} is named {name:?}"));
-        match nearest(name, names) {
+        match closest {
             Some(closest) => finding.hint(format!("did you mean {closest:?}?")),
             None => finding.hint(format!("use a name from `{list}`")),
         };
         // The reference may be to an object whose name failed to parse.
-        finding.depends_on([list.to_owned()]).depends_on(name_paths);
+        finding.depends_on([format!("{list}[*].name")]);
     }
 }
 
 /// A rule violation, with the paths of the other values that it depends on.
 #[derive(Debug)]
 pub(crate) struct Finding {
-    pub(crate) fault: Fault,
-    /// Paths of the other values that the violated rule reads.
-    pub(crate) dependency_paths: Vec<String>,
+    fault: Fault,
+    /// Paths of the other values that the violated rule reads. The last index of a path may be `*`.
+    dependency_paths: Vec<String>,
 }
 
 impl Finding {
-    /// Whether the violation involves a value that failed to parse, and so may be caused by its placeholder.
-    pub(crate) fn involves_parse_error(&self, faults: &[Fault]) -> bool {
-        std::iter::once(&self.fault.path)
-            .chain(&self.dependency_paths)
-            .any(|path| faults.iter().any(|fault| path_contains(&fault.path, path)))
-    }
-
     pub(crate) fn hint(&mut self, hint: impl Into<String>) -> &mut Self {
         self.fault.hint = Some(hint.into());
         self
@@ -149,12 +201,6 @@ impl Finding {
         self.dependency_paths.extend(paths);
         self
     }
-}
-
-/// Whether `path` equals `outer` or is nested in it.
-fn path_contains(outer: &str, path: &str) -> bool {
-    path.strip_prefix(outer)
-        .is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 pub(crate) fn validate_unique_names<'a>(
@@ -201,26 +247,4 @@ pub(crate) fn is_link_local(address: IpAddr) -> bool {
 
 pub(crate) const fn is_multiple_of(duration: Duration, step: Duration) -> bool {
     duration.as_nanos().is_multiple_of(step.as_nanos())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn path_contains_itself_and_nested_paths() {
-        #[rustfmt::skip]
-        let cases = [
-            ("",                "services[0].port",     true),
-            ("services",        "services[0].port",     true),
-            ("services[0]",     "services[0].port",     true),
-            ("services[0].port", "services[0].port",    true),
-            ("services[1]",     "services[10].port",    false),
-            ("services[0].po",  "services[0].port",     false),
-            ("services[0].port", "services[0]",         false),
-        ];
-        for (outer, path, expected) in cases {
-            assert_eq!(path_contains(outer, path), expected, "{outer:?} {path:?}");
-        }
-    }
 }

@@ -3,25 +3,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::document::grammar::{Difference, Findings, format_list, nearest};
-use crate::model::{Document, Listen, Protocol, Service};
+use super::references::{Group, References};
+use crate::document::grammar::{Difference, Findings, format_list, is_link_local, nearest};
+use crate::document::vip::{EXCLUDED, VIP_ADDRESSES};
+use crate::model::{Listen, Protocol, Service, Vip};
+
+/// No valid VIP group has more addresses.
+const MAX_GROUP_ADDRESSES: usize = *VIP_ADDRESSES.end() + *EXCLUDED.end();
+
+/// Returns the addresses on which a service listens. Ignores the excess of a group that is too large, because the group
+/// has its own fault, and each of its services would repeat the work.
+pub(super) fn served<'a>(service: &'a Service, vip: &'a Vip) -> impl Iterator<Item = IpAddr> + 'a {
+    let is_selected =
+        |address: &IpAddr| service.addresses.is_empty() || service.addresses.contains(address);
+    vip.served().take(MAX_GROUP_ADDRESSES).filter(is_selected)
+}
 
 /// Checks that each address is listed once and is one that the VIP group serves.
 pub(super) fn validate(
     path: &str,
     service: &Service,
-    document: &Document,
+    references: &References<'_>,
     findings: &mut Findings,
 ) {
-    let Some(index) = document.vips.iter().position(|vip| vip.name == service.vip) else { return };
-    let vip = &document.vips[index];
-    let advertised_count = vip.advertised().len();
-    // The service may refer to a group address that failed to parse.
-    let dependencies =
-        (0..vip.addresses.len()).map(|position| match position.checked_sub(advertised_count) {
-            None => format!("vips[{index}].addresses[{position}]"),
-            Some(position) => format!("vips[{index}].excluded[{position}]"),
-        });
+    let Some(group) = references.group(&service.vip) else { return };
+    let Group { index, vip, .. } = group;
     let vip_path = format!("{path}.vip");
     if vip.addresses.is_empty() && !vip.is_routed() {
         findings
@@ -33,15 +39,16 @@ pub(super) fn validate(
         let path = format!("{path}.addresses[{position}]");
         if !seen.insert(address) {
             findings.add(path, format!("{address} is listed twice"));
-        } else if !vip.addresses.contains(address) {
+        } else if !group.addresses.contains(address) {
             let message = format!("{address} is not an address of VIP group `{}`", vip.name);
-            let hint = unknown_address_hint(*address, index, document);
+            let hint = unknown_address_hint(*address, group, references, findings);
+            // The service may refer to a group address that failed to parse.
             findings
                 .add(path, message)
                 .hint(hint)
                 .depends_on([vip_path.clone()])
-                .depends_on(dependencies.clone());
-        } else if vip.served().all(|served| served != *address) {
+                .depends_on(["addresses", "excluded"].map(|key| format!("vips[{index}].{key}[*]")));
+        } else if is_link_local(*address) {
             findings
                 .report_link_local(&path, *address)
                 .hint("remove it: no service can listen on it");
@@ -49,19 +56,25 @@ pub(super) fn validate(
     }
 }
 
-/// Returns a hint for an address that the VIP group at `index` does not have.
-fn unknown_address_hint(address: IpAddr, index: usize, document: &Document) -> String {
-    if let Some(other) = document.vips.iter().find(|vip| vip.addresses.contains(&address)) {
+/// Returns a hint for an address that `group` does not have.
+fn unknown_address_hint(
+    address: IpAddr,
+    group: &Group<'_>,
+    references: &References<'_>,
+    findings: &mut Findings,
+) -> String {
+    if let Some(other) = references.groups_by_address.get(&address) {
         return format!(
-            "that address is in VIP group `{}`; a service can use only one VIP group",
-            other.name
+            "that address is in VIP group `{other}`; a service can use only one VIP group"
         );
     }
-    let served: Vec<String> = document.vips[index].served().map(|it| it.to_string()).collect();
-    match nearest(&address.to_string(), served.iter().map(String::as_str)) {
-        Some(closest) => format!("did you mean {closest}?"),
-        None => format!("use one of `vips[{index}].addresses`, or omit `addresses` to use all"),
+    if findings.may_compare(group.addresses.len()) {
+        let served: Vec<String> = group.vip.served().map(|it| it.to_string()).collect();
+        if let Some(closest) = nearest(&address.to_string(), served.iter().map(String::as_str)) {
+            return format!("did you mean {closest}?");
+        }
     }
+    format!("use one of `vips[{}].addresses`, or omit `addresses` to use all", group.index)
 }
 
 /// A listen address or firewall mark that only one service may use.
@@ -77,12 +90,18 @@ pub(super) struct Claims(BTreeMap<Claim, usize>);
 
 impl Claims {
     /// Records the listen addresses or marks of the service at `index`, and reports any that an earlier service uses.
-    pub(super) fn add(&mut self, index: usize, document: &Document, findings: &mut Findings) {
+    pub(super) fn add(
+        &mut self,
+        index: usize,
+        references: &References<'_>,
+        findings: &mut Findings,
+    ) {
+        let document = references.document;
         let service = &document.services[index];
-        let Some(vip) = document.vip(&service.vip) else { return };
+        let Some(vip) = references.vip(&service.vip) else { return };
         let mut conflict = None;
         // Skip the placeholders of unparsable addresses.
-        for address in service.served(vip).filter(|address| !address.is_unspecified()) {
+        for address in served(service, vip).filter(|address| !address.is_unspecified()) {
             let claim = match service.listen {
                 Listen::Port { protocol, port } => Claim::Port(address, port, protocol),
                 Listen::Mark { mark, .. } => Claim::Mark { ipv6: address.is_ipv6(), mark },
