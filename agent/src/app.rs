@@ -446,7 +446,8 @@ impl Agent {
         let drained = async { while self.tasks.join_next().await.is_some() {} };
         if timeout(STOP_TIMEOUT, drained).await.is_err() {
             tracing::warn!("some tasks did not stop in time");
-            self.tasks.shutdown().await;
+            // A task that blocks its worker cannot be aborted.
+            let _elapsed = timeout(STOP_TIMEOUT, self.tasks.shutdown()).await;
         }
         fleet.raft.shutdown();
         let outcome = join_thread("the raft thread", self.raft_thread).await;

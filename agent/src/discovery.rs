@@ -28,10 +28,11 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Discovered, SourceStatus};
 use lvsmesh_core::discovery::internal::last_reported_unhealthy;
-use lvsmesh_core::discovery::{Safeguards, Targets, filter_usable_real_servers, note_unhealthy};
+use lvsmesh_core::discovery::{Safeguards, Warnings, filter_usable_real_servers, note_unhealthy};
 use lvsmesh_core::kernel_planner::internal::{
     discovery_pause, servers_awaiting_setup, servers_still_needed,
 };
+use lvsmesh_core::model::text::shorten_message;
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
@@ -68,9 +69,6 @@ const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Changes within this interval are coalesced, because each proposal is a log entry with all of the pool's real
 /// servers.
 const MIN_PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Maximum warnings logged per discovery result, because a file may repeat one mistake half a million times.
-const MAX_LOGGED_WARNINGS: usize = 100;
 
 /// Handles shared by all source tasks.
 #[derive(Clone, Debug)]
@@ -224,19 +222,22 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
     async fn run(mut self, mut source: impl Source) {
         let started_at = Instant::now();
         loop {
-            let (result, unhealthy, ignored) = match source.snapshot().await {
+            let (result, unhealthy, mut warnings) = match source.snapshot().await {
                 Ok(_) if source.is_certainly_empty() => {
                     let reason = "the service has no endpoints, so no real server is usable";
-                    (Err(reason.to_owned()), self.current_servers(), Vec::new())
+                    (Err(reason.to_owned()), self.current_servers(), Warnings::default())
                 }
-                Ok(Targets { real_servers, unhealthy, ignored }) => {
-                    (Ok(real_servers), unhealthy, ignored)
+                Ok(found) => {
+                    let warnings = found.warnings();
+                    (Ok(found.real_servers), found.unhealthy, warnings)
                 }
-                Err(error) => (Err(error.to_string()), BTreeSet::new(), Vec::new()),
+                Err(error) => {
+                    (Err(shorten_message(error.to_string())), BTreeSet::new(), Warnings::default())
+                }
             };
             let (result, unusable) =
                 filter_usable_real_servers(result, self.state.borrow().state.document());
-            let warnings = [ignored, unusable].concat();
+            warnings.extend(unusable);
             let mut due = pin!(source.wait_until_due());
             let mut next_snapshot_at = Instant::now();
             // Re-evaluate the same result, because the safeguards depend on elapsed time.
@@ -291,7 +292,7 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         &mut self,
         mut result: Result<Vec<RealServer>, String>,
         unhealthy: &BTreeSet<SocketAddr>,
-        warnings: &[String],
+        source_warnings: &Warnings,
         now: Mono,
     ) -> Result<(bool, Option<Mono>), String> {
         let is_local = !self.proposer.is_replicating();
@@ -337,12 +338,10 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
             format!("{address} is flapping, and gets new connections once it is stable")
         });
         let again = withheld.as_ref().map(|_| now.after(MIN_PROPOSAL_INTERVAL)).or(outcome.again);
-        let warnings: Vec<_> = withheld
-            .into_iter()
-            .chain(self.safeguards.replacement_warning())
-            .chain(warnings.to_vec())
-            .chain(flapping)
-            .collect();
+        let mut warnings: Warnings =
+            withheld.into_iter().chain(self.safeguards.replacement_warning()).collect();
+        warnings.append(source_warnings.clone());
+        warnings.extend(flapping);
         let has_changed = previous != Some(&outcome.discovered);
         if has_changed {
             self.propose(outcome.discovered).await?;
@@ -377,15 +376,14 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
     }
 
     /// Publishes and logs warnings about ignored parts of a result, unless they are unchanged.
-    fn report_warnings(&self, warnings: &[String]) {
+    fn report_warnings(&self, warnings: &Warnings) {
         let pool = &self.pool;
         if self.context.warnings.set(pool, warnings) {
-            for reason in warnings.iter().take(MAX_LOGGED_WARNINGS) {
+            for reason in &warnings.kept {
                 tracing::warn!(%pool, "ignored in the discovery result: {reason}");
             }
-            if warnings.len() > MAX_LOGGED_WARNINGS {
-                let more = warnings.len() - MAX_LOGGED_WARNINGS;
-                tracing::warn!(%pool, "and {more} more");
+            if warnings.omitted > 0 {
+                tracing::warn!(%pool, "and {} more", warnings.omitted);
             }
         }
     }

@@ -46,6 +46,7 @@
 //! | [`scripts`] | runs scripts |
 //! | [`telemetry`] | logs and traces |
 //! | [`config`] | `agent.toml` |
+//! | `blocking` | runs parsers and file reads off the runtime's workers |
 //!
 //! # Stability
 //!
@@ -55,6 +56,7 @@
 pub mod api;
 pub mod app;
 pub mod arguments;
+mod blocking;
 pub mod config;
 pub mod controllers;
 pub mod crash_guard;

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser as _;
 use lvsmesh_agent::app::UnitRequest;
@@ -31,6 +32,9 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 /// Tokio worker threads on a real server. One per core wastes memory on a large machine. With two, one can run while
 /// the other waits for the disk.
 const REAL_SERVER_WORKERS: usize = 2;
+
+/// Time for blocking threads to end before the process exits. One that reads a hung file system never does.
+const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An error message and an optional hint on how to fix it.
 struct Failure {
@@ -228,6 +232,7 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
         telemetry.shut_down().await;
         outcome
     });
+    runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
     outcome.map_err(|failure| {
         match files.iter().find_map(|file| sandbox_paths::hidden_path_hint(file)) {
             Some(sandbox_hint) => Failure { hint: Some(sandbox_hint), ..failure },

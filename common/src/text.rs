@@ -6,6 +6,9 @@
 //! Other encodings are decoded lossily, because their non-ASCII bytes are usually only in comments. Callers check each
 //! value that they use with [`Text::invalid_utf8_line`].
 
+#[doc(hidden)]
+pub mod target_list;
+mod value_reader;
 mod yaml;
 
 use std::fs::File;

@@ -6,6 +6,7 @@
 mod file_sd;
 mod reported_health;
 mod safeguards;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,8 +19,12 @@ pub mod internal {
     pub use super::reported_health::last_reported_unhealthy;
 }
 
+#[doc(hidden)]
+pub use file_sd::{GroupKey, TargetList, is_target, is_weight_label};
 pub use file_sd::{Targets, targets};
 pub use safeguards::{SafeguardedResult, Safeguards};
+#[doc(hidden)]
+pub use warnings::Warnings;
 
 /// Removes VIPs and non-unicast addresses from a discovery result. Returns the rest, and one warning per removed
 /// address.

@@ -25,6 +25,7 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "data_path",
         "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "pki",
         "fleet", "reconcile", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
+        "blocking",
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),
     ("ctl", &[

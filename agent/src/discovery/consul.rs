@@ -6,12 +6,13 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use lvsmesh_core::discovery::Targets;
+use lvsmesh_core::discovery::{Targets, Warnings};
 use lvsmesh_core::model::{ConsulSource, RealServer};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::source::Source;
+use crate::blocking::queue;
 use crate::external_clients::consul as wire;
 use crate::external_clients::error::ClientError;
 use crate::external_clients::http_exchange::percent_encode;
@@ -145,9 +146,10 @@ impl Consul {
         let body = response
             .into_success_body()
             .map_err(|error| with_url(ResponseError::Unsuccessful(error)))?;
-        let instances: Vec<Instance> = serde_json::from_slice(&body)
-            .map_err(|error| with_url(ResponseError::InvalidJson(error)))?;
-        let found = instances_to_targets(&instances);
+        let found = queue::DISCOVERY.run(body.len(), move || {
+            serde_json::from_slice(&body).map(|all: Vec<Instance>| instances_to_targets(&all))
+        });
+        let found = found.await.map_err(|error| with_url(ResponseError::InvalidJson(error)))?;
         match found.ignored.first() {
             Some(warning) if found.real_servers.is_empty() => {
                 Err(with_url(ResponseError::NoUsableInstance { first_warning: warning.clone() }))
@@ -205,6 +207,7 @@ impl Source for Consul {
 /// and a failing instance is unhealthy.
 fn instances_to_targets(instances: &[Instance]) -> Targets {
     let mut targets = Targets::default();
+    let mut warnings = Warnings::default();
     for Instance { node, service, checks } in instances {
         let Service { id, address, port, weights } = service;
         let has_status = |status: &str| checks.iter().any(|check| check.status == status);
@@ -215,7 +218,7 @@ fn instances_to_targets(instances: &[Instance]) -> Targets {
         let endpoint =
             address.parse::<IpAddr>().ok().zip(u16::try_from(*port).ok().filter(|&port| port > 0));
         let Some((address, port)) = endpoint else {
-            targets.ignored.push(format!("instance {id}: invalid address {address}:{port}"));
+            warnings.add(|| format!("instance {id}: invalid address {address}:{port}"));
             continue;
         };
         let weight =
@@ -225,7 +228,7 @@ fn instances_to_targets(instances: &[Instance]) -> Targets {
         targets.unhealthy.extend(is_failing.then_some(endpoint));
         targets.real_servers.push(RealServer::new(endpoint.ip(), endpoint.port(), weight));
     }
-    targets
+    targets.with_warnings(warnings)
 }
 
 #[cfg(test)]
@@ -266,5 +269,13 @@ mod tests {
                 "instance f: invalid address 10.0.0.4:0"
             ]
         );
+    }
+
+    #[test]
+    fn only_the_first_invalid_instances_are_named() {
+        let instance = serde_json::json!({ "Node": { "Address": "web" }, "Service": { "ID": "a", "Port": 80 } });
+        let instances: Vec<Instance> = serde_json::from_value(vec![instance; 250].into()).unwrap();
+        let found = instances_to_targets(&instances);
+        assert_eq!((found.ignored.len(), found.more_ignored), (100, 150));
     }
 }

@@ -117,7 +117,7 @@ impl Source for Dns {
         }
         let real_servers =
             result.map_err(|cause| DnsError { name: self.source.name.clone(), cause })?;
-        Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
+        Ok(Targets { real_servers, ..Targets::default() })
     }
 }
 

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use data_encoding::{BASE64, DecodeError};
-use lvsmesh_common::text::{self, SyntaxError, Text, Unreadable};
-use lvsmesh_core::discovery::{Targets, targets};
-use lvsmesh_core::document::{Fault, Value};
+use lvsmesh_common::text::target_list::{self, TargetListError};
+use lvsmesh_common::text::{Text, Unreadable};
+use lvsmesh_core::discovery::{Targets, Warnings};
 use lvsmesh_core::model::EtcdSource;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::blocking::queue;
 use crate::external_clients::error::ClientError;
 use crate::external_clients::etcd::{EtcdClient, Pair};
 use crate::external_clients::secret_files::Secrets;
@@ -46,9 +47,7 @@ pub(super) enum ValueError {
     #[error("{key}: {cause}")]
     Unreadable { key: String, cause: Unreadable },
     #[error("{}", cause.format_for_file(key))]
-    Syntax { key: String, cause: SyntaxError },
-    #[error("{key}: {cause}")]
-    InvalidTargets { key: String, cause: Fault },
+    InvalidTargets { key: String, cause: TargetListError },
 }
 
 impl Etcd {
@@ -78,33 +77,41 @@ impl Source for Etcd {
         self.last_etcd_revision = None;
         let range = self.client.list().await?;
         self.last_etcd_revision = range.header.revision.parse().ok();
-        parse_key_values(&range.kvs).map_err(EtcdError::NoValidValue)
+        let input_len = range.kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+        let found = queue::DISCOVERY.run(input_len, move || parse_key_values(&range.kvs)).await;
+        found.map_err(EtcdError::NoValidValue)
     }
 }
 
 /// Parses the real servers of all keys. An invalid value is skipped with a warning, because keys may have different
 /// writers. Fails if all values are invalid.
 fn parse_key_values(pairs: &[Pair]) -> Result<Targets, ValueError> {
-    let mut merged = Targets::default();
-    let mut errors: Vec<ValueError> = Vec::new();
+    let mut real_servers = Vec::new();
+    let mut warnings = Warnings::default();
+    let mut invalid_values = Warnings::default();
+    let mut first_error = None;
     for pair in pairs {
         let key = BASE64.decode(pair.key.as_bytes()).unwrap_or_default();
         let key = String::from_utf8_lossy(&key).into_owned();
         match parse_value(&key, &pair.value) {
             Ok(found) => {
-                merged.real_servers.extend(found.real_servers);
-                merged
-                    .ignored
-                    .extend(found.ignored.iter().map(|reason| format!("{key}: {reason}")));
+                real_servers.extend(found.real_servers);
+                for reason in &found.ignored {
+                    warnings.add(|| format!("{key}: {reason}"));
+                }
+                warnings.omitted += found.more_ignored;
             }
-            Err(error) => errors.push(error),
+            Err(error) => {
+                invalid_values.add(|| error.to_string());
+                first_error.get_or_insert(error);
+            }
         }
     }
-    if !errors.is_empty() && errors.len() == pairs.len() {
-        return Err(errors.swap_remove(0));
+    if let Some(error) = first_error.filter(|_| invalid_values.count() == pairs.len()) {
+        return Err(error);
     }
-    merged.ignored.extend(errors.iter().map(ValueError::to_string));
-    Ok(merged)
+    warnings.append(invalid_values);
+    Ok(Targets { real_servers, ..Targets::default() }.with_warnings(warnings))
 }
 
 fn parse_value(key: &str, value: &str) -> Result<Targets, ValueError> {
@@ -113,11 +120,8 @@ fn parse_value(key: &str, value: &str) -> Result<Targets, ValueError> {
         .map_err(|cause| ValueError::Base64 { key: key.to_owned(), cause })?;
     let value = Text::decode(value)
         .map_err(|cause| ValueError::Unreadable { key: key.to_owned(), cause })?;
-    let tree =
-        text::json(&value).map_err(|cause| ValueError::Syntax { key: key.to_owned(), cause })?;
-    let is_list = matches!(tree, Value::List(_));
-    let tree = if is_list { tree } else { Value::List(vec![tree]) };
-    targets(&tree).map_err(|cause| ValueError::InvalidTargets { key: key.to_owned(), cause })
+    target_list::from_json_list_or_group(&value)
+        .map_err(|cause| ValueError::InvalidTargets { key: key.to_owned(), cause })
 }
 
 #[cfg(test)]
@@ -164,5 +168,19 @@ mod tests {
         let error = parse_key_values(&[pair("web/c", "{}")]).unwrap_err().to_string();
         assert_eq!(error, "web/c: [0].targets: is missing");
         assert_eq!(parse_key_values(&[]).unwrap(), Targets::default());
+    }
+
+    #[test]
+    fn warnings_of_all_keys_are_counted_and_only_the_first_are_kept() {
+        let pair = |value: &str| Pair {
+            key: BASE64.encode(b"web"),
+            value: BASE64.encode(value.as_bytes()),
+        };
+        let host_names = format!(r#"{{"targets": {:?}}}"#, ["web:80"; 150]);
+        let mut pairs = vec![pair(&host_names), pair(&host_names)];
+        pairs.extend((0..200).map(|_| pair("7")));
+        let found = parse_key_values(&pairs).unwrap();
+        assert_eq!((found.ignored.len(), found.more_ignored), (100, 400));
+        assert!(parse_key_values(&pairs[2..]).is_err(), "every value is invalid");
     }
 }

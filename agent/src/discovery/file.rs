@@ -1,48 +1,61 @@
-//! File discovery: watches a file in Prometheus `file_sd` format, parsed by [`lvsmesh_core::discovery::targets`].
+//! File discovery: watches a file in Prometheus `file_sd` format, parsed by [`target_list`].
+//!
+//! On a hung network file system any access can block forever, so all of them run on blocking threads.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_common::text::{self, SyntaxError, Unreadable};
-use lvsmesh_core::discovery::{Targets, targets};
-use lvsmesh_core::document::Fault;
+use lvsmesh_common::text::target_list::{self, TargetListError};
+use lvsmesh_common::text::{self, Text, Unreadable};
+use lvsmesh_core::discovery::Targets;
 use lvsmesh_core::model::FileSource;
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
-use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::blocking::queue;
+use crate::blocking::resumable::Resumable;
 use crate::node::sandbox_paths;
 
 /// Delay after the first change event, so that a writer that modifies the file in place can finish.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
+
+/// After this time the source has failed. The read continues, and a later snapshot takes its result.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Discovery source that watches a file.
 #[derive(Debug)]
 pub(super) struct File {
     path: PathBuf,
     poll_interval: Duration,
+    read_timeout: Duration,
     change_signal: Arc<Notify>,
     watcher: Option<RecommendedWatcher>,
+    watcher_setup: Resumable<Option<RecommendedWatcher>>,
+    lookup: Resumable<Option<FileId>>,
+    read: Resumable<Result<Text, FileError>>,
+    /// The file that `read` was started for.
+    read_id: Option<FileId>,
 }
+
+/// A file's device and inode.
+type FileId = (u64, u64);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
-    #[error(transparent)]
-    ReadTask(JoinError),
     #[error("{name}: unsupported file extension: expected .json, .yaml or .yml")]
     UnsupportedExtension { name: String },
     #[error("{name}: {cause}")]
     Unreadable { name: String, cause: Unreadable },
     #[error("{name}: {cause}; {hint}")]
     HiddenBySandbox { name: String, cause: Unreadable, hint: String },
+    #[error("{name}: reading it takes more than {READ_TIMEOUT:?}")]
+    Blocked { name: String },
     #[error("{}", cause.format_for_file(name))]
-    Syntax { name: String, cause: SyntaxError },
-    #[error("{name}: {cause}")]
-    InvalidTargets { name: String, cause: Fault },
+    InvalidTargets { name: String, cause: TargetListError },
 }
 
 impl File {
@@ -50,47 +63,33 @@ impl File {
         Self {
             path: PathBuf::from(&source.path),
             poll_interval: source.interval,
+            read_timeout: READ_TIMEOUT,
             change_signal: Arc::new(Notify::new()),
             watcher: None,
+            watcher_setup: Resumable::idle(),
+            lookup: Resumable::idle(),
+            read: Resumable::idle(),
+            read_id: None,
         }
     }
 
-    /// Watches the file's directory, because a rename replaces the inode. The file may also change without an event for
-    /// its name: a Kubernetes ConfigMap update replaces only a directory symlink. If the watch fails, the file is still
-    /// polled.
-    fn ensure_watcher(&mut self) {
-        if self.watcher.is_some() {
-            return;
+    async fn ensure_watcher(&mut self) {
+        if self.watcher.is_none() {
+            let path = self.path.clone();
+            let changed = Arc::clone(&self.change_signal);
+            self.watcher = self.watcher_setup.resume_or_start(|| watch_file(path, changed)).await;
         }
-        let changed = Arc::clone(&self.change_signal);
+    }
+
+    /// Continues a blocked read instead of starting a second one, unless the file was replaced since.
+    async fn read_text(&mut self) -> Result<Text, FileError> {
         let path = self.path.clone();
-        let mut last_fingerprint = file_fingerprint(&path);
-        let result = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-            // A watch error may concern this file.
-            let concerns_file = event.map_or(Some(true), |event| {
-                // Ignore access events, or reading the file would trigger another read.
-                let is_change = !event.kind.is_access();
-                let file = path.file_name();
-                is_change.then(|| event.paths.iter().any(|path| path.file_name() == file))
-            });
-            let Some(concerns_file) = concerns_file else { return };
-            let fingerprint = file_fingerprint(&path);
-            if concerns_file || fingerprint != last_fingerprint {
-                changed.notify_one();
-            }
-            last_fingerprint = fingerprint;
-        })
-        .and_then(|mut watcher| {
-            let directory = self.path.parent().unwrap_or_else(|| Path::new("/"));
-            watcher.watch(directory, RecursiveMode::NonRecursive)?;
-            Ok(watcher)
-        });
-        match result {
-            Ok(watcher) => self.watcher = Some(watcher),
-            Err(error) => {
-                tracing::debug!(path = %self.path.display(), %error, "cannot watch the discovery file; polling it instead");
-            }
+        let id = self.lookup.resume_or_start(move || file_id(&path)).await;
+        if std::mem::replace(&mut self.read_id, id) != id {
+            self.read = Resumable::idle();
         }
+        let path = self.path.clone();
+        self.read.resume_or_start(move || read_file(&path)).await
     }
 }
 
@@ -98,18 +97,70 @@ impl Source for File {
     type Error = FileError;
 
     async fn wait_until_due(&mut self) {
-        self.ensure_watcher();
-        // Wake on a change or after the poll interval.
-        if timeout(self.poll_interval, self.change_signal.notified()).await.is_ok() {
+        if self.lookup.is_pending() || self.read.is_pending() {
+            // The next snapshot waits for the blocked access, and so notices its end at once.
+            return sleep(DEBOUNCE_DELAY).await;
+        }
+        let poll_interval = self.poll_interval;
+        let changed = async {
+            self.ensure_watcher().await;
+            self.change_signal.notified().await;
+        };
+        if timeout(poll_interval, changed).await.is_ok() {
             sleep(DEBOUNCE_DELAY).await;
         }
     }
 
     async fn snapshot(&mut self) -> Result<Targets, FileError> {
-        let path = self.path.clone();
-        // A large file is slow to read, and a network file system may block forever.
-        spawn_blocking(move || read_targets(&path)).await.map_err(FileError::ReadTask)?
+        let name = self.path.display().to_string();
+        let extension = self.path.extension().and_then(|it| it.to_str()).unwrap_or_default();
+        let parse = match extension.to_ascii_lowercase().as_str() {
+            "json" => target_list::from_json,
+            "yaml" | "yml" => target_list::from_yaml,
+            _ => return Err(FileError::UnsupportedExtension { name }),
+        };
+        let Ok(text) = timeout(self.read_timeout, self.read_text()).await else {
+            return Err(FileError::Blocked { name });
+        };
+        let text = text?;
+        let found = queue::DISCOVERY.run(text.as_str().len(), move || parse(&text)).await;
+        found.map_err(|cause| FileError::InvalidTargets { name, cause })
     }
+}
+
+/// Watches the file's directory, because a rename replaces the inode. The file may also change without an event for its
+/// name: a Kubernetes ConfigMap update replaces only a directory symlink. If the watch fails, the file is still polled.
+fn watch_file(path: PathBuf, changed: Arc<Notify>) -> Option<RecommendedWatcher> {
+    let watched_path = path.clone();
+    let mut last_fingerprint = file_fingerprint(&path);
+    let result = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+        // A watch error may concern this file.
+        let concerns_file = event.map_or(Some(true), |event| {
+            // Ignore access events, or reading the file would trigger another read.
+            let is_change = !event.kind.is_access();
+            let file = watched_path.file_name();
+            is_change.then(|| event.paths.iter().any(|path| path.file_name() == file))
+        });
+        let Some(concerns_file) = concerns_file else { return };
+        let fingerprint = file_fingerprint(&watched_path);
+        if concerns_file || fingerprint != last_fingerprint {
+            changed.notify_one();
+        }
+        last_fingerprint = fingerprint;
+    })
+    .and_then(|mut watcher| {
+        let directory = path.parent().unwrap_or_else(|| Path::new("/"));
+        watcher.watch(directory, RecursiveMode::NonRecursive)?;
+        Ok(watcher)
+    });
+    if let Err(error) = &result {
+        tracing::debug!(path = %path.display(), %error, "cannot watch the discovery file; polling it instead");
+    }
+    result.ok()
+}
+
+fn file_id(path: &Path) -> Option<FileId> {
+    std::fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 /// Returns the device, inode, length and mtime, to detect a replaced or modified file. `None` if the file is missing.
@@ -125,20 +176,12 @@ fn file_fingerprint(path: &Path) -> Option<[i64; 5]> {
     ])
 }
 
-fn read_targets(path: &Path) -> Result<Targets, FileError> {
+fn read_file(path: &Path) -> Result<Text, FileError> {
     let name = path.display().to_string();
-    let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    let parse = match extension.to_ascii_lowercase().as_str() {
-        "json" => text::json,
-        "yaml" | "yml" => text::yaml,
-        _ => return Err(FileError::UnsupportedExtension { name }),
-    };
-    let text = text::file(path).map_err(|cause| match sandbox_paths::hidden_path_hint(path) {
-        Some(hint) => FileError::HiddenBySandbox { name: name.clone(), cause, hint },
-        None => FileError::Unreadable { name: name.clone(), cause },
-    })?;
-    let tree = parse(&text).map_err(|cause| FileError::Syntax { name: name.clone(), cause })?;
-    targets(&tree).map_err(|cause| FileError::InvalidTargets { name, cause })
+    text::file(path).map_err(|cause| match sandbox_paths::hidden_path_hint(path) {
+        Some(hint) => FileError::HiddenBySandbox { name, cause, hint },
+        None => FileError::Unreadable { name, cause },
+    })
 }
 
 #[cfg(test)]
@@ -159,7 +202,11 @@ mod tests {
         let path = directory.path().join(name);
         std::fs::write(&path, bytes).map_err(|error| error.to_string())?;
         let directory_prefix = format!("{}/", directory.path().display());
-        read_targets(&path)
+        let source =
+            FileSource { path: path.display().to_string(), interval: Duration::from_secs(1) };
+        let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
+        runtime
+            .block_on(File::new(&source).snapshot())
             .map(|read| read.real_servers)
             .map_err(|error| error.to_string().replace(&directory_prefix, ""))
     }
@@ -221,7 +268,7 @@ mod tests {
             interval: Duration::from_secs(3600),
         });
         assert_eq!(file.snapshot().await.unwrap().real_servers, []);
-        file.ensure_watcher();
+        file.ensure_watcher().await;
         assert!(file.watcher.is_some());
 
         let new_path = directory.path().join("web.new");
@@ -250,7 +297,7 @@ mod tests {
         let path = path_of("web.json").to_str().unwrap().to_owned();
         let mut file = File::new(&FileSource { path, interval: Duration::from_secs(3600) });
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:80", 1)]);
-        file.ensure_watcher();
+        file.ensure_watcher().await;
 
         // A change to another file in the directory is ignored.
         std::fs::write(path_of("other.json"), "[]").unwrap();
@@ -277,5 +324,35 @@ mod tests {
         std::fs::write(&path, "[]").unwrap();
         timeout(Duration::from_secs(20), file.wait_until_due()).await.expect("its interval passes");
         assert_eq!(file.snapshot().await.unwrap().real_servers, []);
+    }
+
+    /// A FIFO without a writer stands in for a hung file system.
+    #[test]
+    fn blocked_file_fails_until_its_read_ends_or_it_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("web.json");
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let source =
+            FileSource { path: path.display().to_string(), interval: Duration::from_secs(3600) };
+        let mut file = File::new(&source);
+        let runtime = std::mem::ManuallyDrop::new(tokio::runtime::Runtime::new().unwrap());
+        let mut snapshot_within = |read_timeout| {
+            file.read_timeout = read_timeout;
+            runtime.block_on(file.snapshot()).map(|found| found.real_servers)
+        };
+        let patience = Duration::from_millis(100);
+        for _ in 0..3 {
+            assert!(matches!(snapshot_within(patience), Err(FileError::Blocked { .. })));
+        }
+        // A second reader would take a part of the text.
+        let padding = " ".repeat(1 << 20);
+        std::fs::write(&path, format!(r#"[{padding}{{"targets": ["10.0.0.1:80"]}}]"#)).unwrap();
+        assert_eq!(snapshot_within(READ_TIMEOUT).unwrap(), [real_server("10.0.0.1:80", 1)]);
+
+        assert!(matches!(snapshot_within(patience), Err(FileError::Blocked { .. })));
+        let new_path = directory.path().join("web.new");
+        std::fs::write(&new_path, "[]").unwrap();
+        std::fs::rename(&new_path, &path).unwrap();
+        assert_eq!(snapshot_within(READ_TIMEOUT).unwrap(), []);
     }
 }

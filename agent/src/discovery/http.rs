@@ -1,15 +1,16 @@
-//! HTTP discovery: polls a URL in Prometheus `http_sd` format, parsed by [`lvsmesh_core::discovery::targets`].
+//! HTTP discovery: polls a URL in Prometheus `http_sd` format, parsed by [`target_list`].
 
 use std::time::Duration;
 
 use http::StatusCode;
-use lvsmesh_common::text::{self, SyntaxError, Text, Unreadable};
-use lvsmesh_core::discovery::{Targets, targets};
-use lvsmesh_core::document::Fault;
+use lvsmesh_common::text::target_list::{self, TargetListError};
+use lvsmesh_common::text::{Text, Unreadable};
+use lvsmesh_core::discovery::Targets;
 use lvsmesh_core::model::HttpSource;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::blocking::queue;
 use crate::external_clients::error::ClientError;
 use crate::external_clients::http::Request;
 use crate::external_clients::http_exchange::HttpResponse;
@@ -33,9 +34,7 @@ pub(super) enum HttpError {
     #[error("{url}: {cause}")]
     Unreadable { url: String, cause: Unreadable },
     #[error("{}", cause.format_for_file(url))]
-    Syntax { url: String, cause: SyntaxError },
-    #[error("{url}: {cause}")]
-    InvalidTargets { url: String, cause: Fault },
+    InvalidTargets { url: String, cause: TargetListError },
 }
 
 impl Http {
@@ -52,7 +51,7 @@ impl Http {
         HttpError::Request { url: self.redacted_url(), cause }
     }
 
-    async fn fetch(&self) -> Result<Targets, HttpError> {
+    async fn fetch(&self) -> Result<Vec<u8>, HttpError> {
         let HttpSource { url, token_file, verify, tls, .. } = &self.source;
         let request =
             Request::with_files(url, token_file.as_deref(), (tls, *verify), &self.secrets);
@@ -66,12 +65,7 @@ impl Http {
         if !is_complete {
             return Err(self.request_error(ClientError::TooLarge(MAX_RESPONSE_BYTES)));
         }
-        let text = Text::decode(body)
-            .map_err(|cause| HttpError::Unreadable { url: self.redacted_url(), cause })?;
-        let tree = text::json(&text)
-            .map_err(|cause| HttpError::Syntax { url: self.redacted_url(), cause })?;
-        targets(&tree)
-            .map_err(|cause| HttpError::InvalidTargets { url: self.redacted_url(), cause })
+        Ok(body)
     }
 }
 
@@ -84,8 +78,16 @@ impl Source for Http {
 
     async fn snapshot(&mut self) -> Result<Targets, HttpError> {
         let timeout_error = |_| self.request_error(ClientError::Timeout(REQUEST_TIMEOUT));
-        timeout(REQUEST_TIMEOUT, self.fetch()).await.map_err(timeout_error)?
+        let body = timeout(REQUEST_TIMEOUT, self.fetch()).await.map_err(timeout_error)??;
+        let url = self.redacted_url();
+        queue::DISCOVERY.run(body.len(), move || parse_body(url, body)).await
     }
+}
+
+fn parse_body(url: String, body: Vec<u8>) -> Result<Targets, HttpError> {
+    let text =
+        Text::decode(body).map_err(|cause| HttpError::Unreadable { url: url.clone(), cause })?;
+    target_list::from_json(&text).map_err(|cause| HttpError::InvalidTargets { url, cause })
 }
 
 #[cfg(test)]
@@ -141,5 +143,29 @@ mod tests {
         );
         let error = fetch("/no", None).await.unwrap_err();
         assert_eq!(error, format!("http://{address}/no: expected a list, found a map"));
+    }
+
+    #[tokio::test]
+    async fn response_above_the_size_limit_fails_the_source() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let router = Router::new()
+            .route("/largest", get(async || vec![b' '; 64 << 20]))
+            .route("/larger", get(async || vec![b' '; (64 << 20) + 1]));
+        tokio::spawn(async move { axum::serve(listener, router).await });
+        let fetch = async |path: &str| {
+            let source = HttpSource {
+                url: format!("http://{address}{path}"),
+                token_file: None,
+                verify: true,
+                interval: Duration::from_secs(1),
+                tls: TlsFiles::default(),
+            };
+            let body = Http::new(&source, &Secrets::below("/".as_ref())).fetch().await;
+            body.map(|body| body.len()).map_err(|error| error.to_string())
+        };
+        assert_eq!(fetch("/largest").await, Ok(64 << 20));
+        let refused = format!("http://{address}/larger: the response is larger than 64 MiB");
+        assert_eq!(fetch("/larger").await, Err(refused));
     }
 }

@@ -5,6 +5,7 @@ mod endpoint_slices;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::discovery::Targets;
@@ -12,6 +13,7 @@ use lvsmesh_core::model::KubernetesSource;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::source::Source;
+use crate::blocking::queue;
 use crate::external_clients::http::Lines;
 use crate::external_clients::secret_files::Secrets;
 use api::{Api, ApiError, InClusterConfig, KubernetesError, WatchError};
@@ -34,7 +36,7 @@ pub(super) struct Kubernetes {
     api: Api,
     port_name: Option<String>,
     /// Cached EndpointSlices. If `None`, the next snapshot lists them from the API server.
-    slices: Option<Slices>,
+    slices: Option<Arc<Slices>>,
     watch_stream: Option<Lines>,
 }
 
@@ -102,7 +104,7 @@ impl Source for Kubernetes {
     async fn wait_until_due(&mut self) {
         let Some(slices) = &mut self.slices else { return sleep(RETRY_DELAY).await };
         if let Err(WatchError { reason, is_permanent }) =
-            wait_for_changes(&self.api, slices, &mut self.watch_stream).await
+            wait_for_changes(&self.api, Arc::make_mut(slices), &mut self.watch_stream).await
         {
             tracing::debug!(reason = reason.to_string(), "relisting EndpointSlices");
             (self.slices, self.watch_stream) = (None, None);
@@ -113,14 +115,16 @@ impl Source for Kubernetes {
     async fn snapshot(&mut self) -> Result<Targets, KubernetesError> {
         let slices = match &self.slices {
             Some(slices) => slices,
-            None => self.slices.insert(self.api.list().await?),
+            None => self.slices.insert(Arc::new(self.api.list().await?)),
         };
-        slices
-            .targets(self.port_name.as_deref())
-            .map_err(|error| self.api.error_with_url(error.into()))
+        let slices = Arc::clone(slices);
+        let port_name = self.port_name.clone();
+        let found = queue::DISCOVERY
+            .run(slices.estimated_len(), move || slices.targets(port_name.as_deref()));
+        found.await.map_err(|error| self.api.error_with_url(error.into()))
     }
 
     fn is_certainly_empty(&self) -> bool {
-        self.slices.as_ref().is_some_and(Slices::exist_and_are_empty)
+        self.slices.as_deref().is_some_and(Slices::exist_and_are_empty)
     }
 }

@@ -4,13 +4,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use http::StatusCode;
-use lvsmesh_core::discovery::Targets;
+use lvsmesh_core::discovery::{Targets, Warnings};
 use lvsmesh_core::model::{NacosSource, RealServer, Secret};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::blocking::queue;
 use crate::external_clients::error::ClientError;
 use crate::external_clients::http::Request;
 use crate::external_clients::http_exchange::{HttpResponse, percent_encode};
@@ -90,7 +91,14 @@ impl Nacos {
         Self { source: source.clone(), secrets: secrets.clone(), token: None }
     }
 
-    async fn fetch(&mut self) -> Result<Targets, FetchError> {
+    async fn read_targets(&mut self) -> Result<Targets, FetchError> {
+        let response = timeout(REQUEST_TIMEOUT, self.fetch()).await;
+        let response = response.map_err(|_| ClientError::Timeout(REQUEST_TIMEOUT))??;
+        let clusters = self.source.clusters.clone();
+        queue::DISCOVERY.run(response.body.len(), move || parse_list(response, &clusters)).await
+    }
+
+    async fn fetch(&mut self) -> Result<HttpResponse, FetchError> {
         let NacosSource { service, group, namespace, .. } = &self.source;
         let mut query =
             format!("?serviceName={}&groupName={}", percent_encode(service), percent_encode(group));
@@ -102,17 +110,7 @@ impl Nacos {
             self.log_in().await?;
             response = self.send_request(LIST_PATHS, &query, None).await?;
         }
-        let List { hosts, protects: is_threshold_reached } = parse_response(response)?;
-        let mut found = instances_to_targets(hosts, &self.source.clusters);
-        if is_threshold_reached && !found.real_servers.is_empty() {
-            found.ignored.push("instance health: Nacos has reached its protection threshold and reports all instances as healthy".to_owned());
-        }
-        match found.ignored.first() {
-            Some(warning) if found.real_servers.is_empty() => {
-                Err(FetchError::NoUsableInstance { first_warning: warning.clone() })
-            }
-            Some(_) | None => Ok(found),
-        }
+        Ok(response)
     }
 
     async fn log_in(&mut self) -> Result<(), FetchError> {
@@ -171,8 +169,7 @@ impl Source for Nacos {
     }
 
     async fn snapshot(&mut self) -> Result<Targets, NacosError> {
-        let found = timeout(REQUEST_TIMEOUT, self.fetch()).await;
-        let found = found.unwrap_or_else(|_| Err(ClientError::Timeout(REQUEST_TIMEOUT).into()));
+        let found = self.read_targets().await;
         found.map_err(|cause| NacosError { url: self.source.url.clone(), cause })
     }
 }
@@ -189,6 +186,22 @@ fn parse_response<T: DeserializeOwned>(response: HttpResponse) -> Result<T, Fetc
     serde_json::from_slice(&response.into_success_body()?).map_err(FetchError::InvalidJson)
 }
 
+fn parse_list(response: HttpResponse, clusters: &[String]) -> Result<Targets, FetchError> {
+    let List { hosts, protects: is_threshold_reached } = parse_response(response)?;
+    let found = instances_to_targets(hosts, clusters);
+    let mut warnings = found.warnings();
+    if let Some(warning) = warnings.kept.first().filter(|_| found.real_servers.is_empty()) {
+        return Err(FetchError::NoUsableInstance { first_warning: warning.clone() });
+    }
+    if is_threshold_reached && !found.real_servers.is_empty() {
+        warnings.add(|| {
+            "instance health: Nacos has reached its protection threshold and reports all instances as healthy"
+                .to_owned()
+        });
+    }
+    Ok(found.with_warnings(warnings))
+}
+
 /// Converts instances to real servers. If any weight is fractional, all weights are multiplied by 100.
 fn instances_to_targets(mut instances: Vec<Instance>, clusters: &[String]) -> Targets {
     instances.retain(|it| it.enabled != Some(false));
@@ -197,6 +210,7 @@ fn instances_to_targets(mut instances: Vec<Instance>, clusters: &[String]) -> Ta
         instances.iter().all(|it| weight_in_hundredths(it.weight).is_multiple_of(100));
     let divisor = if all_integers { 100 } else { 1 };
     let mut targets = Targets::default();
+    let mut invalid = Vec::new();
     for Instance { ip, port, weight, healthy, .. } in instances {
         match (ip.trim_matches(['[', ']']).parse::<IpAddr>(), u16::try_from(port)) {
             (Ok(address), Ok(port @ 1..)) => {
@@ -209,12 +223,16 @@ fn instances_to_targets(mut instances: Vec<Instance>, clusters: &[String]) -> Ta
                     weight_in_hundredths(weight) / divisor,
                 ));
             }
-            _ => targets.ignored.push(format!("invalid instance address {ip:?}, port {port}")),
+            _ => invalid.push((ip, port)),
         }
     }
     // Nacos lists instances in arbitrary order.
-    targets.ignored.sort_unstable();
-    targets
+    invalid.sort_unstable();
+    let mut warnings = Warnings::default();
+    for (ip, port) in invalid {
+        warnings.add(|| format!("invalid instance address {ip:?}, port {port}"));
+    }
+    targets.with_warnings(warnings)
 }
 
 /// Converts a Nacos weight (0, or 0.01 to 10000) to hundredths.
@@ -258,6 +276,19 @@ mod tests {
         assert_eq!(weights_with("clusterName", json!("B")), (vec![2], 0));
         assert_eq!(weights_with("ip", json!("web.example")), (vec![2], 1));
         assert_eq!(weights_with("port", json!(70_000)), (vec![2], 1));
+    }
+
+    #[test]
+    fn the_same_invalid_instances_are_named_in_any_order() {
+        let convert = |instances: &[Value]| {
+            instances_to_targets(serde_json::from_value(instances.into()).unwrap(), &[])
+        };
+        let mut instances: Vec<_> =
+            (0..250).map(|number| instance(&format!("web-{number}"), 1.0)).collect();
+        let found = convert(&instances);
+        assert_eq!((found.ignored.len(), found.more_ignored), (100, 150));
+        instances.reverse();
+        assert_eq!(convert(&instances), found);
     }
 
     /// `tests/netns/integrations/discovery.rs` tests the v1 API against an actual Nacos server.

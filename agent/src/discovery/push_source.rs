@@ -42,6 +42,6 @@ impl Source for Push {
         let state = self.channel.borrow().clone();
         self.last_seen_update_count = state.count;
         let real_servers = state.real_servers.ok_or(NoClient)?;
-        Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
+        Ok(Targets { real_servers, ..Targets::default() })
     }
 }

@@ -11,8 +11,8 @@ pub(super) trait Source: Send {
     /// Waits until the poll interval has passed or the source has signalled a change. Cancel safe.
     fn wait_until_due(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// Returns the current set of real servers, or a one-line error that is identical for the same cause. Times out
-    /// within seconds. Cancel safe.
+    /// Returns the current set of real servers, or a one-line error that is identical for the same cause. Waits only
+    /// seconds for the source, and parses its response in [`crate::blocking::queue::DISCOVERY`]. Cancel safe.
     fn snapshot(&mut self) -> impl Future<Output = Result<Targets, Self::Error>> + Send;
 
     /// Whether the last snapshot proves that no server is left. Most sources may also be empty after a restart.

@@ -6,6 +6,7 @@ use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{A, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use lvsmesh_core::command::SourceStatus;
+use lvsmesh_core::discovery::Targets;
 use lvsmesh_core::model::{DnsRecord, DnsSource, Document, FileSource};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use lvsmesh_core::discovery::Warnings;
 use lvsmesh_core::model::{Document, PoolSource};
 use lvsmesh_proto::internal::v1::BridgingServer;
 use tokio::sync::watch;
@@ -14,7 +15,7 @@ pub struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, PoolReport>>>);
 
 #[derive(Debug, Default)]
 struct PoolReport {
-    lines: Vec<String>,
+    warnings: Warnings,
     /// The real servers whose removal waits for their replacements.
     bridging: BTreeSet<SocketAddr>,
 }
@@ -27,10 +28,10 @@ impl Default for SourceWarnings {
 
 impl SourceWarnings {
     /// Replaces the warnings of `pool`. Returns whether they changed.
-    pub(crate) fn set(&self, pool: &str, lines: &[String]) -> bool {
+    pub(crate) fn set(&self, pool: &str, warnings: &Warnings) -> bool {
         self.0.send_if_modified(|by_pool| {
             let report = by_pool.entry(pool.to_owned()).or_default();
-            std::mem::replace(&mut report.lines, lines.to_vec()) != lines
+            std::mem::replace(&mut report.warnings, warnings.clone()) != *warnings
         })
     }
 
@@ -62,9 +63,9 @@ impl SourceWarnings {
     /// Returns one summary line for each pool that has warnings.
     #[must_use]
     pub fn summary_lines(&self) -> Vec<String> {
-        let summarize = |(pool, PoolReport { lines, .. }): (&String, &PoolReport)| {
-            let first = lines.first()?;
-            Some(match lines.len() - 1 {
+        let summarize = |(pool, PoolReport { warnings, .. }): (&String, &PoolReport)| {
+            let first = warnings.kept.first()?;
+            Some(match warnings.count() - 1 {
                 0 => format!("pool `{pool}`: ignored in the discovery result: {first}"),
                 more => format!(
                     "pool `{pool}`: ignored in the discovery result: {first}; and {more} more: see the log"
@@ -83,13 +84,14 @@ mod tests {
 
     #[test]
     fn warnings_are_summarized_in_one_line_per_pool() {
-        let (warnings, lines) = (SourceWarnings::default(), ["[0].colour".to_owned()]);
+        let warnings = SourceWarnings::default();
+        let lines = Warnings::from_iter(["[0].colour".to_owned()]);
         assert!(warnings.set("web", &lines) && !warnings.set("web", &lines));
-        assert!(warnings.set("mail", &vec!["[0].port".to_owned(); 9]));
+        assert!(warnings.set("mail", &Warnings::from_iter(vec!["[0].port".to_owned(); 900])));
         let summary = warnings.summary_lines();
         assert_eq!(summary[1], "pool `web`: ignored in the discovery result: [0].colour");
-        assert!(summary[0].ends_with("[0].port; and 8 more: see the log"), "{summary:?}");
-        assert!(warnings.set("mail", &[]));
+        assert!(summary[0].ends_with("[0].port; and 899 more: see the log"), "{summary:?}");
+        assert!(warnings.set("mail", &Warnings::default()));
         warnings.retain(|pool| pool != "web");
         assert_eq!(warnings.summary_lines(), [""; 0]);
     }

@@ -14,6 +14,7 @@ use super::error::ClientError;
 use super::http::Request;
 use super::http_exchange::BodyLimit;
 use super::secret_files::Secrets;
+use crate::blocking::queue;
 
 /// Time after which a request fails over to the next member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,7 +76,10 @@ impl EtcdClient {
     /// See [`Self::request`].
     pub async fn list(&mut self) -> Result<Range, ClientError> {
         let [key, end] = prefix_range(&self.source.prefix);
-        self.request("kv/range", &json!({ "key": key, "range_end": end })).await
+        let parse = |response: Vec<u8>| {
+            queue::DISCOVERY.run(response.len(), move || parse_response(&response))
+        };
+        self.request_and_parse("kv/range", &json!({ "key": key, "range_end": end }), parse).await
     }
 
     /// Moves on to a member that can serve a linearizable read, unless the current one can.
@@ -96,13 +100,27 @@ impl EtcdClient {
         path: &str,
         body: &Value,
     ) -> Result<T, ClientError> {
+        self.request_and_parse(path, body, |response| async move { parse_response(&response) })
+            .await
+    }
+
+    /// Like [`Self::request`]. A member whose response `parse` rejects has failed.
+    async fn request_and_parse<T, F: Future<Output = Result<T, ClientError>>>(
+        &mut self,
+        path: &str,
+        body: &Value,
+        parse: impl Fn(Vec<u8>) -> F,
+    ) -> Result<T, ClientError> {
         let mut failures = BTreeMap::new();
         for _ in 0..self.source.endpoints.len() {
             let limit = BodyLimit { bytes: MAX_RESPONSE_BYTES, lines: Some(1) };
             let response =
                 timeout(REQUEST_TIMEOUT, self.send_authenticated(path, body, limit)).await;
-            let response = response.unwrap_or(Err(ClientError::Timeout(REQUEST_TIMEOUT)));
-            match response.and_then(|response| parse_response(&response)) {
+            let response = match response.unwrap_or(Err(ClientError::Timeout(REQUEST_TIMEOUT))) {
+                Ok(response) => parse(response).await,
+                Err(reason) => Err(reason),
+            };
+            match response {
                 Ok(response) => return Ok(response),
                 Err(reason) => {
                     failures.insert(

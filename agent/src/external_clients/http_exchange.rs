@@ -158,6 +158,7 @@ async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
     mut body: B,
     limit: BodyLimit,
 ) -> Result<bool, B::Error> {
+    let mut line_count = 0;
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
         let remaining = limit.bytes - bytes.len();
@@ -166,9 +167,11 @@ async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
             return Ok(false);
         }
         bytes.extend_from_slice(&data);
-        let line_count = || bytes.iter().filter(|&&byte| byte == b'\n').count();
-        if limit.lines.is_some_and(|lines| line_count() >= lines) {
-            return Ok(true);
+        if let Some(lines) = limit.lines {
+            line_count += data.iter().filter(|&&byte| byte == b'\n').count();
+            if line_count >= lines {
+                return Ok(true);
+            }
         }
     }
     Ok(true)

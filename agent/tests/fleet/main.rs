@@ -12,6 +12,7 @@ mod callers;
 mod clients;
 mod disasters;
 mod identity;
+mod input;
 mod keys;
 mod members;
 mod overrides;

@@ -1,17 +1,16 @@
 //! Parses YAML and JSON into core's `Value` tree. Core itself is format-independent.
 
-use std::fmt;
-
 use lvsmesh_core::document::Value;
-use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::DeserializeOwned;
 use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
+use super::value_reader::WholeTree;
 use super::{NOT_UTF_8, Text};
 
 /// Maximum number of values that aliases (`*name`) may expand to in total. Without a limit, a short text could expand
 /// to a huge tree.
-const MAX_ALIAS_VALUES: usize = 4_000_000;
+pub(super) const MAX_ALIAS_VALUES: usize = 4_000_000;
 
 /// Maximum number of bytes that aliases may expand to in total.
 const MAX_ALIAS_BYTES: usize = 128 << 20;
@@ -56,6 +55,15 @@ pub(super) fn yaml_with_alias_limit(
     text: &Text,
     max_alias_values: usize,
 ) -> Result<Value, SyntaxError> {
+    let document = deserialize_yaml(text, max_alias_values)?;
+    reject_invalid_utf8(text, document.map_or(Value::Null, |WholeTree(tree)| tree))
+}
+
+/// Deserializes the only YAML document in `text`. Returns `None` if there is none.
+pub(super) fn deserialize_yaml<T: DeserializeOwned>(
+    text: &Text,
+    max_alias_values: usize,
+) -> Result<Option<T>, SyntaxError> {
     // Lift the parser's default budgets, which would reject valid fleet documents. The text size is already limited.
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
@@ -78,10 +86,10 @@ pub(super) fn yaml_with_alias_limit(
         leading_zero_numbers_as_strings: true,
         with_snippet: false,
     };
-    let parsed: Vec<Parsed> = serde_saphyr::from_multiple_with_options(text.as_str(), options)
+    let parsed: Vec<T> = serde_saphyr::from_multiple_with_options(text.as_str(), options)
         .map_err(|error| convert_yaml_error(text, &error))?;
     let mut documents = parsed.into_iter();
-    let Parsed(tree) = documents.next().unwrap_or(Parsed(Value::Null));
+    let first = documents.next();
     if documents.next().is_some() {
         let message = "a second YAML document begins here (`---`): merge them, or remove one";
         return Err(SyntaxError::new(
@@ -89,7 +97,7 @@ pub(super) fn yaml_with_alias_limit(
             message,
         ));
     }
-    reject_invalid_utf8(text, tree)
+    Ok(first)
 }
 
 /// Returns the line number of the first `---` that follows content.
@@ -109,14 +117,18 @@ fn find_second_document_line(text: &Text) -> Option<u64> {
 ///
 /// Fails if the text is not valid JSON.
 pub fn json(text: &Text) -> Result<Value, SyntaxError> {
-    let Parsed(tree) = serde_json::from_str(text.as_str()).map_err(|error| {
+    let WholeTree(tree) = deserialize_json(text)?;
+    reject_invalid_utf8(text, tree)
+}
+
+pub(super) fn deserialize_json<T: DeserializeOwned>(text: &Text) -> Result<T, SyntaxError> {
+    serde_json::from_str(text.as_str()).map_err(|error| {
         let (line, column) = (error.line() as u64, error.column() as u64);
         let error_text = error.to_string();
         // Strip the location, which is reported separately.
         let message = error_text.split(" at line ").next().unwrap_or_default();
         SyntaxError::new(Some((line, column)), format!("not valid JSON: {message}"))
-    })?;
-    reject_invalid_utf8(text, tree)
+    })
 }
 
 fn convert_yaml_error(text: &Text, error: &Error) -> SyntaxError {
@@ -163,76 +175,5 @@ fn find_invalid_utf8_line(text: &Text, tree: &Value) -> Option<usize> {
             text.invalid_utf8_line(key).or_else(|| find_invalid_utf8_line(text, value))
         }),
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Float(_) => None,
-    }
-}
-
-/// A deserialized tree that keeps duplicate keys.
-struct Parsed(Value);
-
-impl<'de> Deserialize<'de> for Parsed {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct ValueVisitor;
-
-        impl<'de> Visitor<'de> for ValueVisitor {
-            type Value = Value;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a value")
-            }
-
-            fn visit_unit<E: de::Error>(self) -> Result<Value, E> {
-                Ok(Value::Null)
-            }
-
-            fn visit_none<E: de::Error>(self) -> Result<Value, E> {
-                Ok(Value::Null)
-            }
-
-            fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<Value, D::Error> {
-                inner.deserialize_any(self)
-            }
-
-            fn visit_bool<E: de::Error>(self, value: bool) -> Result<Value, E> {
-                Ok(Value::Bool(value))
-            }
-
-            fn visit_i64<E: de::Error>(self, value: i64) -> Result<Value, E> {
-                Ok(Value::Integer(value.into()))
-            }
-
-            fn visit_u64<E: de::Error>(self, value: u64) -> Result<Value, E> {
-                Ok(Value::Integer(value.into()))
-            }
-
-            fn visit_i128<E: de::Error>(self, value: i128) -> Result<Value, E> {
-                Ok(Value::Integer(value))
-            }
-
-            fn visit_f64<E: de::Error>(self, value: f64) -> Result<Value, E> {
-                Ok(Value::Float(value))
-            }
-
-            fn visit_str<E: de::Error>(self, value: &str) -> Result<Value, E> {
-                Ok(Value::Text(value.to_owned()))
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-                let mut list = Vec::new();
-                while let Some(Parsed(item)) = items.next_element()? {
-                    list.push(item);
-                }
-                Ok(Value::List(list))
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-                let mut map = Vec::new();
-                while let Some((key, Parsed(value))) = entries.next_entry::<String, Parsed>()? {
-                    map.push((key, value));
-                }
-                Ok(Value::Map(map))
-            }
-        }
-
-        deserializer.deserialize_any(ValueVisitor).map(Self)
     }
 }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
+use super::warnings::Warnings;
 use crate::document::reading::{At, Faults, list, nearest, string};
 use crate::document::{Fault, Value};
 use crate::model::RealServer;
@@ -21,8 +22,6 @@ const MAX_REAL_SERVERS: usize = 500_000;
 
 const WEIGHT_RANGE: RangeInclusive<u32> = 0..=65_535;
 
-const GROUP_KEYS: [&str; 3] = ["targets", "labels", "weight"];
-
 /// The real servers that a discovery source returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Targets {
@@ -30,8 +29,25 @@ pub struct Targets {
     pub real_servers: Vec<RealServer>,
     /// Real servers that the registry reports as unhealthy.
     pub unhealthy: BTreeSet<SocketAddr>,
-    /// One warning for each item that was skipped.
+    /// Warnings about the first 100 items that were skipped.
     pub ignored: Vec<String>,
+    /// The number of skipped items beyond those in `ignored`.
+    #[doc(hidden)]
+    pub more_ignored: usize,
+}
+
+impl Targets {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_warnings(self, warnings: Warnings) -> Self {
+        Self { ignored: warnings.kept, more_ignored: warnings.omitted, ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn warnings(&self) -> Warnings {
+        Warnings { kept: self.ignored.clone(), omitted: self.more_ignored }
+    }
 }
 
 /// Parses a list of `file_sd` target groups.
@@ -43,107 +59,205 @@ pub fn targets(tree: &Value) -> Result<Targets, Fault> {
     // The document can name any file, so do not quote the file's content in the status.
     let redacted = Value::Text("…".to_owned());
     let tree = if matches!(tree, Value::Text(_)) { &redacted } else { tree };
-    let mut faults = Faults::default();
-    let mut ignored = Vec::new();
-    let groups = list(At { path: String::new(), value: tree }, &mut faults, |at, faults| {
-        Group::parse(&at, faults, &mut ignored)
-    });
-    let mut found: BTreeMap<SocketAddr, u32> = BTreeMap::new();
-    for (index, group) in groups.into_iter().enumerate() {
-        for (position, address) in group.targets.into_iter().enumerate() {
-            let Some(address) = address else { continue };
-            let weight = group.weight;
-            if let Some(other) = found.insert(address, weight).filter(|other| *other != weight) {
-                let message = format!("{address} is listed with two weights, {weight} and {other}");
-                faults.add(&format!("[{index}].targets[{position}]"), message);
-            }
+    let mut target_list = TargetList::default();
+    for group in list_items(At { path: String::new(), value: tree })? {
+        target_list.add_group(group);
+    }
+    target_list.finish()
+}
+
+/// Collects the real servers of target groups one group at a time, so that a parser need not build the whole tree.
+#[derive(Debug, Default)]
+pub struct TargetList {
+    weights: BTreeMap<SocketAddr, u32>,
+    warnings: Warnings,
+    group_count: usize,
+    first_fault: Option<Fault>,
+}
+
+impl TargetList {
+    /// Adds the next group. Does nothing after a fault.
+    pub fn add_group(&mut self, group: &Value) {
+        if self.first_fault.is_none() {
+            let path = format!("[{}]", self.group_count);
+            self.group_count += 1;
+            self.first_fault = self.read_group(&At { path, value: group }).err();
         }
     }
-    if found.len() > MAX_REAL_SERVERS {
-        faults.add(
-            "",
-            format!("{} real servers exceed the limit of {MAX_REAL_SERVERS}", found.len()),
-        );
-    }
-    match faults.0.into_iter().next() {
-        Some(fault) => Err(fault),
-        None => Ok(Targets {
-            real_servers: found
-                .into_iter()
-                .map(|(at, weight)| RealServer::new(at.ip(), at.port(), weight))
-                .collect(),
-            unhealthy: BTreeSet::new(),
-            ignored,
-        }),
-    }
-}
 
-struct Group {
-    /// `None` for a target that is invalid or a host name.
-    targets: Vec<Option<SocketAddr>>,
-    weight: u32,
-}
+    #[must_use]
+    pub const fn has_failed(&self) -> bool {
+        self.first_fault.is_some()
+    }
 
-impl Group {
-    fn parse(at: &At<'_>, faults: &mut Faults, ignored: &mut Vec<String>) -> Self {
-        let mut group = Self { targets: Vec::new(), weight: 1 };
-        let Value::Map(entries) = at.value else {
-            faults.add(&at.path, "expected a map with `targets`");
-            return group;
+    /// Returns the real servers of all groups.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error in the groups.
+    pub fn finish(self) -> Result<Targets, Fault> {
+        if let Some(fault) = self.first_fault {
+            return Err(fault);
+        }
+        let count = self.weights.len();
+        if count > MAX_REAL_SERVERS {
+            let message = format!("{count} real servers exceed the limit of {MAX_REAL_SERVERS}");
+            return Err(fault("", message));
+        }
+        let real_server =
+            |(at, weight): (SocketAddr, u32)| RealServer::new(at.ip(), at.port(), weight);
+        let real_servers = self.weights.into_iter().map(real_server).collect();
+        Ok(Targets { real_servers, ..Targets::default() }.with_warnings(self.warnings))
+    }
+
+    fn read_group(&mut self, at: &At<'_>) -> Result<(), Fault> {
+        let group = Group::open(at, &mut self.warnings)?;
+        let Some(targets) = &group.targets else {
+            return Err(fault(&format!("{}.targets", at.path), "is missing"));
         };
-        let has_key = |key: &str| entries.iter().any(|(other, _)| other == key);
-        let (mut targets, mut labels, mut group_weight) = (None, None, None);
-        for (key, value) in entries {
-            let path = format!("{}.{key}", at.path);
-            let exact = GROUP_KEYS.into_iter().find(|known| known == key);
-            if exact.is_some() && entries.iter().filter(|(other, _)| other == key).count() > 1 {
-                faults.add(&path, "duplicate key");
-            }
-            match exact.or_else(|| nearest(key, GROUP_KEYS).filter(|known| !has_key(known))) {
-                Some("targets") => targets = Some(At { path, value }),
-                Some("labels") => labels = Some(At { path, value }),
-                Some("weight") => group_weight = Some(At { path, value }),
-                Some(_) | None => {
-                    ignored.push(format!(
-                        "{path}: unknown key: expected `targets`, `labels` or `weight`"
-                    ));
-                }
+        let addresses = read_addresses(targets, &mut self.warnings)?;
+        let weight = group.weight(&mut self.warnings)?;
+        for (position, address) in addresses {
+            if let Some(other) = self.weights.insert(address, weight).filter(|it| *it != weight) {
+                let message = format!("{address} is listed with two weights, {weight} and {other}");
+                return Err(fault(&format!("{}.targets[{position}]", at.path), message));
             }
         }
-        match targets {
-            None => faults.add(&format!("{}.targets", at.path), "is missing"),
-            Some(At { value: Value::Null, .. }) => {}
-            Some(at) => {
-                group.targets = list(at, faults, |at, faults| parse_target(at, faults, ignored));
-            }
-        }
-        let label = labels.and_then(|at| find_weight_label(&at, faults));
-        if let Some(at) = label.or(group_weight) {
-            match parse_weight(at.value) {
-                Ok(weight) => group.weight = weight,
-                Err(reason) if at.path.ends_with(".labels.weight") => {
-                    faults.add(&at.path, reason.to_string());
-                }
-                // Earlier releases ignored these spellings, so an invalid value must not fail the whole file.
-                Err(reason) => ignored.push(format!("{}: {reason}", at.path)),
-            }
-        }
-        group
+        Ok(())
     }
 }
 
-fn parse_target(at: At<'_>, faults: &mut Faults, ignored: &mut Vec<String>) -> Option<SocketAddr> {
-    let Value::Text(text) = at.value else {
-        string(at, faults);
-        return None;
-    };
-    let address = text.trim().parse().ok().filter(|address: &SocketAddr| address.port() != 0);
-    if address.is_none() && is_host_name_target(text.trim()) {
-        ignored.push(format!("{}: `{text}` is a host name, not an address", at.path));
-    } else if address.is_none() {
-        faults.add(&at.path, format!("`{text}` is not ADDRESS:PORT"));
+/// A key of a target group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupKey {
+    Targets,
+    Labels,
+    Weight,
+}
+
+impl GroupKey {
+    const ALL: [Self; 3] = [Self::Targets, Self::Labels, Self::Weight];
+
+    /// Returns the key that `spelling` names, or is a slight misspelling of.
+    #[must_use]
+    pub fn nearest(spelling: &str) -> Option<Self> {
+        let named = |name: &str| Self::ALL.into_iter().find(|key| key.name() == name);
+        named(spelling).or_else(|| named(nearest(spelling, Self::ALL.map(Self::name))?))
     }
-    address
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Targets => "targets",
+            Self::Labels => "labels",
+            Self::Weight => "weight",
+        }
+    }
+}
+
+/// The values of a target group's keys.
+#[derive(Default)]
+struct Group<'a> {
+    targets: Option<At<'a>>,
+    labels: Option<At<'a>>,
+    weight: Option<At<'a>>,
+}
+
+impl<'a> Group<'a> {
+    fn open(at: &At<'a>, warnings: &mut Warnings) -> Result<Self, Fault> {
+        let Value::Map(entries) = at.value else {
+            return Err(fault(&at.path, "expected a map with `targets`"));
+        };
+        let exact_counts = GroupKey::ALL
+            .map(|key| entries.iter().filter(|(spelling, _)| spelling == key.name()).count());
+        let mut group = Self::default();
+        for (spelling, value) in entries {
+            let path = || format!("{}.{spelling}", at.path);
+            // A misspelled key counts only if the right one is absent.
+            let key = GroupKey::nearest(spelling)
+                .filter(|key| key.name() == spelling || exact_counts[*key as usize] == 0);
+            let field = match key {
+                Some(key) if exact_counts[key as usize] > 1 => {
+                    return Err(fault(&path(), "duplicate key"));
+                }
+                Some(GroupKey::Targets) => &mut group.targets,
+                Some(GroupKey::Labels) => &mut group.labels,
+                Some(GroupKey::Weight) => &mut group.weight,
+                None => {
+                    warnings.add(|| {
+                        format!("{}: unknown key: expected `targets`, `labels` or `weight`", path())
+                    });
+                    continue;
+                }
+            };
+            *field = Some(At { path: path(), value });
+        }
+        Ok(group)
+    }
+
+    fn weight(self, warnings: &mut Warnings) -> Result<u32, Fault> {
+        let label = self.labels.as_ref().map(find_weight_label).transpose()?.flatten();
+        let Some(at) = label.or(self.weight) else { return Ok(1) };
+        match parse_weight(at.value) {
+            Ok(weight) => Ok(weight),
+            Err(reason) if at.path.ends_with(".labels.weight") => {
+                Err(fault(&at.path, reason.to_string()))
+            }
+            // Earlier releases ignored these spellings, so an invalid value must not fail the whole file.
+            Err(reason) => {
+                warnings.add(|| format!("{}: {reason}", at.path));
+                Ok(1)
+            }
+        }
+    }
+}
+
+fn fault(path: &str, message: impl Into<String>) -> Fault {
+    Fault { path: path.to_owned(), message: message.into(), hint: None }
+}
+
+/// Runs one of the document's readers, for its wording of a wrong type.
+fn read_strictly<T>(read: impl FnOnce(&mut Faults) -> T) -> Result<T, Fault> {
+    let mut faults = Faults::default();
+    let value = read(&mut faults);
+    faults.0.into_iter().next().map_or(Ok(value), Err)
+}
+
+fn list_items(at: At<'_>) -> Result<Vec<&Value>, Fault> {
+    read_strictly(|faults| list(at, faults, |item, _| item.value))
+}
+
+/// Returns each address in a group's `targets` with its position. Skips host names with a warning.
+fn read_addresses(
+    targets: &At<'_>,
+    warnings: &mut Warnings,
+) -> Result<Vec<(usize, SocketAddr)>, Fault> {
+    let mut addresses = Vec::new();
+    if *targets.value == Value::Null {
+        return Ok(addresses);
+    }
+    let items = list_items(At { path: targets.path.clone(), value: targets.value })?;
+    for (position, value) in items.into_iter().enumerate() {
+        let path = format!("{}[{position}]", targets.path);
+        let text = read_strictly(|faults| string(At { path: path.clone(), value }, faults))?;
+        if let Some(address) = parse_address(&text) {
+            addresses.push((position, address));
+        } else if is_host_name_target(text.trim()) {
+            warnings.add(|| format!("{path}: `{text}` is a host name, not an address"));
+        } else {
+            return Err(fault(&path, format!("`{text}` is not ADDRESS:PORT")));
+        }
+    }
+    Ok(addresses)
+}
+
+/// Whether `value` is allowed in `targets`. Any other value fails the whole list.
+#[must_use]
+pub fn is_target(value: &Value) -> bool {
+    matches!(value, Value::Text(text) if parse_address(text).is_some() || is_host_name_target(text.trim()))
+}
+
+fn parse_address(target: &str) -> Option<SocketAddr> {
+    target.trim().parse().ok().filter(|address: &SocketAddr| address.port() != 0)
 }
 
 /// Returns whether `target` has the form `HOST:PORT`, which Prometheus accepts.
@@ -156,22 +270,26 @@ fn is_host_name_target(target: &str) -> bool {
     })
 }
 
+/// Whether the label can set the weight. All other labels are unused.
+#[must_use]
+pub fn is_weight_label(name: &str) -> bool {
+    name.eq_ignore_ascii_case("weight")
+}
+
 /// Finds the `weight` label, falling back to a case-insensitive match.
-fn find_weight_label<'a>(labels: &At<'a>, faults: &mut Faults) -> Option<At<'a>> {
+fn find_weight_label<'a>(labels: &At<'a>) -> Result<Option<At<'a>>, Fault> {
     let entries = match labels.value {
-        Value::Null => return None,
+        Value::Null => return Ok(None),
         Value::Map(entries) => entries,
         Value::Bool(_) | Value::Integer(_) | Value::Float(_) | Value::Text(_) | Value::List(_) => {
-            faults.add(&labels.path, "expected a map of labels");
-            return None;
+            return Err(fault(&labels.path, "expected a map of labels"));
         }
     };
     // Of duplicate keys the last one wins, as in most JSON parsers.
     let mut reversed = entries.iter().rev();
     let exact = reversed.clone().find(|(key, _)| key == "weight");
-    let (key, value) =
-        exact.or_else(|| reversed.find(|(key, _)| key.eq_ignore_ascii_case("weight")))?;
-    Some(At { path: format!("{}.{key}", labels.path), value })
+    let label = exact.or_else(|| reversed.find(|(key, _)| is_weight_label(key)));
+    Ok(label.map(|(key, value)| At { path: format!("{}.{key}", labels.path), value }))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -262,5 +380,26 @@ mod tests {
         for (group, expected) in cases {
             assert_eq!(parse_group(group.clone()).unwrap_err(), expected, "{group:?}");
         }
+    }
+
+    #[test]
+    fn only_the_first_warnings_are_kept_and_all_are_counted() {
+        let host_names = (0..1000).map(|number| format!("web-{number}:80").into());
+        let group = map([("targets", Value::List(host_names.collect())), ("rack", text("a"))]);
+        let found = targets(&Value::List(vec![group.clone(), group])).unwrap();
+        assert_eq!((found.ignored.len(), found.more_ignored), (100, 1902));
+        assert_eq!(found.ignored[1], "[0].targets[0]: `web-0:80` is a host name, not an address");
+    }
+
+    #[test]
+    fn limit_of_real_servers_is_exact() {
+        let list_of = |count: u32| {
+            let target = |number| format!("{}:80", std::net::Ipv4Addr::from_bits(number)).into();
+            let group = map([("targets", Value::List((0..count).map(target).collect()))]);
+            targets(&Value::List(vec![group])).map(|found| found.real_servers.len())
+        };
+        assert_eq!(list_of(500_000), Ok(500_000));
+        let refused = list_of(500_001).unwrap_err();
+        assert_eq!(refused.to_string(), "500001 real servers exceed the limit of 500000");
     }
 }

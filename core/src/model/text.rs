@@ -21,6 +21,23 @@ pub fn duration(value: Duration) -> String {
     format!("{}{unit}", millis / u128::from(unit_ms))
 }
 
+/// Maximum length in bytes of a message that may quote input.
+const MAX_MESSAGE_LEN: usize = 2048;
+
+/// Shortens a message that may quote input of any size. Removes the middle, because the cause often follows the quote.
+#[doc(hidden)]
+#[must_use]
+pub fn shorten_message(message: String) -> String {
+    const ELLIPSIS: &str = "…";
+    if message.len() <= MAX_MESSAGE_LEN {
+        return message;
+    }
+    let kept_len = (MAX_MESSAGE_LEN - ELLIPSIS.len()) / 2;
+    let start = &message[..message.floor_char_boundary(kept_len)];
+    let end = &message[message.ceil_char_boundary(message.len() - kept_len)..];
+    [start, ELLIPSIS, end].concat()
+}
+
 /// Parses a whole number directly followed by `ms`, `s`, `m` or `h`, without whitespace.
 ///
 /// Returns `None` for any other text, and for more than `u64::MAX` milliseconds.
@@ -145,5 +162,14 @@ mod tests {
                 assert_eq!(duration(parsed), formatted, "{text:?}");
             }
         }
+    }
+
+    #[test]
+    fn long_message_loses_its_middle() {
+        let longest = "x".repeat(MAX_MESSAGE_LEN);
+        assert_eq!(shorten_message(longest.clone()), longest);
+        let shortened = shorten_message(format!("`{}` is invalid", "é".repeat(100_000)));
+        assert!(shortened.len() <= MAX_MESSAGE_LEN);
+        assert!(shortened.starts_with("`éé") && shortened.ends_with("éé` is invalid"));
     }
 }

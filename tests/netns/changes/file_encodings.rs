@@ -5,7 +5,6 @@ use std::process::Command;
 
 use lvsmesh_agent::config::Config;
 use lvsmesh_common::text;
-use lvsmesh_core::discovery::targets;
 use lvsmesh_tests::process::binary_path;
 
 const DOCUMENT: &str = "\
@@ -95,11 +94,9 @@ fn run_lvsctl(arguments: &[&str], file: &Path) -> String {
 fn parse_discovery_file(file: &Path) -> String {
     let contents = text::file(file).map_err(|error| error.to_string());
     let json = file.extension().is_some_and(|extension| extension == "json");
-    let tree = contents.and_then(|text| {
-        let tree = if json { text::json(&text) } else { text::yaml(&text) };
-        tree.map_err(|fault| fault.format_for_file("it"))
-    });
-    format!("{:?}", tree.map(|tree| targets(&tree)))
+    let parse = if json { text::target_list::from_json } else { text::target_list::from_yaml };
+    let found = contents.and_then(|text| parse(&text).map_err(|error| error.format_for_file("it")));
+    format!("{found:?}")
 }
 
 const FILE_KINDS: [FileKind; 7] = [

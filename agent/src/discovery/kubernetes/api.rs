@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::endpoint_slices::{
     InvalidJson, NoUsableEndpoint, STATUS_GONE, Slices, Status, parse_json,
 };
+use crate::blocking::queue;
 use crate::external_clients::error::ClientError;
 use crate::external_clients::http::{Lines, Request};
 use crate::external_clients::http_exchange::{HttpResponse, percent_encode};
@@ -123,18 +124,15 @@ impl Api {
     }
 
     pub(super) async fn list(&self) -> Result<Slices, KubernetesError> {
-        let result = timeout(REQUEST_TIMEOUT, self.fetch_slice_list()).await;
-        let result = result.unwrap_or_else(|_| Err(ClientError::Timeout(REQUEST_TIMEOUT).into()));
-        result.map_err(|cause| self.error_with_url(cause))
+        self.fetch_slice_list().await.map_err(|cause| self.error_with_url(cause))
     }
 
     async fn fetch_slice_list(&self) -> Result<Slices, ApiError> {
         let config = self.request_config()?;
-        let response = config.request(&config.url).fetch(MAX_LIST_BYTES).await?;
-        if response.status != StatusCode::OK {
-            return Err(status_error(&response).into());
-        }
-        Ok(Slices::parse_list(&response.into_success_body()?)?)
+        let response =
+            timeout(REQUEST_TIMEOUT, config.request(&config.url).fetch(MAX_LIST_BYTES)).await;
+        let response = response.map_err(|_| ClientError::Timeout(REQUEST_TIMEOUT))??;
+        queue::DISCOVERY.run(response.body.len(), move || parse_list_response(response)).await
     }
 
     /// Starts a watch for changes after `version`, one event per line. The server ends it after `duration`.
@@ -196,6 +194,13 @@ impl Api {
         );
         Ok(RequestConfig { url, token, tls })
     }
+}
+
+fn parse_list_response(response: HttpResponse) -> Result<Slices, ApiError> {
+    if response.status != StatusCode::OK {
+        return Err(status_error(&response).into());
+    }
+    Ok(Slices::parse_list(&response.into_success_body()?)?)
 }
 
 /// Converts a response to an error with the server's message, which names any missing permission.

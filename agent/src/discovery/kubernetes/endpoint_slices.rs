@@ -236,11 +236,16 @@ impl Slices {
             let weight = if phase != Phase::Terminating || none_ready { weight } else { 0 };
             RealServer::new(port_number.ip(), port_number.port(), weight)
         });
-        Ok(Targets {
-            real_servers: real_servers.collect(),
-            unhealthy,
-            ignored: ignored.into_iter().collect(),
-        })
+        let found =
+            Targets { real_servers: real_servers.collect(), unhealthy, ..Targets::default() };
+        Ok(found.with_warnings(ignored.into_iter().collect()))
+    }
+
+    /// Estimates the size of the slices as JSON, in bytes.
+    pub(super) fn estimated_len(&self) -> usize {
+        const ENDPOINT_LEN: usize = 100;
+        let endpoint_count = |slice: &Slice| slice.endpoints.as_ref().map_or(0, Vec::len);
+        self.by_name.values().map(endpoint_count).sum::<usize>() * ENDPOINT_LEN
     }
 }
 
