@@ -4,6 +4,7 @@ mod dns;
 pub(super) mod file;
 mod grpc;
 mod http_get;
+mod interim_responses;
 mod ping;
 mod smtp;
 mod udp;

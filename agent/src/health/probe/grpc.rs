@@ -11,6 +11,7 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
+use super::interim_responses::{InterimResponses, Limited};
 use crate::external_clients::http2_executor::Tasks;
 use crate::external_clients::tls::Encryption;
 use crate::health::connect::{
@@ -62,13 +63,18 @@ impl GrpcProbe {
         };
         // The HTTP/2 tasks end with this call, regardless of the peer.
         let tasks = Tasks::default();
-        let channel = match http2_channel(connection, origin, &tasks).await {
+        let interim = InterimResponses::default();
+        let channel = match http2_channel(interim.limit_http2(connection), origin, &tasks).await {
             Ok(channel) => channel,
             Err(error) => return failed(&lvsmesh_kernel::chain(&error)),
         };
         let mut client = HealthClient::new(channel).max_decoding_message_size(MAX_RESPONSE_LEN);
         let request = HealthCheckRequest { service: self.service.clone() };
-        match client.check(request).await.map(|response| response.into_inner().status()) {
+        let response = client.check(request).await;
+        if let Some(fault) = interim.fault() {
+            return failed(&fault);
+        }
+        match response.map(|response| response.into_inner().status()) {
             Ok(status) if status as i32 == ServingStatus::Serving as i32 => ProbeResult::Healthy,
             Ok(status) => failed(status.as_str_name()),
             Err(status) => failed(&describe_status(&status)),
@@ -87,7 +93,7 @@ fn describe_status(status: &Status) -> String {
 
 /// Builds an HTTP/2 channel over an established connection.
 async fn http2_channel(
-    connection: Box<dyn Connection>,
+    connection: Limited<Box<dyn Connection>>,
     origin: Uri,
     tasks: &Tasks,
 ) -> Result<Channel, tonic::transport::Error> {

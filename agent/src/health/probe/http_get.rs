@@ -12,6 +12,7 @@ use lvsmesh_core::model::{self, Header, HttpCheck, Method, Statuses};
 use md5::{Digest as _, Md5};
 use regex_lite::Regex;
 
+use super::interim_responses::InterimResponses;
 use crate::external_clients::http_exchange::{HttpResponse, exchange, exchange_http2};
 use crate::external_clients::tls::Encryption;
 use crate::health::command::AllowedPrograms;
@@ -62,7 +63,7 @@ impl HttpProbe {
         };
         let (target, encrypted) = (target.address, encryption.is_some());
         let url = self.url(target, encrypted);
-        let request = match self.build_request(target, encrypted) {
+        let mut request = match self.build_request(target, encrypted) {
             Ok(mut request) => {
                 request.headers_mut().extend(headers);
                 request
@@ -71,10 +72,16 @@ impl HttpProbe {
         };
         let needs_body = self.body_regex.is_some() || self.page.digest.is_some();
         let max_body_len = if needs_body { MAX_BODY_LEN } else { 0 };
-        let response = match self.page.http2 {
-            true => exchange_http2(connection, request, max_body_len.into()).await,
-            false => exchange(connection, request, max_body_len).await,
+        let interim = InterimResponses::default();
+        let response = if self.page.http2 {
+            exchange_http2(interim.limit_http2(connection), request, max_body_len.into()).await
+        } else {
+            let connection = interim.limit_http1(connection, &mut request);
+            exchange(connection, request, max_body_len).await
         };
+        if let Some(fault) = interim.fault() {
+            return ProbeResult::Failed(format!("{url}: {fault}"));
+        }
         match response {
             Ok(response) => match self.check_response(&response) {
                 None => ProbeResult::Healthy,
