@@ -4,6 +4,7 @@
 
 pub(crate) mod queue;
 pub(crate) mod resumable;
+pub(crate) mod shared_reads;
 
 use tokio::task::JoinHandle;
 

@@ -53,10 +53,9 @@ impl Http {
 
     async fn fetch(&self) -> Result<Vec<u8>, HttpError> {
         let HttpSource { url, token_file, verify, tls, .. } = &self.source;
-        let request =
-            Request::with_files(url, token_file.as_deref(), (tls, *verify), &self.secrets);
+        let request = Request::load(url, token_file.as_deref(), (tls, *verify), &self.secrets);
         let HttpResponse { status, body, whole: is_complete, .. } =
-            async { request?.fetch(MAX_RESPONSE_BYTES).await }
+            async { request.await?.fetch(MAX_RESPONSE_BYTES).await }
                 .await
                 .map_err(|cause| self.request_error(cause))?;
         if status != StatusCode::OK {

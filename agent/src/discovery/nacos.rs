@@ -118,7 +118,7 @@ impl Nacos {
         let (Some(user), Some(file)) = (&self.source.user, &self.source.password_file) else {
             return Err(FetchError::MissingCredentials);
         };
-        let password = self.secrets.read(file)?;
+        let password = self.secrets.load(file).await?;
         let form = format!(
             "username={}&password={}",
             percent_encode(user),
@@ -143,7 +143,7 @@ impl Nacos {
             let url = format!("{}{path}{query}", self.source.url.trim_end_matches('/'));
             let tls = (&self.source.tls, self.source.verify);
             let mut request =
-                Request::with_files(url, None, tls, &self.secrets)?.bearer(self.token.as_ref());
+                Request::load(url, None, tls, &self.secrets).await?.bearer(self.token.as_ref());
             if let Some(form) = &form {
                 request = Request {
                     media_type: "application/x-www-form-urlencoded",

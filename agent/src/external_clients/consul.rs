@@ -61,13 +61,9 @@ impl Consul {
         let with_server =
             |error| ClientError::Servers(vec![(format!("consul at {}", self.url), error)]);
         let (url, token) = (format!("{}{path}", self.url), self.token_file.as_deref());
-        let request = Request::with_files(
-            url,
-            token,
-            (&self.tls_files, self.verify_certificate),
-            &self.secrets,
-        );
-        let mut request = request.map_err(with_server)?;
+        let request =
+            Request::load(url, token, (&self.tls_files, self.verify_certificate), &self.secrets);
+        let mut request = request.await.map_err(with_server)?;
         request.body = json_body.map(|(method, body)| (method, body.into()));
         let response = timeout(time_limit, request.fetch(MAX_RESPONSE_BYTES)).await;
         let response = response.unwrap_or_else(|_| Err(ClientError::Timeout(time_limit)));

@@ -180,7 +180,7 @@ impl EtcdClient {
     ) -> Result<Vec<u8>, ClientError> {
         let url = format!("{}/v3/{path}", self.current_endpoint().trim_end_matches('/'));
         let tls = (&self.source.tls, self.source.verify);
-        let request = Request::with_files(url, None, tls, &self.secrets)?.post(body.to_string());
+        let request = Request::load(url, None, tls, &self.secrets).await?.post(body.to_string());
         Request { authorization: token, ..request }.fetch(limit).await?.into_success_body()
     }
 
@@ -188,7 +188,8 @@ impl EtcdClient {
     async fn login(&self) -> Result<Option<Secret>, ClientError> {
         let EtcdSource { user, password_file, .. } = &self.source;
         let (Some(user), Some(file)) = (user, password_file) else { return Ok(None) };
-        let body = json!({ "name": user, "password": self.secrets.read(file)?.expose() });
+        let password = self.secrets.load(file).await?;
+        let body = json!({ "name": user, "password": password.expose() });
         let login = self.send("auth/authenticate", None, &body, MAX_RESPONSE_BYTES.into()).await?;
         Ok(Some(parse_response::<LoginResponse>(&login)?.token.into()))
     }

@@ -46,14 +46,17 @@ impl Request {
     /// # Errors
     ///
     /// If a file cannot be read.
-    pub fn with_files(
+    pub(crate) async fn load(
         url: impl Into<Secret>,
         token_file: Option<&str>,
         (files, verify): (&TlsFiles, bool),
         secrets: &Secrets,
     ) -> Result<Self, ClientError> {
-        let token = token_file.map(|file| secrets.read(file)).transpose()?;
-        Ok(Self::new(url, Tls::read(files, verify, secrets)?).bearer(token.as_ref()))
+        let token = match token_file {
+            Some(file) => Some(secrets.load(file).await?),
+            None => None,
+        };
+        Ok(Self::new(url, Tls::load(files, verify, secrets).await?).bearer(token.as_ref()))
     }
 
     #[must_use]

@@ -4,11 +4,18 @@
 //! which runs as root, send any local file to a remote server.
 
 use super::error::ClientError;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use lvsmesh_common::text;
 use lvsmesh_core::model::Secret;
+use tokio::time::timeout;
+
+use crate::blocking::shared_reads::SharedReads;
+
+/// Shorter than the timeouts of requests, so that the error names the file.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The directory of secret files, set by `secrets` in `agent.toml`.
 #[derive(Clone, Debug)]
@@ -25,20 +32,45 @@ impl Secrets {
         Self(directory.into())
     }
 
+    /// Like [`Self::read`], for async code: a hung file system causes an error instead of blocking the runtime.
+    pub(crate) async fn load(&self, file: &str) -> Result<Secret, ClientError> {
+        self.load_within(file, READ_TIMEOUT).await
+    }
+
+    pub(crate) async fn load_within(
+        &self,
+        file: &str,
+        time_limit: Duration,
+    ) -> Result<Secret, ClientError> {
+        first_line(file, &self.load_all_within(file, time_limit).await?)
+    }
+
+    /// Like [`Self::read_all`], for async code.
+    pub(crate) async fn load_all(&self, file: &str) -> Result<Secret, ClientError> {
+        self.load_all_within(file, READ_TIMEOUT).await
+    }
+
+    async fn load_all_within(
+        &self,
+        file: &str,
+        time_limit: Duration,
+    ) -> Result<Secret, ClientError> {
+        static READS: SharedReads<PathBuf, Result<Secret, String>> = SharedReads::new();
+        let path = self.allowed_path(file)?.to_owned();
+        let read = READS.read(path.clone(), move || read_file(&path));
+        let result = timeout(time_limit, read).await;
+        let result =
+            result.unwrap_or_else(|_| Err(format!("reading it takes more than {time_limit:?}")));
+        result.map_err(|reason| secret_file_error(file, reason))
+    }
+
     /// Reads the first line of a secret file. Not cached, because tokens and passwords are rotated.
     ///
     /// # Errors
     ///
     /// If [`Self::read_all`] fails, or the first line is empty or not UTF-8.
     pub fn read(&self, file: &str) -> Result<Secret, ClientError> {
-        let text = self.read_all(file)?;
-        match text.expose().lines().next().unwrap_or_default().trim() {
-            "" => Err(secret_file_error(file, "the first line is empty")),
-            line if line.contains(char::REPLACEMENT_CHARACTER) => {
-                Err(secret_file_error(file, "invalid encoding: expected UTF-8"))
-            }
-            line => Ok(line.into()),
-        }
+        first_line(file, &self.read_all(file)?)
     }
 
     /// Reads a whole secret file.
@@ -47,6 +79,10 @@ impl Secrets {
     ///
     /// If the file is unreadable or outside the secrets directory.
     pub fn read_all(&self, file: &str) -> Result<Secret, ClientError> {
+        read_file(self.allowed_path(file)?).map_err(|reason| secret_file_error(file, reason))
+    }
+
+    fn allowed_path<'a>(&self, file: &'a str) -> Result<&'a Path, ClientError> {
         // Symlinks may point outside the directory, because only root can create them there.
         let path = Path::new(file);
         let has_parent_component =
@@ -57,8 +93,21 @@ impl Secrets {
                 directory: self.0.to_path_buf(),
             });
         }
-        let text = text::file(path).map_err(|error| secret_file_error(file, error))?;
-        Ok(text.as_str().into())
+        Ok(path)
+    }
+}
+
+fn read_file(path: &Path) -> Result<Secret, String> {
+    text::file(path).map(|text| text.as_str().into()).map_err(|error| error.to_string())
+}
+
+fn first_line(file: &str, text: &Secret) -> Result<Secret, ClientError> {
+    match text.expose().lines().next().unwrap_or_default().trim() {
+        "" => Err(secret_file_error(file, "the first line is empty")),
+        line if line.contains(char::REPLACEMENT_CHARACTER) => {
+            Err(secret_file_error(file, "invalid encoding: expected UTF-8"))
+        }
+        line => Ok(line.into()),
     }
 }
 
@@ -98,5 +147,23 @@ mod tests {
         }
         let empty = write("secrets/empty", "\n");
         assert_eq!(secrets.read(&empty), Err(secret_file_error(&empty, "the first line is empty")));
+    }
+
+    /// A FIFO without a writer stands in for a hung file system.
+    #[tokio::test]
+    async fn blocked_file_fails_without_blocking_the_runtime() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token").display().to_string();
+        nix::unistd::mkfifo(file.as_str(), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let secrets = Secrets::below(directory.path());
+        let blocked = secrets.load_within(&file, Duration::from_millis(100)).await;
+
+        let writer = std::fs::File::create(&file).unwrap();
+        std::fs::remove_file(&file).unwrap();
+        std::fs::write(&file, "sesame\n").unwrap();
+        drop(writer);
+        assert_eq!(blocked, Err(secret_file_error(&file, "reading it takes more than 100ms")));
+        assert_eq!(secrets.load(&file).await, Ok("sesame".into()));
+        assert!(matches!(secrets.load("/outside").await, Err(ClientError::OutsideSecrets { .. })));
     }
 }

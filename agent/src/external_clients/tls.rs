@@ -43,17 +43,29 @@ pub struct Tls {
     pub identity: Option<(Secret, Secret)>,
 }
 
+async fn load_optional(
+    file: Option<&str>,
+    secrets: &Secrets,
+) -> Result<Option<Secret>, ClientError> {
+    let Some(file) = file else { return Ok(None) };
+    secrets.load_all(file).await.map(Some)
+}
+
 impl Tls {
     /// Loads the CA, certificate and key from the given files.
     ///
     /// # Errors
     ///
     /// If a file cannot be read.
-    pub fn read(files: &TlsFiles, verify: bool, secrets: &Secrets) -> Result<Self, ClientError> {
-        let read_file =
-            |file: &Option<String>| file.as_ref().map(|it| secrets.read_all(it)).transpose();
-        let identity = read_file(&files.cert_file)?.zip(read_file(&files.key_file)?);
-        Ok(Self { verify, authorities: read_file(&files.ca_file)?, identity })
+    pub(crate) async fn load(
+        files: &TlsFiles,
+        verify: bool,
+        secrets: &Secrets,
+    ) -> Result<Self, ClientError> {
+        let certificate = load_optional(files.cert_file.as_deref(), secrets).await?;
+        let key = load_optional(files.key_file.as_deref(), secrets).await?;
+        let authorities = load_optional(files.ca_file.as_deref(), secrets).await?;
+        Ok(Self { verify, authorities, identity: certificate.zip(key) })
     }
 
     pub(crate) fn client_config(&self) -> Result<ClientConfig, ClientError> {

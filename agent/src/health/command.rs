@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lvsmesh_core::model::Secret;
 use lvsmesh_kernel::chain;
@@ -104,13 +105,20 @@ impl AllowedPrograms {
     }
 
     /// Reads the first line of a secret file that the document refers to.
-    pub(super) fn read_secret(&self, file: &str) -> Result<Secret, ProbeResult> {
-        let secrets = self.secrets.as_ref();
-        let read = secrets.map_or_else(
-            || Err(format!("{file}: secret files are not available here")),
-            |it| Ok(it.read(file)?),
-        );
-        read.map_err(ProbeResult::NotRun)
+    pub(super) async fn read_secret(
+        &self,
+        file: &str,
+        time_limit: Duration,
+    ) -> Result<Secret, ProbeResult> {
+        let Some(secrets) = &self.secrets else {
+            return Err(ProbeResult::NotRun(format!(
+                "{file}: secret files are not available here"
+            )));
+        };
+        secrets
+            .load_within(file, time_limit)
+            .await
+            .map_err(|error| ProbeResult::NotRun(error.into()))
     }
 
     /// Runs the program or script `name` for a real server. With `dynamic`, an exit status of 2 or more gives the

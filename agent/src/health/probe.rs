@@ -72,10 +72,7 @@ impl ProbeKind {
             CheckKind::Tcp | CheckKind::Tls => Self::Connect(encryption),
             CheckKind::Http | CheckKind::Https => {
                 let page = check.page.clone().unwrap_or_default();
-                Self::Http(
-                    Arc::new(HttpProbe::new(check.host.clone(), page, Arc::clone(allowed))),
-                    encryption,
-                )
+                Self::Http(Arc::new(HttpProbe::new(check, page, Arc::clone(allowed))), encryption)
             }
             CheckKind::Command => Self::Command {
                 allowed: Arc::clone(allowed),

@@ -18,7 +18,6 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::command::{AllowedPrograms, exit_to_result};
@@ -28,6 +27,7 @@ use super::tcp_self_connect;
 use super::track::item_status::{ItemDetails, result_of};
 use super::track::results::Reading;
 use super::track::results::TrackedResults;
+use crate::blocking::shared_reads::SharedReads;
 use crate::config::Config;
 use crate::config::{Process, Target, Tracker};
 use crate::fleet::evidence::Evidence;
@@ -72,6 +72,7 @@ pub(crate) async fn monitor_items(
                     tracker: tracker.clone(),
                     runner_unreachable_since: None,
                     matching_pids: Vec::new(),
+                    scans: SharedReads::new(),
                     scan_failed_at: None,
                     weighted_value: 0,
                 };
@@ -118,6 +119,8 @@ struct ItemMonitor<'a> {
     runner_unreachable_since: Option<Instant>,
     /// The processes that matched in the last check.
     matching_pids: Vec<u32>,
+    /// Reading the command line of a hung process blocks.
+    scans: SharedReads<(), Vec<u32>>,
     /// The end of the last scan, if it missed the quorum.
     scan_failed_at: Option<Instant>,
     /// A tracked file's value times its weight.
@@ -270,8 +273,8 @@ impl ItemMonitor<'_> {
         if !(has_failed && self.scan_failed_at.is_some_and(is_recent)) {
             let process = wanted.clone();
             let known_pids = self.matching_pids.clone();
-            let scan = spawn_blocking(move || process::find_matching(&process, known_pids));
-            self.matching_pids = scan.await.unwrap_or_default();
+            let scan = move || process::find_matching(&process, known_pids);
+            self.matching_pids = self.scans.read((), scan).await;
             self.scan_failed_at = None;
         }
         let count = u32::try_from(self.matching_pids.len()).unwrap_or(u32::MAX);

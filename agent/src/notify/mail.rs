@@ -105,7 +105,8 @@ async fn connect(secrets: &Secrets, mail: &Mail) -> Result<AsyncSmtpConnection, 
         connection.starttls(tls_parameters()?, &client_id).await.map_err(to_message)?;
     }
     if let (Some(user), Some(file)) = (&mail.user, &mail.password_file) {
-        let credentials = Credentials::new(user.clone(), secrets.read(file)?.expose().to_owned());
+        let credentials =
+            Credentials::new(user.clone(), secrets.load(file).await?.expose().to_owned());
         connection
             .auth(&[Mechanism::Plain, Mechanism::Login], &credentials)
             .await

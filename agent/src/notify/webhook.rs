@@ -50,12 +50,12 @@ pub(super) async fn post(
     let url = match url {
         WebhookUrl::Inline(url) => Secret::from(url),
         WebhookUrl::File(file) => {
-            Some(secrets.read(file)?).filter(|url| is_url(url.expose())).ok_or_else(|| {
+            Some(secrets.load(file).await?).filter(|url| is_url(url.expose())).ok_or_else(|| {
                 format!("invalid URL in {file}: expected http://HOST/PATH or https://HOST/PATH")
             })?
         }
     };
-    let request = Request::with_files(url, token_file.as_deref(), (tls, *verify), secrets)?;
+    let request = Request::load(url, token_file.as_deref(), (tls, *verify), secrets).await?;
     let body_limit: usize = if *format == WebhookFormat::Dingtalk { 4096 } else { 0 };
     let response = timeout(REQUEST_TIMEOUT, request.post(body.to_string()).fetch(body_limit)).await;
     classify_response(&response.map_err(|_| format!("no response within {REQUEST_TIMEOUT:?}"))??)

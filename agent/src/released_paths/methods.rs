@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::Method;
-use lvsmesh_core::model::{Member, NodeId, Role, Secret};
+use lvsmesh_core::model::{self, Member, NodeId, Role, Secret};
 use lvsmesh_core::pki::ca_rotation::Authorities;
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use lvsmesh_core::pki::lease_keys::LeaseKeys;
@@ -35,7 +35,7 @@ use crate::external_clients::etcd::EtcdClient;
 use crate::external_clients::http::Request;
 use crate::external_clients::http_exchange::{BodyLimit, HttpResponse};
 use crate::external_clients::secret_files::Secrets;
-use crate::external_clients::tls::{Encryption, HandshakeError};
+use crate::external_clients::tls::{Encryption, HandshakeError, Tls};
 use crate::fleet::clone_detection::{Claimant, CloneDetector};
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
@@ -187,6 +187,33 @@ impl Request {
 impl HttpResponse {
     pub fn page(self) -> Result<Vec<u8>, ClientError> {
         self.into_success_body()
+    }
+}
+
+#[doc(hidden)]
+impl Tls {
+    pub fn read(
+        files: &model::TlsFiles,
+        verify: bool,
+        secrets: &Secrets,
+    ) -> Result<Self, ClientError> {
+        let read_file =
+            |file: &Option<String>| file.as_ref().map(|it| secrets.read_all(it)).transpose();
+        let identity = read_file(&files.cert_file)?.zip(read_file(&files.key_file)?);
+        Ok(Self { verify, authorities: read_file(&files.ca_file)?, identity })
+    }
+}
+
+#[doc(hidden)]
+impl Request {
+    pub fn with_files(
+        url: impl Into<Secret>,
+        token_file: Option<&str>,
+        (files, verify): (&model::TlsFiles, bool),
+        secrets: &Secrets,
+    ) -> Result<Self, ClientError> {
+        let token = token_file.map(|file| secrets.read(file)).transpose()?;
+        Ok(Self::new(url, Tls::read(files, verify, secrets)?).bearer(token.as_ref()))
     }
 }
 

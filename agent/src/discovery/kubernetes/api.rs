@@ -128,7 +128,7 @@ impl Api {
     }
 
     async fn fetch_slice_list(&self) -> Result<Slices, ApiError> {
-        let config = self.request_config()?;
+        let config = self.request_config().await?;
         let response =
             timeout(REQUEST_TIMEOUT, config.request(&config.url).fetch(MAX_LIST_BYTES)).await;
         let response = response.map_err(|_| ClientError::Timeout(REQUEST_TIMEOUT))??;
@@ -142,7 +142,7 @@ impl Api {
         duration: Duration,
     ) -> Result<Lines, WatchError> {
         let transient_error = |reason| WatchError { reason, is_permanent: false };
-        let config = self.request_config().map_err(transient_error)?;
+        let config = self.request_config().await.map_err(transient_error)?;
         let url = format!(
             "{}&watch=true&allowWatchBookmarks=true&resourceVersion={}&timeoutSeconds={}",
             config.url,
@@ -163,7 +163,7 @@ impl Api {
     }
 
     /// Builds the URL and credentials. Files are re-read each time, because Kubernetes rotates tokens within an hour.
-    fn request_config(&self) -> Result<RequestConfig, ApiError> {
+    async fn request_config(&self) -> Result<RequestConfig, ApiError> {
         let KubernetesSource { service, namespace, url, token_file, tls, verify, .. } =
             &self.source;
         // Use the pod's token only with the in-cluster URL, so that a document author cannot have it sent elsewhere.
@@ -175,10 +175,10 @@ impl Api {
             in_cluster_url.map(|_| self.in_cluster.read_service_account_file(file)).transpose()
         };
         let token = match token_file {
-            Some(file) => Some(self.secrets.read(file)?),
+            Some(file) => Some(self.secrets.load(file).await?),
             None => read_in_cluster("token")?.map(Secret::from),
         };
-        let mut tls = Tls::read(tls, *verify, &self.secrets)?;
+        let mut tls = Tls::load(tls, *verify, &self.secrets).await?;
         if tls.authorities.is_none() {
             tls.authorities = read_in_cluster("ca.crt")?.map(Secret::from);
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use lvsmesh_common::text::Text;
 
+use crate::blocking::shared_reads::SharedReads;
 use crate::health::connect::{ProbeResult, error_text};
 use crate::node::sandbox_paths;
 
@@ -21,13 +22,17 @@ pub(super) async fn run(file: &Arc<Path>) -> ProbeResult {
     }
 }
 
-/// Reads the number in the file, or 0 if the file is empty or missing. Uses a blocking thread, so that a slow disk does
-/// not stall other tasks.
+/// Reads the number in the file, or 0 if the file is empty or missing. A hung file system blocks one thread for
+/// each file, however many checks and retries wait for it.
 pub(in crate::health) async fn read_number(file: &Arc<Path>) -> Result<i64, String> {
+    static READS: SharedReads<Arc<Path>, Result<i64, String>> = SharedReads::new();
     let path = Arc::clone(file);
-    let read = tokio::task::spawn_blocking(move || read_without_comments(&path)).await;
+    READS.read(Arc::clone(file), move || read_number_blocking(&path)).await
+}
+
+fn read_number_blocking(file: &Path) -> Result<i64, String> {
     let display_path = file.display();
-    match read.unwrap_or_else(|error| Err(io::Error::other(error))) {
+    match read_without_comments(file) {
         Ok(text) if text.trim().is_empty() => Ok(0),
         // Never quote the contents: the agent may be able to read files that the document's author cannot.
         Ok(text) => {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::Request;
 use http::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
@@ -29,16 +30,24 @@ pub(in crate::health) struct HttpProbe {
     /// The compiled [`HttpCheck::body`]. Document validation ensures that it compiles.
     body_regex: Option<Regex>,
     allowed: Arc<AllowedPrograms>,
+    /// Shorter than the probe's timeout, which would blame the real server for a blocked file.
+    secret_timeout: Duration,
 }
 
 impl HttpProbe {
     pub(super) fn new(
-        host: Option<String>,
+        check: &model::Check,
         page: HttpCheck,
         allowed: Arc<AllowedPrograms>,
     ) -> Self {
         let body_regex = page.body.as_deref().and_then(|body| Regex::new(body).ok());
-        Self { host, page, body_regex, allowed }
+        Self {
+            host: check.host.clone(),
+            page,
+            body_regex,
+            allowed,
+            secret_timeout: check.timeout / 2,
+        }
     }
 
     /// Returns the URL for messages, such as `http://10.0.0.3:80/health`.
@@ -53,7 +62,7 @@ impl HttpProbe {
         target: &Target,
         encryption: Option<&Encryption>,
     ) -> ProbeResult {
-        let headers = match self.custom_headers() {
+        let headers = match self.custom_headers().await {
             Ok(headers) => headers,
             Err(result) => return result,
         };
@@ -95,12 +104,14 @@ impl HttpProbe {
     }
 
     /// Returns the configured headers, with the current contents of secret files. They override the default headers.
-    fn custom_headers(&self) -> Result<HeaderMap, ProbeResult> {
+    async fn custom_headers(&self) -> Result<HeaderMap, ProbeResult> {
         let mut headers = HeaderMap::new();
         for Header { name, value } in &self.page.headers {
             let (value, source) = match value {
                 model::HeaderValue::Text(text) => (text.into(), "the document"),
-                model::HeaderValue::File(file) => (self.allowed.read_secret(file)?, file.as_str()),
+                model::HeaderValue::File(file) => {
+                    (self.allowed.read_secret(file, self.secret_timeout).await?, file.as_str())
+                }
             };
             let invalid_value =
                 |_| ProbeResult::NotRun(format!("{source}: invalid value for the header `{name}`"));

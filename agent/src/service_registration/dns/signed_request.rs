@@ -98,13 +98,11 @@ impl PrimaryServer {
     }
 
     async fn sign_and_exchange(&self, mut message: Message) -> Result<Message, RequestError> {
-        let signer = self.key_file.as_ref().map(|file| {
-            let key = self.secrets.read(file).map_err(RequestError::UnreadableKey)?;
-            parse_tsig_key(key.expose())
-                .map_err(|cause| RequestError::InvalidKey { file: file.clone(), cause })
-        });
         let mut verifier = None;
-        if let Some(signer) = signer.transpose()? {
+        if let Some(file) = &self.key_file {
+            let key = self.secrets.load(file).await.map_err(RequestError::UnreadableKey)?;
+            let signer = parse_tsig_key(key.expose())
+                .map_err(|cause| RequestError::InvalidKey { file: file.clone(), cause })?;
             // A signature is valid only for a few minutes around this time.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             verifier = message.finalize(&signer, now).map_err(RequestError::Encode)?;
