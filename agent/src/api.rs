@@ -10,6 +10,7 @@ mod change_trace;
 mod confirm_change;
 pub mod control_service;
 mod diagnostics;
+mod document_jobs;
 mod drain;
 mod drain_director;
 mod dry_run;
@@ -146,8 +147,10 @@ impl Api {
             },
             None => Authorization::Anybody,
         };
-        let control = ControlServer::new(ControlService::new(handles.clone()))
-            .max_decoding_message_size(MAX_CONTROL_REQUEST_LEN);
+        let control = ControlService::new(handles.clone());
+        let watch_limit = control.watch_limit.clone();
+        let control =
+            ControlServer::new(control).max_decoding_message_size(MAX_CONTROL_REQUEST_LEN);
         let peer = PeerServer::new(PeerService::new(handles.clone()));
         let readiness = handles.doctor.failover_readiness.subscribe();
         let check_path = move |request: tonic::Request<()>| {
@@ -161,7 +164,8 @@ impl Api {
                 check_path.clone(),
             )
         };
-        let health = HealthServer::new(HealthService::new(fleet.clone(), shutdown.clone()));
+        let health =
+            HealthServer::new(HealthService::new(fleet.clone(), watch_limit, shutdown.clone()));
         let (reflection_v1, reflection_v1alpha) =
             (reflection::v1_service(shutdown)?, reflection::v1alpha_service(shutdown)?);
         let builder = || Server::builder().max_concurrent_streams(MAX_CONCURRENT_STREAMS);

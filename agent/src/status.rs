@@ -25,6 +25,7 @@ mod trials;
 mod vip_groups;
 mod warnings;
 pub(crate) mod watch;
+pub(crate) mod watch_limit;
 
 use std::collections::BTreeMap;
 

@@ -42,6 +42,7 @@ pub use access_control::WebUi;
 use access_control::{SESSION_COOKIE, UiState};
 pub use listener::{ListenError, UiListener};
 
+use super::status::watch_limit::WatchLimit;
 use super::status::{self, traffic, watch};
 
 /// Content Security Policy: only resources from this agent, and no inline scripts or styles.
@@ -60,7 +61,7 @@ struct ClientAddress(IpAddr);
 fn router(ui: WebUi) -> Router {
     let status_cache = watch::StatusCache::default();
     let traffic_cache = traffic::TrafficCache::new(status_cache.clone());
-    let ui_state = UiState { ui, status_cache, traffic_cache };
+    let ui_state = UiState { ui, status_cache, traffic_cache, watch_limit: WatchLimit::default() };
     let static_file = |content_type: &'static str, text: &'static str| {
         get(([(CONTENT_TYPE, content_type)], text))
     };

@@ -1,5 +1,7 @@
 //! `lvsctl apply`: replaces the desired state.
 
+use std::sync::Arc;
+
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
 use lvsmesh_core::document::feature_level::internal::{check_dropped_keys, fit_sysctl_profile};
@@ -14,12 +16,12 @@ use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, LEVEL, OLDEST, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
-use lvsmesh_proto::convert::Refused;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::pending_change::ChangeHandles;
-use super::{pending_change, removed_set_check, vip_interface_check};
+use super::{document_jobs, pending_change, removed_set_check, vip_interface_check};
+use crate::blocking::queue;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
@@ -36,7 +38,7 @@ pub(super) async fn apply(
     let repeatable = is_safe_to_retry(&changes.fleet, request.get_ref());
     let context = CallContext::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
-    let document = validate_request(&message)?;
+    let document = validate_request(&message).await?;
     // Check here as well as on the leader, because an older leader would silently drop unknown keys.
     changes.fleet.check_member_feature_levels(&feature_needed_by_apply(&document)).await?;
     changes
@@ -44,7 +46,7 @@ pub(super) async fn apply(
         .leader
         .call(
             &context,
-            || apply_on_leader(changes, document.clone(), &message, &context, None),
+            || apply_on_leader(changes, &document, &message, &context, None),
             async |channels, address| {
                 channels
                     .control_client(address)
@@ -72,11 +74,12 @@ pub(super) fn validate_request_id(request_id: &str) -> Result<(), CallError> {
 }
 
 /// Validates the request and returns its document.
-pub(super) fn validate_request(request: &v1::ApplyRequest) -> Result<Document, CallError> {
+pub(super) async fn validate_request(
+    request: &v1::ApplyRequest,
+) -> Result<Arc<Document>, CallError> {
     validate_message_len(&request.message)?;
     validate_request_id(&request.request_id)?;
-    Document::try_from(request.document.clone().unwrap_or_default())
-        .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))
+    document_jobs::validate(request.document.clone().unwrap_or_default()).await
 }
 
 pub(super) fn validate_message_len(message: &str) -> Result<(), CallError> {
@@ -143,21 +146,35 @@ fn store_sysctl_profile(document: &mut Document, state: &State) -> Option<String
 }
 
 /// Restores the current values of the document keys that the client is too old to support, then validates the result
-/// against the fleet. Returns a warning for each key that is not stored as it was sent.
-pub(super) fn restore_hidden_keys_and_validate(
+/// against the fleet. Returns it with a warning for each key that is not stored as it was sent.
+pub(super) async fn complete_document(
+    state: &Arc<State>,
+    sent: &Arc<Document>,
+    context: &CallContext,
+) -> Result<(Arc<Document>, Vec<String>), CallError> {
+    let client_level = context.level;
+    document_jobs::compare(state, sent, move |state, sent| {
+        let mut document = sent.clone();
+        let warnings = restore_hidden_keys_and_validate(&mut document, state, client_level)?;
+        Ok((Arc::new(document), warnings))
+    })
+    .await
+}
+
+fn restore_hidden_keys_and_validate(
     document: &mut Document,
     state: &State,
-    context: &CallContext,
+    client_level: u32,
 ) -> Result<Vec<String>, CallError> {
-    let kept = keep_hidden(document, state.declared_document(), context.level);
+    let kept = keep_hidden(document, state.declared_document(), client_level);
     let mut faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
-    let dropped = check_dropped_keys(document, state.declared_document(), context.level);
+    let dropped = check_dropped_keys(document, state.declared_document(), client_level);
     let dropped = dropped.map_err(|fault| faults.push(fault)).unwrap_or_default();
     faults.extend(document::internal::added_violations(document, state.declared_document()));
     faults.extend(document.added_member_addresses(state.declared_document(), state.members()));
     faults.extend(document::routing_loops(document, state.members()));
     faults.extend(document::abandoned_groups(document, state.declared_document(), state.members()));
-    faults.extend(trials::change_faults(state.declared_document(), document, context.level));
+    faults.extend(trials::change_faults(state.declared_document(), document, client_level));
     let (all_directors, voting) = all_and_voting_directors(state);
     faults.extend(failover_set_faults(
         document,
@@ -182,7 +199,7 @@ pub(super) fn restore_hidden_keys_and_validate(
 /// Applies a document on the leader. If `within_ms` is set, the change is rolled back unless it is confirmed in time.
 pub(super) async fn apply_on_leader(
     changes: &ChangeHandles,
-    document: Document,
+    sent: &Arc<Document>,
     request: &v1::ApplyRequest,
     context: &CallContext,
     within_ms: Option<u64>,
@@ -192,8 +209,8 @@ pub(super) async fn apply_on_leader(
         changes.fleet.leader.confirm().await?;
     }
     loop {
-        let (state, mut document) = (changes.fleet.applied_state(), document.clone());
-        let warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
+        let state = changes.fleet.applied_state();
+        let (document, mut warnings) = complete_document(&state, sent, context).await?;
         refuse_partial_rollback(&document, &state, &request.message, context.level)?;
         removed_set_check::check(&changes.fleet, &document).await?;
         if within_ms.is_some() {
@@ -205,8 +222,9 @@ pub(super) async fn apply_on_leader(
             || within_ms.is_some()
             || document.trial_groups().next().is_some();
         let pinned = request.expected_revision.is_none() && depends_on_revision;
+        warnings.extend(document_warnings(&changes.fleet, &document).await);
         let apply = Apply {
-            document,
+            document: Arc::unwrap_or_clone(document),
             expected_revision: pinned.then(|| state.revision()).or(request.expected_revision),
             author: context.author.clone(),
             message: request.message.clone(),
@@ -267,7 +285,6 @@ async fn commit_or_preview_apply(
         Some(_) => feature_needed_by_confirm_within(&apply.document),
         None => feature_needed_by_apply(&apply.document),
     };
-    warnings.extend(document_warnings(&changes.fleet, &apply.document).await);
     let state = changes.fleet.applied_state();
     let confirms =
         state.pending_change().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
@@ -279,7 +296,7 @@ async fn commit_or_preview_apply(
     }
     if request.dry_run || need.level > state.cluster_version() {
         // A change that is rejected or changes nothing must not raise the cluster version.
-        let preview = preview_apply(&state, apply.clone())?;
+        let preview = preview_apply(&state, apply.clone()).await?;
         if request.dry_run || preview.unchanged {
             warnings.extend(
                 cluster_version::dry_run_version_bump_warning(&need, &state)
@@ -369,24 +386,33 @@ async fn propose_document(
 }
 
 /// Returns warnings about effects of the document that its author may not expect.
-pub(super) async fn document_warnings(fleet: &FleetHandle, document: &Document) -> Vec<String> {
+pub(super) async fn document_warnings(
+    fleet: &FleetHandle,
+    document: &Arc<Document>,
+) -> Vec<String> {
     let state = fleet.applied_state();
     let mut warnings = vip_interface_check::interface_warnings(fleet, &state, document).await;
-    warnings.extend(document::advice_on_change(state.declared_document(), document));
-    warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(&state, document));
+    warnings.extend(document_jobs::compare(&state, document, change_warnings).await);
+    warnings
+}
+
+/// Returns the warnings that need no answer from other nodes.
+fn change_warnings(state: &State, document: &Document) -> Vec<String> {
+    let mut warnings = document::advice_on_change(state.declared_document(), document);
+    warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(state, document));
     warnings.extend(trials::change_warnings(state.declared_document(), document));
     let without_trials = document.without_trials();
     let active = without_trials.as_ref().unwrap_or(document);
     warnings.extend(document::attach_changes(active, state.document()));
-    warnings.extend(stale_announcement_warnings(&state, active));
+    warnings.extend(stale_announcement_warnings(state, active));
     let before = implied_sysctls(state.document());
     for (name, reason) in implied_sysctls(active).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {reason}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
-    let version = cluster_version_after(&state, document);
-    warnings.extend(connection_expiry_warnings(&state, active, version));
-    warnings.extend(missing_role_warnings(&state, document));
-    let (all_directors, voting) = all_and_voting_directors(&state);
+    let version = cluster_version_after(state, document);
+    warnings.extend(connection_expiry_warnings(state, active, version));
+    warnings.extend(missing_role_warnings(state, document));
+    let (all_directors, voting) = all_and_voting_directors(state);
     warnings.extend(failover_set_warnings(
         document,
         state.declared_document(),
@@ -408,7 +434,16 @@ fn all_and_voting_directors(state: &State) -> (Vec<&Member>, Vec<&Member>) {
 }
 
 /// Applies the document to a copy of the state and returns what would change.
-pub(super) fn preview_apply(state: &State, apply: Apply) -> Result<v1::ApplyResponse, CallError> {
+pub(super) async fn preview_apply(
+    state: &Arc<State>,
+    apply: Apply,
+) -> Result<v1::ApplyResponse, CallError> {
+    let input_len = document_jobs::change_len(state, &apply.document);
+    let state = Arc::clone(state);
+    queue::API.run(input_len, move || apply_to_copy(&state, apply)).await
+}
+
+fn apply_to_copy(state: &State, apply: Apply) -> Result<v1::ApplyResponse, CallError> {
     let changes = document::changes(state.declared_document(), &apply.document);
     let mut copy = state.clone();
     match copy.apply(state.applied() + 1, Command::Apply(apply)) {

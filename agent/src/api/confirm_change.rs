@@ -30,12 +30,12 @@ pub(super) async fn apply_with_confirm_timeout(
     let repeatable = is_safe_to_retry(&changes.fleet, &change);
     let context = CallContext::from_call(&request, &change.unverified_author, repeatable);
     let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
-    let document = validate_request(&change)?;
+    let document = validate_request(&change).await?;
     let message = request.into_inner();
     changes.fleet.check_member_feature_levels(&feature_needed_by_confirm_within(&document)).await?;
     let on_leader = async || {
         let response =
-            apply_on_leader(changes, document.clone(), &change, &context, Some(within_ms)).await?;
+            apply_on_leader(changes, &document, &change, &context, Some(within_ms)).await?;
         let pending = change_awaiting_confirmation(&changes.fleet.applied_state(), unix_ms())
             .filter(|_| !change.dry_run);
         Ok(v1::ApplyOnTrialResponse { change: Some(response), trial: pending })

@@ -17,6 +17,7 @@ use super::{
     remove_node, tokens, upgrade,
 };
 use crate::fleet::leader_forwarding::CallContext;
+use crate::status::watch_limit::WatchLimit;
 use crate::status::{ipvs_table, traffic, watch};
 use crate::ui;
 
@@ -26,6 +27,7 @@ pub struct ControlService {
     handles: Handles,
     status_cache: watch::StatusCache,
     traffic_cache: traffic::TrafficCache,
+    pub(super) watch_limit: WatchLimit,
 }
 
 impl ControlService {
@@ -33,7 +35,7 @@ impl ControlService {
     pub fn new(handles: Handles) -> Self {
         let status_cache = watch::StatusCache::default();
         let traffic_cache = traffic::TrafficCache::new(status_cache.clone());
-        Self { handles, status_cache, traffic_cache }
+        Self { handles, status_cache, traffic_cache, watch_limit: WatchLimit::default() }
     }
 }
 
@@ -152,7 +154,7 @@ impl Control for ControlService {
         let stream = events::watch_events(&self.handles.fleet, *request.get_ref())
             .take_until(self.handles.shutdown.clone().cancelled_owned())
             .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
-        Ok(Response::new(Box::pin(stream)))
+        Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, stream)?)))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<StatusResponse, Status>> + Send>>;
@@ -168,7 +170,7 @@ impl Control for ControlService {
                 .map(move |status| status.map(|it| watch::for_client(it, level)))
                 .take_until(self.handles.shutdown.clone().cancelled_owned())
                 .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
-        Ok(Response::new(Box::pin(stream)))
+        Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, stream)?)))
     }
 
     type WatchTrafficStream =
@@ -182,7 +184,7 @@ impl Control for ControlService {
             traffic::watch_traffic(self.handles.kernel_reader.clone(), self.traffic_cache.clone())
                 .take_until(self.handles.shutdown.clone().cancelled_owned())
                 .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
-        Ok(Response::new(Box::pin(stream)))
+        Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, stream)?)))
     }
 
     async fn failover(

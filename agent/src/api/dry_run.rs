@@ -18,6 +18,8 @@ use lvsmesh_proto::convert::decode_entry;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
+use super::document_jobs;
+use crate::blocking::queue;
 use crate::fleet::call_error::CallError;
 use crate::reconcile::tenures::Tenures;
 use crate::status::ipvs_table::KernelReader;
@@ -46,13 +48,15 @@ pub(super) async fn preview_entry(
             Some(decoded.map_err(invalid_entry)?.command)
         }
     };
-    preview_command(kernel, command, revision).await
+    preview_command(kernel, command, entry.len(), revision).await
 }
 
-/// Computes the kernel changes that `command` would cause on this node, starting from `revision`.
+/// Computes the kernel changes that `command` would cause on this node, starting from `revision`. `command_len` is
+/// its encoded size.
 pub(super) async fn preview_command(
     kernel: &KernelReader,
     command: Option<Command>,
+    command_len: usize,
     revision: u64,
 ) -> Result<v1::PlannedNode, CallError> {
     let internal_error =
@@ -68,6 +72,7 @@ pub(super) async fn preview_command(
     // The node keeps its sets, but releases a group that the change takes out of them.
     let held_sets = Holdings { sets: holdings.sets.clone(), ..Holdings::default() };
     let is_director = state.member(id).is_some_and(Member::is_director);
+    let input_len = command_len + document_jobs::estimated_state_len(&state);
     let compute_plans = move || {
         let plan = |state: &State| plan_node_holding(state, id, &held_sets);
         let current_plan = if state.document().routed().next().is_some() {
@@ -78,10 +83,7 @@ pub(super) async fn preview_command(
         ProjectedState::new(&state, command)
             .map(|projected| (current_plan, [&projected.next, &projected.settled].map(plan)))
     };
-    let plans = tokio::task::spawn_blocking(compute_plans)
-        .await
-        .map_err(|error| internal_error(chain(&error)))?;
-    let (current_plan, plans) = plans?;
+    let (current_plan, plans) = queue::API.run(input_len, compute_plans).await?;
 
     let owned = kernel.owner_record.load().map_err(|error| internal_error(chain(&error)))?;
     let scope = Scope::for_plan(is_director || !owned.services.is_empty(), &plans[0], &owned);

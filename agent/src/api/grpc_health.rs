@@ -21,6 +21,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::removal_detection::NonMember;
 use crate::raft::RaftStatus;
 use crate::status::watch::wait_for_access_loss;
+use crate::status::watch_limit::WatchLimit;
 
 /// The only service that can be checked by name.
 const CONTROL_SERVICE_NAME: &str = <ControlServer<ControlService> as NamedService>::NAME;
@@ -28,12 +29,17 @@ const CONTROL_SERVICE_NAME: &str = <ControlServer<ControlService> as NamedServic
 #[derive(Clone, Debug)]
 pub(super) struct HealthService {
     fleet: FleetHandle,
+    watch_limit: WatchLimit,
     shutdown: CancellationToken,
 }
 
 impl HealthService {
-    pub(super) fn new(fleet: FleetHandle, shutdown: CancellationToken) -> Self {
-        Self { fleet, shutdown }
+    pub(super) fn new(
+        fleet: FleetHandle,
+        watch_limit: WatchLimit,
+        shutdown: CancellationToken,
+    ) -> Self {
+        Self { fleet, watch_limit, shutdown }
     }
 }
 
@@ -75,7 +81,7 @@ impl Health for HealthService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let revoked = wait_for_access_loss(&self.fleet, &request);
         let watcher = Watcher {
-            service: request.into_inner().service,
+            service: request.get_ref().service.clone(),
             status: self.fleet.raft.status.clone(),
             non_member: self.fleet.membership.subscribe(),
             last_sent: None,
@@ -83,7 +89,7 @@ impl Health for HealthService {
         let responses = stream::unfold(watcher, Watcher::next_status_change)
             .take_until(self.shutdown.clone().cancelled_owned())
             .take_until(revoked);
-        Ok(Response::new(Box::pin(responses)))
+        Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, responses)?)))
     }
 }
 

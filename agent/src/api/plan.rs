@@ -1,25 +1,27 @@
 //! `lvsctl plan` and `lvsctl diff --kernel`: collects each node's planned kernel operations.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::auto_rollback::{describe_regressions, healthy_services_and_groups};
 use lvsmesh_core::change_preview::ProjectedState;
 use lvsmesh_core::command::{Amend, Apply, Command};
-use lvsmesh_core::model::{Document, DocumentDelta, Member};
+use lvsmesh_core::model::{DocumentDelta, Member};
 use lvsmesh_core::service_health::{Facts, Holder, Holding};
-use lvsmesh_proto::convert::{Refused, encode_entry};
+use lvsmesh_core::state::State;
+use lvsmesh_proto::convert::encode_entry;
 use lvsmesh_proto::internal::v1::ForeseeRequest;
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::apply::{
-    document_warnings, feature_needed_by_apply, preview_apply, restore_hidden_keys_and_validate,
-};
-use super::dry_run;
+use super::apply::{complete_document, document_warnings, feature_needed_by_apply, preview_apply};
 use super::simulate::simulate_on_live_fleet;
 use super::vip_interface_check;
+use super::{document_jobs, dry_run};
+use crate::blocking::queue;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::leader_forwarding::CallContext;
@@ -53,9 +55,8 @@ pub(super) async fn plan_change(
     let mut response = v1::PlanResponse { revision, ..v1::PlanResponse::default() };
     let mut command = None;
     if let Some(document) = document {
-        let mut document = Document::try_from(document)
-            .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
-        let mut warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
+        let sent = document_jobs::validate(document).await?;
+        let (document, mut warnings) = complete_document(&state, &sent, context).await?;
         super::removed_set_check::check(&kernel.fleet, &document).await?;
         let need = feature_needed_by_apply(&document);
         kernel.fleet.check_member_feature_levels(&need).await?;
@@ -65,9 +66,11 @@ pub(super) async fn plan_change(
             vip_interface_check::groups_without_interface(&kernel.fleet, &document).await;
         let (author, message) = (context.author.clone(), String::new());
         let delta = DocumentDelta::between(state.declared_document(), &document);
+        let input_len = document_jobs::change_len(&state, &document);
+        let document = Arc::unwrap_or_clone(document);
         let apply =
             Apply { document, expected_revision, author: author.clone(), message, unix_ms: 0 };
-        let preview = preview_apply(&state, apply)?;
+        let preview = preview_apply(&state, apply).await?;
         (response.unchanged, response.changes) = (preview.unchanged, preview.changes);
         if response.unchanged {
             return Ok(response);
@@ -81,15 +84,10 @@ pub(super) async fn plan_change(
             message,
             unix_ms: 0,
         }));
-        if let Ok(ahead) = ProjectedState::new(&state, command.clone()) {
-            let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
-            let healthy_before = healthy_services_and_groups(&state, &Facts::held(true));
-            response.outages = describe_regressions(
-                &ahead.settled,
-                &Facts { holding, ..Facts::default() },
-                &healthy_before,
-            );
-        }
+        let state = Arc::clone(&state);
+        let command = command.clone();
+        response.outages =
+            queue::API.run(input_len, move || predict_outages(&state, command, unclaimable)).await;
     }
     response.nodes = collect_node_plans(kernel, context, members, command, revision).await;
     if state.document().routed().next().is_some() || state.document().named_sets().next().is_some()
@@ -100,6 +98,18 @@ pub(super) async fn plan_change(
         ));
     }
     Ok(response)
+}
+
+/// Describes the services and VIP groups that work now and would not after `command`.
+fn predict_outages(
+    state: &State,
+    command: Option<Command>,
+    unclaimable: BTreeMap<String, String>,
+) -> Vec<String> {
+    let Ok(ahead) = ProjectedState::new(state, command) else { return Vec::new() };
+    let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
+    let healthy_before = healthy_services_and_groups(state, &Facts::held(true));
+    describe_regressions(&ahead.settled, &Facts { holding, ..Facts::default() }, &healthy_before)
 }
 
 /// Returns the total number of connections that the change would drop. Only the holder counts for a VRRP group. Routed
@@ -131,7 +141,9 @@ async fn collect_node_plans(
         tasks.spawn(async move {
             let query = async {
                 if member.id == kernel.fleet.identity.id {
-                    let local = dry_run::preview_command(&kernel, command, revision).await;
+                    let local =
+                        dry_run::preview_command(&kernel, command, request.entry.len(), revision)
+                            .await;
                     return local.map_err(|error| error.to_string());
                 }
                 let response = kernel.fleet.channels.peer_client(&member).foresee(request).await;

@@ -6,6 +6,9 @@ use tokio::task::spawn_blocking;
 /// For the responses of registries, and for discovery files.
 pub(crate) static DISCOVERY: JobQueue = JobQueue::new(1);
 
+/// For the documents in API calls.
+pub(crate) static API: JobQueue = JobQueue::new(2);
+
 /// Input of up to this many bytes never waits for larger input.
 const MAX_SMALL_LEN: usize = 64 << 10;
 

@@ -118,6 +118,9 @@ pub enum CallError {
         /// Time until the next attempt is accepted.
         seconds: u64,
     },
+    #[doc(hidden)]
+    #[error("{who} already has {limit} watches on this agent")]
+    TooManyWatches { who: String, limit: usize },
     #[error("node `{name}` is already running at {address}")]
     NameTaken { name: String, address: std::net::SocketAddr },
     /// A machine tried to join with the address of another member that is running.
@@ -135,8 +138,12 @@ pub enum CallError {
         reason: String,
     },
     /// The document failed validation.
-    #[error("the document has {} {}", .0.faults.len(), if .0.faults.len() == 1 { "error" } else { "errors" })]
+    #[error("{}", describe_fault_count(.0.faults.len()))]
     Document(v1::Faults),
+    /// The document failed validation, and only its first faults were kept.
+    #[doc(hidden)]
+    #[error("{}", describe_fault_count(*count))]
+    DocumentInPart { first: v1::Faults, count: usize },
     /// The command was committed, but the state machine rejected it, so nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
@@ -261,7 +268,20 @@ pub enum CallError {
     Remote(Box<Status>),
 }
 
+fn describe_fault_count(count: usize) -> String {
+    format!("the document has {count} {}", if count == 1 { "error" } else { "errors" })
+}
+
 impl CallError {
+    /// Returns the known faults of an invalid document, and the number of all.
+    fn document_faults(&self) -> Option<(&[v1::Fault], usize)> {
+        if let Self::Document(all) = self {
+            return Some((&all.faults, all.faults.len()));
+        }
+        let Self::DocumentInPart { first, count } = self else { return None };
+        Some((&first.faults, *count))
+    }
+
     /// Returns the internal error for an outcome that the proposed command cannot produce.
     pub(crate) fn unexpected_outcome(outcome: &Outcome) -> Self {
         Self::Internal { doing: "read the outcome", reason: format!("{outcome:?}") }
@@ -287,6 +307,7 @@ impl CallError {
             | Self::NeedsToken
             | Self::Rejected(Rejection::Token(_)) => Code::PermissionDenied,
             Self::TooManyTries { .. }
+            | Self::TooManyWatches { .. }
             | Self::Rejected(Rejection::TooManyTokens | Rejection::TooManyOperators) => {
                 Code::ResourceExhausted
             }
@@ -295,6 +316,7 @@ impl CallError {
             | Self::ReplacementRefused { .. } => Code::AlreadyExists,
             Self::Field { .. }
             | Self::Document(_)
+            | Self::DocumentInPart { .. }
             | Self::Rejected(Rejection::OtherFleet { .. }) => Code::InvalidArgument,
             Self::Rejected(Rejection::Stale { .. }) => Code::Aborted,
             Self::UnknownNode { .. }
@@ -344,7 +366,10 @@ impl CallError {
         match self {
             Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
             Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; to restrict it, add a role URI such as lvsmesh:role/viewer".to_owned()),
-            Self::Document(_) => Some("fix the document; nothing was changed".to_owned()),
+            Self::Document(_) | Self::DocumentInPart { .. } => {
+                Some("fix the document; nothing was changed".to_owned())
+            }
+            Self::TooManyWatches { .. } => Some("close unused watches, or connect to another agent".to_owned()),
             Self::Rejected(Rejection::Stale { .. }) => Some(
                 "run `lvsctl get` and redo the edit on the current revision; `lvsctl history` shows who changed what".to_owned(),
             ),
@@ -515,6 +540,8 @@ impl CallError {
             | Self::DrainedByOthers { .. }
             | Self::Field { .. }
             | Self::Document(_)
+            | Self::DocumentInPart { .. }
+            | Self::TooManyWatches { .. }
             | Self::Rejected(_)
             | Self::NoTrial
             | Self::Stopping

@@ -65,21 +65,34 @@ pub(crate) fn for_client(mut status: StatusResponse, level: u32) -> StatusRespon
 
 /// The latest fleet status, shared by all `Watch` clients so that more clients do not cause more queries to the nodes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StatusCache(Arc<Mutex<Option<(Instant, StatusResponse)>>>);
+pub(crate) struct StatusCache(Arc<Mutex<Option<CachedStatus>>>);
+
+#[derive(Clone, Debug)]
+struct CachedStatus {
+    refreshed_at: Instant,
+    status: Arc<StatusResponse>,
+    /// The status without its volatile fields. A refresh keeps the allocation if they are equal, so that an idle watch
+    /// compares only a pointer and holds no copy.
+    stable: Arc<StatusResponse>,
+}
 
 impl StatusCache {
     /// Returns the cached status, or refreshes it if it is at least [`WATCH_INTERVAL`] old. Concurrent callers wait for
     /// the refresh.
     pub(crate) async fn get_or_refresh(&self, fleet: &FleetHandle) -> StatusResponse {
+        Arc::unwrap_or_clone(self.current(fleet).await.status)
+    }
+
+    async fn current(&self, fleet: &FleetHandle) -> CachedStatus {
         let mut last = self.0.lock().await;
-        if let Some((refreshed_at, status)) = &*last
-            && refreshed_at.elapsed() < WATCH_INTERVAL
+        if let Some(cached) = last.as_ref().filter(|it| it.refreshed_at.elapsed() < WATCH_INTERVAL)
         {
-            return status.clone();
+            return cached.clone();
         }
-        let status = current_status(fleet).await;
-        *last = Some((Instant::now(), status.clone()));
-        status
+        let status = Arc::new(current_status(fleet).await);
+        let stable = Arc::new(without_volatile_fields(&status));
+        let stable = last.take().map(|it| it.stable).filter(|it| *it == stable).unwrap_or(stable);
+        last.insert(CachedStatus { refreshed_at: Instant::now(), status, stable }).clone()
     }
 }
 
@@ -160,7 +173,7 @@ async fn wait_for_revocation(
 struct Watcher {
     fleet: FleetHandle,
     cache: StatusCache,
-    last_sent: Option<StatusResponse>,
+    last_sent: Option<Arc<StatusResponse>>,
     next_poll_at: Instant,
     /// The last revision that the client has, if it wants every revision.
     after_revision: Option<u64>,
@@ -174,20 +187,21 @@ impl Watcher {
         loop {
             sleep_until(self.next_poll_at).await;
             self.next_poll_at = Instant::now() + WATCH_INTERVAL;
-            let mut status = self.cache.get_or_refresh(&self.fleet).await;
+            let CachedStatus { status, stable, .. } = self.cache.current(&self.fleet).await;
+            let mut revisions = Vec::new();
             if let Some(after) = self.after_revision {
                 if after > status.revision && Instant::now() < self.catch_up_deadline {
                     continue;
                 }
                 match revisions_between(&self.fleet.applied_state(), after, status.revision) {
-                    Ok(revisions) => status.revisions = revisions,
+                    Ok(missed) => revisions = missed,
                     Err(error) => return Some((Err(error.into()), None)),
                 }
                 self.after_revision = Some(status.revision);
             }
-            let comparable = without_volatile_fields(&status);
-            if self.last_sent.as_ref() != Some(&comparable) {
-                self.last_sent = Some(comparable);
+            let previous = self.last_sent.replace(Arc::clone(&stable));
+            if !previous.is_some_and(|it| Arc::ptr_eq(&it, &stable) || it == stable) {
+                let status = StatusResponse { revisions, ..Arc::unwrap_or_clone(status) };
                 return Some((Ok(status), Some(self)));
             }
         }

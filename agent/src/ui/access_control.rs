@@ -9,6 +9,7 @@ use super::sessions::Session;
 use super::sessions::Sessions;
 use crate::fleet::handle::FleetHandle;
 use crate::status::ipvs_table::KernelReader;
+use crate::status::watch_limit::WatchLimit;
 use crate::status::{traffic, watch};
 use crate::transport::rate_limit::RateLimiter;
 
@@ -34,6 +35,7 @@ pub(super) struct UiState {
     pub(super) ui: WebUi,
     pub(super) status_cache: watch::StatusCache,
     pub(super) traffic_cache: traffic::TrafficCache,
+    pub(super) watch_limit: WatchLimit,
 }
 
 impl UiState {

@@ -30,6 +30,8 @@ pub(super) async fn get_event_stream(
         return StatusCode::UNAUTHORIZED.into_response();
     };
     let stopping = ui_state.ui.shutdown.clone().cancelled_owned();
+    let watch_limit = ui_state.watch_limit.clone();
+    let who = session.name.clone();
     let now = Instant::now();
     let subscriber = Subscriber {
         ui_state,
@@ -41,7 +43,10 @@ pub(super) async fn get_event_stream(
         pending_events: VecDeque::new(),
     };
     let events = stream::unfold(subscriber, Subscriber::next_event);
-    Sse::new(events.take_until(stopping)).into_response()
+    match watch_limit.admit(who, events.take_until(stopping)) {
+        Ok(events) => Sse::new(events).into_response(),
+        Err(_) => StatusCode::TOO_MANY_REQUESTS.into_response(),
+    }
 }
 
 /// State of one client's stream. A slow client skips intermediate updates.
@@ -72,7 +77,7 @@ impl Subscriber {
     }
 
     async fn queue_updates(&mut self) {
-        let UiState { ui, status_cache, traffic_cache } = &self.ui_state;
+        let UiState { ui, status_cache, traffic_cache, .. } = &self.ui_state;
         let is_traffic_due = Instant::now() >= self.next_traffic_at;
         if is_traffic_due {
             self.next_traffic_at = Instant::now() + traffic::UPDATE_INTERVAL;

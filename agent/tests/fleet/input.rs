@@ -1,11 +1,17 @@
 //! Input that is large, wrong or blocked fails only its own source or call.
 
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
 use axum::Router;
 use axum::routing::get;
-use lvsmesh_proto::v1::{self, ApplyRequest, StatusResponse};
+use lvsmesh_proto::v1::{self, ApplyRequest, PlanRequest, StatusRequest, StatusResponse};
+use prost::Message as _;
 use tokio::net::TcpListener;
+use tonic::Code;
+use tonic_types::StatusExt as _;
 
-use crate::agent::{Agent, Fleet};
+use crate::agent::{Agent, Fleet, control};
 use crate::document_with_weight;
 
 /// Returns the largest resident size that the agent has had, in bytes.
@@ -105,4 +111,77 @@ async fn blocked_discovery_file_is_stale_and_does_not_delay_the_exit() {
     assert!(pool(&status, "web").reason.ends_with("reading it takes more than 10s"), "{status:?}");
     assert_eq!(pool(&status, "web").real_servers, 1);
     agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusal_of_a_large_document_is_short_and_counts_every_error() {
+    const SERVERS: u32 = 30_000;
+    let mut document = document_with_weight("web", 1);
+    // The port is in the wrong field, which makes two errors.
+    let real_server = |number| v1::RealServer {
+        address: format!("{}:80", Ipv4Addr::from_bits(0x0a00_0001 + number)),
+        ..v1::RealServer::default()
+    };
+    document.pools[0].real_servers = (0..SERVERS).map(real_server).collect();
+    let fleet = Fleet::new("refusal").await;
+    let agent = fleet.start_first_agent("n1", &["director"]).await;
+
+    let plan = PlanRequest { document: Some(document.clone()), ..PlanRequest::default() };
+    let apply = ApplyRequest { document: Some(document), ..ApplyRequest::default() };
+    let calls = async {
+        [
+            agent.control().plan(plan).await.unwrap_err(),
+            agent.control().apply(apply).await.unwrap_err(),
+        ]
+    };
+    for refusal in tokio::time::timeout(Duration::from_secs(120), calls).await.unwrap() {
+        assert_eq!(
+            (refusal.code(), refusal.message()),
+            (Code::InvalidArgument, "the document has 60000 errors")
+        );
+        let trailer = refusal.metadata().get_bin("lvsmesh-faults-bin").unwrap().to_bytes().unwrap();
+        assert!(trailer.len() <= 3 * 1024);
+        let faults = v1::Faults::decode(trailer).unwrap().faults;
+        let (omission, shown) = faults.split_last().unwrap();
+        assert_eq!(shown[0].path, "pools[0].real_servers[0].address");
+        assert_eq!(omission.message, format!("and {} more", 60_000 - shown.len()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_are_limited_for_each_identity() {
+    let fleet = Fleet::with_external_ca().await;
+    let agent = fleet.start_first_agent("n1", &["director"]).await;
+    let ada = fleet.issue_operator_with_role("ada", "viewer");
+    let mut watches = Vec::new();
+    // One connection carries at most 256 streams.
+    for _ in 0..8 {
+        let mut client = control(&agent, Some(&ada));
+        for _ in 0..128 {
+            watches.push(client.watch(StatusRequest::default()).await.unwrap());
+        }
+    }
+
+    let mut client = control(&agent, Some(&ada));
+    let refusals = [
+        client.watch(StatusRequest::default()).await.unwrap_err(),
+        client.watch_events(v1::WatchEventsRequest::default()).await.unwrap_err(),
+        client.watch_traffic(v1::WatchTrafficRequest::default()).await.unwrap_err(),
+    ];
+    for refusal in refusals {
+        assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+        assert_eq!(refusal.get_details_error_info().unwrap().reason, "TOO_MANY_WATCHES");
+    }
+    client.status(StatusRequest::default()).await.unwrap();
+    agent.wait_for_status("another identity can watch", |_| true).await;
+
+    watches.pop();
+    let reopen = async {
+        while client.watch(StatusRequest::default()).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), reopen)
+        .await
+        .expect("a closed watch no longer counts");
 }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use lvsmesh_core::command::Rejection;
+use lvsmesh_core::model::text::shorten_message;
 use lvsmesh_core::pki::join_tokens::TokenRefusal;
 use lvsmesh_proto::v1::Fault;
 use tonic_types::{ErrorDetails, FieldViolation};
@@ -19,17 +20,19 @@ const MAX_VIOLATIONS_LEN: usize = 1024;
 
 pub(super) fn error_details(error: &CallError) -> ErrorDetails {
     let (reason, attributes) = reason_and_metadata(error);
-    let mut metadata: HashMap<String, String> =
-        attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    let mut metadata: HashMap<String, String> = attributes
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), shorten_message(value)))
+        .collect();
     if let Some(hint) = error.hint() {
-        metadata.insert("hint".to_owned(), hint);
+        metadata.insert("hint".to_owned(), shorten_message(hint));
     }
     let mut details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
     if let CallError::Field { field, reason } = error {
-        details.add_bad_request_violation(*field, reason);
+        details.add_bad_request_violation(*field, shorten_message(reason.clone()));
     }
-    if let CallError::Document(faults) = error {
-        details.set_bad_request(field_violations(&faults.faults));
+    if let Some((faults, _)) = error.document_faults() {
+        details.set_bad_request(field_violations(faults));
     }
     if let CallError::TooManyTries { seconds, .. } = error {
         details.set_retry_info(Some(Duration::from_secs(*seconds)));
@@ -86,6 +89,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::Rejected(Rejection::Token(refusal)) => (token_refusal_reason(refusal), vec![]),
         CallError::UnknownToken { id } => ("UNKNOWN_TOKEN", vec![("token", id.clone())]),
         CallError::TooManyTries { .. } => ("TOO_MANY_TRIES", vec![]),
+        CallError::TooManyWatches { .. } => ("TOO_MANY_WATCHES", vec![]),
         CallError::Rejected(Rejection::TooManyTokens) => ("TOO_MANY_TOKENS", vec![]),
         CallError::Rejected(Rejection::TooManyOperators) => ("TOO_MANY_OPERATORS", vec![]),
         CallError::Rejected(Rejection::UnknownOperator { which }) => {
@@ -98,6 +102,9 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::Field { .. } => ("INVALID_FIELD", vec![]),
         CallError::Document(faults) => {
             ("INVALID_DOCUMENT", vec![("faults", faults.faults.len().to_string())])
+        }
+        CallError::DocumentInPart { count, .. } => {
+            ("INVALID_DOCUMENT", vec![("faults", count.to_string())])
         }
         CallError::Rejected(Rejection::Stale { expected, actual, .. }) => {
             let metadata =

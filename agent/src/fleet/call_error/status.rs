@@ -1,6 +1,7 @@
 //! Converts a [`CallError`] to a gRPC status with a code, a message, details and trailers.
 
 use lvsmesh_core::command::Rejection;
+use lvsmesh_core::model::text::shorten_message;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::v1;
 use prost::Message;
@@ -18,16 +19,17 @@ impl From<CallError> for Status {
             return *status;
         }
         let details = error_details(&error);
-        let mut status = Self::with_error_details(error.code(), chain(&error), details);
+        let message = shorten_message(chain(&error));
+        let mut status = Self::with_error_details(error.code(), message, details);
         let trailers = status.metadata_mut();
-        if let Some(hint) = error.hint() {
+        if let Some(hint) = error.hint().map(shorten_message) {
             trailers.insert_bin(HINT, MetadataValue::from_bytes(hint.as_bytes()));
         }
         if let Some(reason) = error.reason() {
             trailers.insert(REASON, MetadataValue::from_static(reason));
         }
-        if let CallError::Document(faults) = &error {
-            let faults = truncate_faults(faults.clone());
+        if let Some((faults, count)) = error.document_faults() {
+            let faults = truncate_faults(faults, count);
             trailers.insert_bin(FAULTS, MetadataValue::from_bytes(&faults.encode_to_vec()));
         }
         if let CallError::Rejected(Rejection::Stale { since, .. }) = &error {
@@ -46,27 +48,42 @@ impl From<CallError> for Status {
 /// accept only 8 KiB for all headers of a response.
 const MAX_TRAILER_LEN: usize = 3 * 1024;
 
-/// Drops the oldest revisions until the rest fits a trailer.
+/// Room in a trailer for the entry that counts the omitted faults.
+const OMISSION_LEN: usize = 64;
+
+/// Returns how many of `items`, from the first, fit into `max_len` bytes as a repeated field.
+fn count_fitting<'a>(
+    items: impl Iterator<Item = &'a (impl Message + 'a)>,
+    max_len: usize,
+) -> usize {
+    let mut total_len = 0;
+    let fits = |item_len: &usize| {
+        total_len += 1 + prost::length_delimiter_len(*item_len) + item_len;
+        total_len <= max_len
+    };
+    items.map(Message::encoded_len).take_while(fits).count()
+}
+
+/// Keeps the newest revisions that fit a trailer.
 fn truncate_history(mut history: v1::HistoryResponse) -> v1::HistoryResponse {
-    while history.encoded_len() > MAX_TRAILER_LEN && !history.revisions.is_empty() {
-        history.revisions.remove(0);
-    }
+    let kept = count_fitting(history.revisions.iter().rev(), MAX_TRAILER_LEN);
+    history.revisions.drain(..history.revisions.len() - kept);
     history
 }
 
-/// Keeps the first errors that fit a trailer, and appends the number of omitted ones.
-fn truncate_faults(mut faults: v1::Faults) -> v1::Faults {
-    let total = faults.faults.len();
-    while faults.encoded_len() > MAX_TRAILER_LEN {
-        // Reserve the last entry for the "and N more" line.
-        faults.faults.truncate(faults.faults.len().saturating_sub(2));
-        faults.faults.push(v1::Fault {
-            path: String::new(),
-            message: format!("and {} more", total - faults.faults.len()),
-            hint: "fix these first".to_owned(),
-        });
+/// Keeps the first of a document's `count` errors that fit a trailer, and appends the number of omitted ones.
+fn truncate_faults(first: &[v1::Fault], count: usize) -> v1::Faults {
+    if count_fitting(first.iter(), MAX_TRAILER_LEN) == count {
+        return v1::Faults { faults: first.to_vec() };
     }
-    faults
+    let kept = count_fitting(first.iter(), MAX_TRAILER_LEN - OMISSION_LEN);
+    let mut faults = first[..kept].to_vec();
+    faults.push(v1::Fault {
+        path: String::new(),
+        message: format!("and {} more", count - kept),
+        hint: "fix these first".to_owned(),
+    });
+    v1::Faults { faults }
 }
 
 #[cfg(test)]
@@ -134,6 +151,35 @@ mod tests {
             format!("and {} more", 1000 - (decoded.len() - 1))
         );
         assert_eq!(status.message(), "the document has 1000 errors");
+    }
+
+    #[test]
+    fn trailer_accounts_for_every_error_at_any_size() {
+        for message_len in (0..400).chain([3060, 3070, 100_000]) {
+            for (known, count) in [(1, 1), (10, 10), (10, 11), (100, usize::MAX)] {
+                let fault = v1::Fault { message: "x".repeat(message_len), ..v1::Fault::default() };
+                let trailer = truncate_faults(&vec![fault.clone(); known], count);
+                assert!(trailer.encoded_len() <= MAX_TRAILER_LEN);
+                let kept = trailer.faults.iter().filter(|it| **it == fault).count();
+                let omission = trailer.faults.get(kept).map(|it| it.message.clone());
+                assert_eq!(omission, (kept < count).then(|| format!("and {} more", count - kept)));
+            }
+        }
+    }
+
+    #[test]
+    fn error_that_quotes_a_long_value_is_shortened() {
+        let long = "x".repeat(1 << 20);
+        let errors = [
+            CallError::UnknownNode { name: long.clone() },
+            CallError::Field { field: "pool", reason: long.clone() },
+            CallError::NotThere { what: String::new(), hint: long },
+        ];
+        for error in errors {
+            let response: http::Response<()> = Status::from(error).into_http();
+            let header_len: usize = response.headers().values().map(|value| value.len()).sum();
+            assert!(header_len < 8 * 1024, "{header_len}");
+        }
     }
 
     #[test]
