@@ -317,4 +317,27 @@ mod tests {
         fs::write(&path, old + "[join]\npeers = ['192.0.2.1']").unwrap();
         assert!(apply().unwrap_err().to_string().contains("never written"));
     }
+
+    #[test]
+    fn file_with_cr_line_ends_or_no_break_spaces_is_edited() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("agent.toml");
+        let old = format!("# mine\ndata_dir = {:?}\n[beat]\nprofile = 'fast'\n", dir.path());
+        let new = old.replace("'fast'", "\"wan\"");
+        let with_no_break_spaces = old.replace("= ", "=\u{a0}");
+        let cases = [
+            (old.replace('\n', "\r"), new.clone()),
+            (with_no_break_spaces.replace('\n', "\r\n"), new.replace('\n', "\r\n")),
+            (with_no_break_spaces, new),
+        ];
+        for (old, new) in cases {
+            fs::write(&path, &old).unwrap();
+            let apply =
+                || ConfigEdit::apply(&path, &MachineOptions::default(), &shared("wan", &[]), false);
+            drop(apply().unwrap());
+            assert_eq!(fs::read_to_string(&path).unwrap(), old);
+            apply().unwrap().keep();
+            assert_eq!(fs::read_to_string(&path).unwrap(), new);
+        }
+    }
 }

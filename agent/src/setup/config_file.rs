@@ -5,10 +5,13 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
+use lvsmesh_common::text::Text;
+
 /// While a text is edited, the private-use characters from here on stand for bytes that are not UTF-8.
 const RAW_BYTE_BASE: u32 = 0x10_fe00;
 
-/// Reads a file so that [`encode`] restores it, also with comments in Latin-1 or GBK. UTF-16 becomes UTF-8.
+/// Reads a file so that [`encode`] restores it, also with comments in Latin-1 or GBK. UTF-16 becomes UTF-8, and
+/// the characters that only the agent accepts, such as CR line ends, become those of TOML.
 pub(super) fn read_text(path: &Path) -> io::Result<String> {
     let bytes = fs::read(path)?;
     if bytes.contains(&0) {
@@ -20,7 +23,12 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
         let raw_bytes = chunk.invalid().iter().map(|byte| RAW_BYTE_BASE + u32::from(*byte));
         text.extend(raw_bytes.filter_map(char::from_u32));
     }
-    Ok(text)
+    if text.parse::<toml::Table>().is_ok() {
+        return Ok(text);
+    }
+    let line_end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let normalized = Text::decode(text.into_bytes()).map_err(io::Error::other)?;
+    Ok(normalized.as_str().replace('\n', line_end))
 }
 
 pub(super) fn encode(text: &str) -> Vec<u8> {
