@@ -42,3 +42,27 @@ fn list(mut objects: impl Iterator<Item = impl ToString>) -> Option<String> {
     }
     (!names.is_empty()).then(|| names.join(", "))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Address;
+
+    #[test]
+    fn found_vip_is_named_while_it_is_on_the_loopback_interface() {
+        let address = [192, 0, 2, 100].into();
+        let mut owned = Owned::default();
+        owned.found.addresses.insert(address);
+        let mut observed = Observed::default();
+        let names_vip =
+            |observed: &Observed| left_behind(observed, &owned).concat().contains("192.0.2.100");
+        assert!(!names_vip(&observed));
+        observed.addresses.insert(Address {
+            interface: LOOPBACK.to_owned(),
+            address,
+            prefix: 32,
+            marked: false,
+        });
+        assert!(names_vip(&observed));
+    }
+}
