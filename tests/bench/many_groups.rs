@@ -4,6 +4,7 @@
 //! ```text
 //! target/debug/many_groups                                  # 250 groups, with three voters and with a pair
 //! target/debug/many_groups --rounds 2 --seconds 10 three    # a short run
+//! target/debug/many_groups --witness                        # an idle witness, with and without `preference`
 //! ```
 //!
 //! The fleet has default timing, and each group has one address with `attach: address`. If `LVSMESH_BASELINE` names the
@@ -42,6 +43,9 @@ struct Options {
     /// How long to observe the idle fleet, and the fleet after each failover.
     #[arg(long, default_value_t = 15)]
     seconds: u64,
+    /// Only compare the idle CPU time of a witness with and without a `preference` in each group.
+    #[arg(long)]
+    witness: bool,
     /// Measure only this kind of fleet.
     only: Option<Voters>,
 }
@@ -137,9 +141,35 @@ fn measure(label: &str, mut fleet: Fleet, options: &Options) -> f64 {
     holder
 }
 
+fn measure_witness(label: &str, fleet: &Fleet, options: &Options) {
+    let plain = many_groups(options.groups, &["address"], "strict");
+    let keys = format!("preference: [{}], interface:", DIRECTORS.join(", "));
+    let [without, with] = [plain.clone(), plain.replace("interface:", &keys)].map(|document| {
+        let _applied = fleet.ctl.apply(&document, &[]).expect_success();
+        std::thread::sleep(SETTLING_TIME);
+        let meter = CpuMeter::start(&fleet.lab.node(RS_1.0).namespace);
+        std::thread::sleep(Duration::from_secs(options.seconds));
+        meter.read().0.percent_of_a_core
+    });
+    println!(
+        "{label}: {with:.1} % of a core with `preference`, {without:.1} % without: {:.2} times",
+        with / without
+    );
+}
+
 fn main() {
     let options = Options::parse();
     timing::enable_realtime_probes();
+    if options.witness {
+        for (label, directory) in compared_releases() {
+            measure_witness(
+                label,
+                &start_fleet(Voters::Three, options.groups, directory),
+                &options,
+            );
+        }
+        return;
+    }
     for voters in [Voters::Three, Voters::Pair] {
         if options.only.is_some_and(|only| only != voters) {
             continue;

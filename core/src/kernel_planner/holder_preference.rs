@@ -24,7 +24,8 @@ pub fn set_directors<'a>(state: &'a State, set: &SetName) -> Vec<&'a Member> {
     let mut seen: BTreeSet<NodeId> = BTreeSet::new();
     let mut directors: Vec<&Member> = preferred
         .chain(state.members())
-        .filter(|member| document.may_hold(set, member) && seen.insert(member.id))
+        // `may_hold` visits every group, so it runs once for each member, and not for each entry of each list.
+        .filter(|member| seen.insert(member.id) && document.may_hold(set, member))
         .collect();
     if !set.is_default() && preference_lists(state, set).next().is_none() {
         let position =
