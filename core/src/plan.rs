@@ -26,8 +26,8 @@ pub(crate) use addresses_and_sysctls::arp_sysctls;
 pub use addresses_and_sysctls::{Address, LOOPBACK, SettingChange, Sysctl, Want};
 pub use desired_kernel_state::{DirectorSettings, NodePlan, RealServerConfig};
 pub use diff::{
-    Failed, Plan, address_fault, arp_fault, batches, blocks, diff, diff_within, director_fault,
-    real_server_fault, teardown,
+    Failed, Plan, address_fault, address_faults, arp_fault, batches, blocks, diff, diff_within,
+    director_fault, real_server_fault, teardown,
 };
 pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
 pub use ipvs_table::{

@@ -618,17 +618,15 @@ pub(crate) fn interface_fault(vip: &Vip, links: &Links) -> Option<String> {
 }
 
 fn attached_vips(observed: &Observed, vips: &[Vip]) -> Vec<IpAddr> {
-    let is_attached = |vip: &Vip, address: &IpAddr| {
-        let is_match = |existing: &lvsmesh_core::plan::Address| {
-            existing.interface == vip.interface && existing.address == *address
-        };
-        observed.addresses.iter().any(is_match)
-    };
-    let attached: BTreeSet<IpAddr> = vips
+    let wanted: BTreeSet<(IpAddr, &str)> = vips
         .iter()
-        .flat_map(|vip| {
-            vip.addresses.iter().filter(move |address| is_attached(vip, address)).copied()
-        })
+        .flat_map(|vip| vip.addresses.iter().map(|address| (*address, vip.interface.as_str())))
+        .collect();
+    let attached: BTreeSet<IpAddr> = observed
+        .addresses
+        .iter()
+        .filter(|it| wanted.contains(&(it.address, it.interface.as_str())))
+        .map(|it| it.address)
         .collect();
     attached.into_iter().collect()
 }

@@ -10,7 +10,7 @@ use lvsmesh_core::kernel_planner::found_services::Preview;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_core::plan::hash_schedulers::digest;
-use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_fault};
+use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_faults};
 use lvsmesh_core::routed_vips::GroupTable;
 use lvsmesh_core::state::{ReadinessReports, State};
 
@@ -178,9 +178,9 @@ impl NodeReport {
     pub(super) fn update_address_faults(&mut self, observed: &Observed, plan: &NodePlan) {
         self.unclaimable.clear();
         self.incomplete.clear();
+        let by_address = address_faults(observed, &plan.director);
         for vip in &plan.vips {
-            let mut faults =
-                vip.addresses.iter().filter_map(|it| address_fault(observed, &plan.director, *it));
+            let mut faults = vip.addresses.iter().filter_map(|it| by_address.get(it));
             let Some(first) = faults.next() else { continue };
             let groups = if faults.count() + 1 == vip.addresses.len() {
                 &mut self.unclaimable

@@ -1,6 +1,8 @@
 //! Names the kernel objects that a teardown leaves to other programs (ADR 0007).
 
-use super::diff::addresses_and_sysctls::{hides_found_address, hides_other_copy, is_on_loopback};
+use super::diff::addresses_and_sysctls::{
+    hides_found_address, hides_other_copy, loopback_addresses,
+};
 use super::{LOOPBACK, Observed, Owned};
 
 /// Maximum number of objects that one line names.
@@ -16,8 +18,8 @@ pub fn left_behind(observed: &Observed, owned: &Owned) -> Vec<String> {
             "left in the IPVS table, for the VRRP daemon that created them: {services}"
         ));
     }
-    if let Some(vips) =
-        list(owned.found.addresses.iter().filter(|it| is_on_loopback(observed, **it)))
+    let on_loopback = loopback_addresses(observed);
+    if let Some(vips) = list(owned.found.addresses.iter().filter(|it| on_loopback.contains_key(it)))
     {
         lines.push(format!(
             "left on {LOOPBACK}, because another program had put them there first: {vips}; if nothing needs them, \

@@ -75,7 +75,8 @@ pub fn diff(
     let mut needed: BTreeMap<IpAddr, &str> = BTreeMap::new();
     needed.extend(director.addresses.iter().map(|vip| (*vip, "this director may hold")));
     needed.extend(real_server.addresses.iter().map(|vip| (*vip, "this real server serves")));
-    out.found.addresses.retain(|vip| needed.contains_key(vip) || is_on_loopback(observed, *vip));
+    let on_loopback = loopback_addresses(observed);
+    out.found.addresses.retain(|vip| needed.contains_key(vip) || on_loopback.contains_key(vip));
     plan_vip_additions(&mut out, observed, &needed, &desired, owned, source);
     for address in &observed.addresses {
         let is_needed = address.interface == LOOPBACK && needed.contains_key(&address.address);
@@ -115,7 +116,8 @@ pub fn real_server_fault(observed: &Observed, config: &RealServerConfig) -> Opti
             Some(_) => {}
         }
     }
-    let missing = config.addresses.iter().find(|vip| !is_on_loopback(observed, **vip));
+    let on_loopback = loopback_addresses(observed);
+    let missing = config.addresses.iter().find(|vip| !on_loopback.contains_key(vip));
     missing
         .map(|vip| format!("VIP {vip} not on {LOOPBACK}"))
         .or_else(|| tunnels::tunnel_fault(observed, &config.paths))
@@ -128,9 +130,8 @@ pub fn real_server_fault(observed: &Observed, config: &RealServerConfig) -> Opti
 /// the kernel answers regardless of the lease.
 #[must_use]
 pub fn director_fault(observed: &Observed, settings: &DirectorSettings) -> Option<String> {
-    arp_fault(observed, settings).or_else(|| {
-        settings.addresses.iter().find_map(|vip| address_fault(observed, settings, *vip))
-    })
+    arp_fault(observed, settings)
+        .or_else(|| address_faults(observed, settings).into_values().next())
 }
 
 /// Returns why a director in responder mode cannot hold `vip` in particular, or `None` if it can.
@@ -140,8 +141,19 @@ pub fn address_fault(
     settings: &DirectorSettings,
     vip: IpAddr,
 ) -> Option<String> {
-    (settings.addresses.contains(&vip) && !is_on_loopback(observed, vip))
-        .then(|| format!("VIP {vip} not on {LOOPBACK}"))
+    address_faults(observed, settings).remove(&vip)
+}
+
+/// Returns the VIPs that a director in responder mode cannot hold, each with the reason.
+#[must_use]
+#[doc(hidden)]
+pub fn address_faults(
+    observed: &Observed,
+    settings: &DirectorSettings,
+) -> BTreeMap<IpAddr, String> {
+    let on_loopback = loopback_addresses(observed);
+    let missing = settings.addresses.iter().filter(|vip| !on_loopback.contains_key(vip));
+    missing.map(|vip| (*vip, format!("VIP {vip} not on {LOOPBACK}"))).collect()
 }
 
 /// Returns why kernel ARP replies are not suppressed on a director in responder mode, or `None` if they are.
@@ -226,8 +238,9 @@ fn diff_sysctls(
 /// script may have written the same values after the agent.
 pub(in crate::plan) fn hides_found_address(observed: &Observed, owned: &Owned) -> bool {
     let is_global = |name: &Sysctl| is_arp_sysctl(name) && name.0.contains("/all/");
-    owned.sysctls.keys().any(is_global)
-        && owned.found.addresses.iter().any(|vip| vip.is_ipv4() && is_on_loopback(observed, *vip))
+    let is_found =
+        |it: &Address| it.address.is_ipv4() && owned.found.addresses.contains(&it.address);
+    owned.sysctls.keys().any(is_global) && loopback_addresses(observed).into_values().any(is_found)
 }
 
 /// Whether the ARP sysctls hide another program's copy of a VIP that lvsmesh has put on `lo`. Scripts put it on a
@@ -275,9 +288,10 @@ fn plan_vip_additions(
 ) {
     let mut arp_names = sysctls.keys().filter(|name| is_arp_sysctl(name));
     let unreadable = arp_names.find(|name| !observed.sysctls.contains_key(name));
+    let on_loopback = loopback_addresses(observed);
     for (&vip, purpose) in needed {
         let entry = (LOOPBACK.to_owned(), vip);
-        if let Some(existing) = find_on_loopback(observed, vip) {
+        if let Some(existing) = on_loopback.get(&vip) {
             out.found.addresses.extend((!is_owned(existing, owned)).then_some(vip));
         } else {
             if let Some(name) = unreadable {
@@ -325,14 +339,11 @@ fn is_owned(address: &Address, owned: &Owned) -> bool {
             || owned.addresses.contains(&(address.interface.clone(), address.address)))
 }
 
-pub(in crate::plan) fn is_on_loopback(observed: &Observed, vip: IpAddr) -> bool {
-    find_on_loopback(observed, vip).is_some()
-}
-
-fn find_on_loopback(observed: &Observed, vip: IpAddr) -> Option<&Address> {
-    observed.addresses.iter().find(|address| {
-        address.interface == LOOPBACK && address.address == vip && has_host_prefix(address)
-    })
+/// Returns the host addresses on `lo`. Build the map once for many lookups.
+pub(in crate::plan) fn loopback_addresses(observed: &Observed) -> BTreeMap<IpAddr, &Address> {
+    let on_loopback =
+        observed.addresses.iter().filter(|it| it.interface == LOOPBACK && has_host_prefix(it));
+    on_loopback.map(|it| (it.address, it)).collect()
 }
 
 fn has_host_prefix(address: &Address) -> bool {
