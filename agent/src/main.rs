@@ -32,6 +32,8 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 /// Tokio worker threads on a real server. One per core wastes memory on a large machine. With two, one can run while
 /// the other waits for the disk.
 const REAL_SERVER_WORKERS: usize = 2;
+/// The most worker threads on a director with `beat.realtime`, which locks the whole stack of each in memory.
+const MAX_REALTIME_WORKERS: usize = 4;
 
 /// Time for blocking threads to end before the process exits. One that reads a hung file system never does.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -206,6 +208,9 @@ fn run_in_runtime(command: Command) -> Result<(), Failure> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if !config.roles.contains(&Role::Director) {
         runtime.worker_threads(REAL_SERVER_WORKERS);
+    } else if config.beat.realtime {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        runtime.worker_threads(cores.min(MAX_REALTIME_WORKERS));
     }
     let runtime =
         runtime.enable_all().build().map_err(map_error_with_hint(|_: &io::Error| None))?;

@@ -42,6 +42,7 @@ pub struct Agent {
     release_directory: Option<PathBuf>,
     max_open_files: Option<u32>,
     trusted_ca: Option<PathBuf>,
+    core_count: Option<u32>,
     process: Option<Process>,
 }
 
@@ -59,6 +60,7 @@ impl Agent {
             release_directory: None,
             max_open_files: None,
             trusted_ca: None,
+            core_count: None,
             process: None,
         };
         // A director lists only its management address, as `init` and `join` would write it.
@@ -123,6 +125,11 @@ impl Agent {
             std::fs::read_to_string(self.config_path()).expect("the configuration is there");
         let config = format!("secrets = {directory:?}\n{config}");
         std::fs::write(self.config_path(), config).expect("the lab's directory is writable");
+    }
+
+    /// Gives the agent's runtime the default number of workers of a machine with this many cores.
+    pub fn imitate_cores(&mut self, count: u32) {
+        self.core_count = Some(count);
     }
 
     /// Runs without `--insecure` although no certificates are configured, for a fleet with its own CA.
@@ -190,6 +197,9 @@ impl Agent {
         };
         if let Some(ca_file) = &self.trusted_ca {
             command.env("SSL_CERT_FILE", ca_file);
+        }
+        if let Some(count) = self.core_count {
+            command.env("TOKIO_WORKER_THREADS", count.to_string());
         }
         command.args(arguments).arg("--config").arg(self.config_path());
         if !self.uses_tls {

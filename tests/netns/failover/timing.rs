@@ -5,6 +5,7 @@ use std::time::Duration;
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::probe::{Echo, Prober};
+use lvsmesh_tests::process::memory_kib;
 use lvsmesh_tests::{Fleet, eventually};
 use nix::sys::signal::Signal;
 
@@ -93,4 +94,21 @@ fn assert_late_acknowledgements_lengthen_the_promise(timing: &str) {
         status.all_warnings().contains("instead of 200 ms until the promise shrinks again, because")
     });
     fleet.wait_until_converged();
+}
+
+#[test]
+fn realtime_locks_no_stack_for_each_core() {
+    /// Half of what 128 stacks of 2 MiB would take.
+    const MAX_DIFFERENCE_KIB: u32 = 128 << 10;
+    let mut fleet = start_fleet("relaxed");
+    fleet.agent_mut(LVS_2.0).imitate_cores(128);
+    fleet.agent_mut(LVS_2.0).restart();
+    fleet.wait_until_converged();
+    let memory = |name: &str, field: &str| memory_kib(fleet.agent(name).process().pid(), field);
+    assert!(memory(LVS_2.0, "VmLck") > 0, "the agent has locked its memory");
+    let [usual, with_many_cores] = [LVS_1.0, LVS_2.0].map(|name| memory(name, "RssAnon"));
+    assert!(
+        with_many_cores < usual + MAX_DIFFERENCE_KIB,
+        "{with_many_cores} KiB instead of {usual}"
+    );
 }
