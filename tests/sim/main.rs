@@ -150,6 +150,19 @@ fn service_keeps_a_destination_and_directors_converge_under_random_health_faults
 }
 
 #[test]
+fn leader_that_crashes_between_its_send_and_its_write_loses_no_acknowledged_change() {
+    let (seeds, trace) = selected_seeds();
+    let mut crashes = 0;
+    for seed in seeds.clone().take(500) {
+        let summary = world::run_with_failing_leaders(RunConfig { trace, ..default_config(seed) })
+            .unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
+        crashes += summary.crashes_between_send_and_write;
+    }
+    let run_count = (seeds.end - seeds.start).min(500);
+    assert!(trace || crashes >= run_count, "only {crashes} such crashes in {run_count} runs");
+}
+
+#[test]
 fn a_fleet_under_every_fault_keeps_one_holder_and_one_log_and_recovers() {
     if let Some(hours) = long::requested_hours() {
         return long::run_seed_batches(hours);

@@ -121,6 +121,8 @@ pub(crate) struct Summary {
     pub(crate) confirmed: u64,
     pub(crate) rolled_back: u64,
     pub(crate) crashes: u64,
+    /// Crashes of a leader that had sent entries, but not written them.
+    pub(crate) crashes_between_send_and_write: u64,
     /// Nanoseconds from `HEALED_AT` until a director held.
     pub(crate) recovery_time: Time,
     /// Planned moves completed after the faults healed.
@@ -277,6 +279,20 @@ pub(crate) fn run_simulation(config: RunConfig) -> Result<Summary, Violation> {
     let result = world.run();
     result
         .map_err(|Violation(message)| Violation(format!("after {} ms: {message}", world.now / MS)))
+}
+
+/// Like [`run_simulation`], and the leader's next write also fails every half second, which stops its agent.
+pub(crate) fn run_with_failing_leaders(config: RunConfig) -> Result<Summary, Violation> {
+    let mut world = World::new(config);
+    world.initialize()?;
+    world.change_interval_factor = 1;
+    for half_seconds in 1..8 {
+        world.run_until(half_seconds * 500 * MS)?;
+        for node in world.leaders() {
+            world.begin_fault(Fault::Disk { node, synced: half_seconds % 2 == 0 })?;
+        }
+    }
+    world.run()
 }
 
 impl World {

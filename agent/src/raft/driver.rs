@@ -236,7 +236,8 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 running = self.handle_job(job, &mut effects);
             }
             let flush_started_at = Instant::now();
-            self.write_monitor.time_write(|| self.node.flush(&mut effects))?;
+            let mut send = |messages| self.outbound.send(messages);
+            self.write_monitor.time_write(|| self.node.flush_and_send(&mut effects, &mut send))?;
             self.node.record_flush_latency(flush_started_at.elapsed());
             // Must precede the messages that allow the other voter to stop.
             self.update_sole_voter_record(self.node.sole_voter_record());

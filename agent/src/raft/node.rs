@@ -15,11 +15,12 @@
 //!
 //! Each `Ready` is processed in this order:
 //!
-//! 1. Send the leader's messages.
+//! 1. Send the leader's messages. [`Node::flush_and_send`] does so at once, so that the followers write in parallel.
 //! 2. Persist the snapshot, entries and hard state in one write.
 //! 3. Send a follower's or candidate's messages, which assert that the write is durable.
 //! 4. Emit committed entries as effects.
 
+mod early_send;
 mod election_backoff;
 mod force_remove_voter;
 mod idle;
@@ -50,6 +51,7 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 pub(crate) use self::replay::into_store_error;
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
+use early_send::EarlySend;
 pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
 pub(crate) use message_kind::has_leader_message;
 use message_kind::{is_from_leader, is_peer_message, is_vote_request};
@@ -255,12 +257,20 @@ impl<S: LogStore> Node<S> {
     ///
     /// If the store fails. Effects not yet emitted are lost, which Raft tolerates, and all later flushes fail.
     pub fn flush(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
+        self.flush_with(effects, None)
+    }
+
+    fn flush_with(
+        &mut self,
+        effects: &mut Vec<NodeEffect>,
+        send: Option<&mut EarlySend<'_>>,
+    ) -> Result<(), StoreError> {
         if self.store_failed {
             return Err(StoreError::GivenUp { path: self.raw.store().path().to_owned() });
         }
         let result = match self.log_regressed {
             true => Err(StoreError::Regressed { path: self.raw.store().path().to_owned() }),
-            false => self.try_flush(effects),
+            false => self.try_flush(effects, send),
         };
         self.store_failed = result.is_err();
         result
@@ -589,16 +599,20 @@ impl<S: LogStore> Node<S> {
         self.raw.raft.msgs.iter().filter(is_rejection).count()
     }
 
-    fn try_flush(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
+    fn try_flush(
+        &mut self,
+        effects: &mut Vec<NodeEffect>,
+        mut send: Option<&mut EarlySend<'_>>,
+    ) -> Result<(), StoreError> {
         while self.raw.has_ready() {
-            self.handle_ready(effects)?;
+            self.handle_ready(effects, send.as_deref_mut())?;
         }
         if let Some((index, data, keep)) = self.pending_snapshot.take()
             && index == self.raw.raft.raft_log.applied()
         {
             self.compact(index, data, keep)?;
             while self.raw.has_ready() {
-                self.handle_ready(effects)?;
+                self.handle_ready(effects, send.as_deref_mut())?;
             }
         }
         if self
@@ -624,10 +638,17 @@ impl<S: LogStore> Node<S> {
     }
 
     /// Processes one raft-rs `Ready`. The node must not be stepped, proposed to or ticked meanwhile.
-    fn handle_ready(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
+    fn handle_ready(
+        &mut self,
+        effects: &mut Vec<NodeEffect>,
+        send: Option<&mut EarlySend<'_>>,
+    ) -> Result<(), StoreError> {
         let mut ready = self.raw.ready();
         let messages = ready.take_messages();
         self.send_messages(messages, effects);
+        if let Some(send) = send.filter(|_| !ready.entries().is_empty()) {
+            self.send_before_write(effects, send)?;
+        }
 
         let snapshot = (!ready.snapshot().is_empty()).then(|| ready.snapshot().clone());
         let snapshot_index = snapshot.as_ref().map(|snapshot| snapshot.get_metadata().index);

@@ -10,6 +10,7 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::vip_engine::internal::{Effect as EngineEffect, Input as EngineInput, Tenure};
 use lvsmesh_proto::convert;
+use raft::eraftpb::Message;
 
 use super::second_path::DatagramKind;
 use super::{ENTRIES_PER_SNAPSHOT, Event, MS, Time, Violation, World, node_index};
@@ -199,9 +200,15 @@ impl World {
         for input in std::mem::take(&mut agent.raft_inbox) {
             agent.raft.feed(input, &mut effects);
         }
-        let flushed = agent.raft.flush(&mut effects);
+        let mut sent_early = Vec::new();
+        let flushed = agent.raft.flush_and_send(&mut effects, &mut |it| sent_early.extend(it));
+        let sole_voter_record = agent.raft.sole_voter_record();
+        let has_sent_entries = sent_early.iter().any(|message| !message.entries.is_empty());
+        self.summary.crashes_between_send_and_write +=
+            u64::from(has_sent_entries && flushed.is_err());
+        sent_early.into_iter().for_each(|message| self.send_raft_message(node, message));
         if let Some(pair) = &mut self.pair_state {
-            pair.sole_voter_records[node] = agent.raft.sole_voter_record();
+            pair.sole_voter_records[node] = sole_voter_record;
             if flushed.is_err() && node == pair.victim {
                 pair.log_regressed = true;
                 self.kill_agent(node);
@@ -240,6 +247,16 @@ impl World {
         Ok(())
     }
 
+    fn send_raft_message(&mut self, node: usize, message: Message) {
+        let to = node_index(NodeId(message.to));
+        match self.route_raft_message(node, to) {
+            Some((at, to)) => {
+                self.schedule(at, Event::RaftMessage { to, message: Box::new(message) })
+            }
+            None => self.break_stream(node, to),
+        }
+    }
+
     pub(super) fn handle_raft_effects(
         &mut self,
         node: usize,
@@ -250,16 +267,7 @@ impl World {
             let (id, has_carrier) = (machine.id, machine.has_carrier);
             let Some(agent) = machine.agent.as_mut() else { return Ok(()) };
             match effect {
-                NodeEffect::Send(message) => {
-                    let to = node_index(NodeId(message.to));
-                    match self.route_raft_message(node, to) {
-                        Some((at, to)) => {
-                            let message = Box::new(message);
-                            self.schedule(at, Event::RaftMessage { to, message });
-                        }
-                        None => self.break_stream(node, to),
-                    }
-                }
+                NodeEffect::Send(message) => self.send_raft_message(node, message),
                 NodeEffect::Gate(request) => self.queue_lease_input(node, Input::Gate(request)),
                 NodeEffect::LeaderHeard => self.queue_lease_input(node, Input::LeaderHeard),
                 NodeEffect::Restore { data, .. } => {

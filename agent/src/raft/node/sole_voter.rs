@@ -39,6 +39,11 @@ impl<S: LogStore> Node<S> {
         (self.may_lead_alone && !self.other_directors.is_empty()).then(|| self.position())
     }
 
+    /// Returns whether there is a sole-voter record, which changes with each entry, or may be one after this flush.
+    pub(super) fn may_change_sole_voter_record(&self) -> bool {
+        (self.may_lead_alone || self.is_sole_voter()) && !self.other_directors.is_empty()
+    }
+
     /// Allows a sole voter to campaign, given a record from this boot or every other director's consent for a log that
     /// ended at `position`. Ignored if the log is now older, because it must have been restored since.
     pub fn allow_leading_alone(&mut self, position: LogPosition) {

@@ -1,5 +1,6 @@
 //! Single-threaded tests of Raft nodes, in which the test controls every message, vote gate and crash.
 
+mod early_send;
 mod idle_fleet;
 mod restored;
 
