@@ -1,5 +1,6 @@
 //! The gRPC server. Operators and agents share one port and one authorization table.
 
+mod address_count_check;
 mod admission;
 mod anonymous_callers;
 mod apply;

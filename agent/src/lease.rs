@@ -15,6 +15,7 @@
 //! | `egress_filter.rs` | the eBPF filter that enforces the lease's expiry in the kernel |
 //! | `failover_timing.rs`, `clock.rs` | timestamps of a failover, for its trace; the clock and suspend detection |
 //! | `persisted_lease_promise.rs`, `realtime.rs` | the promise record; CPU priority |
+//! | `work_budget.rs` | the time that one iteration may spend on single addresses |
 //! | `vip_list.rs` | VIP groups and their addresses in log lines |
 
 mod address_renewal;
@@ -41,6 +42,7 @@ mod tests;
 mod thread;
 mod vip_group;
 mod vip_list;
+mod work_budget;
 
 pub use advert_mismatch::Reason;
 pub use commands::{LeaseCommand, LeaseInputs, LeaseReceiver, WithoutQuorum, queue};

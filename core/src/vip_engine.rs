@@ -25,7 +25,8 @@
 //! ```
 //!
 //! Releasing takes one step: the engine emits [`GroupEffect::Release`](internal::GroupEffect::Release) before any
-//! effect that lets another node claim.
+//! effect that lets another node claim. A claim may take many steps, because `pacing.rs` limits the addresses and
+//! packets of each. The caller may also [return](internal::Input::Withheld) those for which it has had no time.
 //!
 //! A group combines three parts:
 //!
@@ -49,7 +50,9 @@ mod heartbeat;
 mod holder_signs;
 mod input;
 mod leftovers;
+mod many_addresses;
 mod named_set;
+mod pacing;
 mod peers;
 mod schedule;
 mod set_move;
@@ -68,7 +71,11 @@ pub mod internal {
     pub use super::input::{
         AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert,
     };
-    pub use super::leftovers::{Cleanup, HostAddress, MAX_ADDRESS_LIFETIME, PreviousRun};
+    pub use super::leftovers::{Cleanup, HostAddress, PreviousRun};
+    pub use super::many_addresses::{
+        FENCED_LIFETIME, LONG_FENCED_LIFETIME, fenced_lifetime, needs_egress_filter,
+        slow_release_warning,
+    };
     pub use super::named_set::SetStatus;
     pub use super::set_move::MoveError;
     pub use super::tenure::Tenure;

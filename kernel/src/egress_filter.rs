@@ -29,11 +29,11 @@ use crate::raw::{
 };
 use crate::vip_netlink_socket::RouteSocket;
 
-/// Number of deadline slots. They fill one page of memory.
+/// Number of deadline slots that can be allocated.
 const SLOT_COUNT: u32 = 256;
-/// Maximum number of guarded addresses and virtual routers. Before Linux 5.11, the full capacity counts as locked
-/// memory.
-const MAX_GUARDED: u32 = 4_096;
+/// Maximum number of guarded addresses and virtual routers: 4,096 in use, and as many that await their removal. Before
+/// Linux 5.11, the full capacity counts as locked memory.
+const MAX_GUARDED: u32 = 8_192;
 
 /// Type tag of a key in the `guarded` map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +120,12 @@ impl Guarded {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot(u32);
 
+impl Slot {
+    /// An additional slot that is never allocated, so that its deadline has always passed.
+    #[doc(hidden)]
+    pub const CLOSED: Self = Self(SLOT_COUNT);
+}
+
 /// The loaded egress filter: the eBPF program and its maps.
 #[derive(Debug)]
 pub struct EgressFilter {
@@ -192,7 +198,7 @@ impl EgressFilter {
     /// `EINVAL` or `ENOSYS` if the kernel lacks a required feature.
     pub fn load() -> Result<Self, KernelError> {
         let guarded_map = create_map(MapKind::Guarded, MAX_GUARDED, "lvsmesh_guarded")?;
-        let slots = create_map(MapKind::Slots, SLOT_COUNT, "lvsmesh_slots")?;
+        let slots = create_map(MapKind::Slots, SLOT_COUNT + 1, "lvsmesh_slots")?;
         let code: Vec<[u8; 8]> = bpf_program::assemble(guarded_map.as_fd(), slots.as_fd())
             .into_iter()
             .map(bpf_program::Instruction::to_bytes)
@@ -202,7 +208,7 @@ impl EgressFilter {
                 if message.is_empty() { message } else { format!(" (verifier: {message})") };
             KernelError::refused("load", format!("the eBPF filter's program{verifier}"), errno)
         })?;
-        let words = SLOT_LEN / 8 * usize::try_from(SLOT_COUNT).unwrap_or(0);
+        let words = SLOT_LEN / 8 * usize::try_from(SLOT_COUNT + 1).unwrap_or(0);
         let mapped_slots = mmap_bpf_array(slots.as_fd(), words)
             .map_err(|errno| KernelError::refused("load", "the eBPF filter's deadlines", errno))?;
         let program = Arc::new(Program(program));

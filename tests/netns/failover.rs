@@ -10,6 +10,7 @@ mod false_alarms;
 mod fault_sequences;
 pub(crate) mod holder;
 mod lease_socket;
+mod many_addresses;
 mod many_groups;
 mod on_call_commands;
 mod own_packets;

@@ -34,6 +34,8 @@ pub(crate) struct Kernel {
 pub(crate) struct Address {
     pub(crate) group: usize,
     valid_until: Time,
+    /// Whether the address awaits its removal, and the egress filter blocks it.
+    is_blocked: bool,
 }
 
 impl Kernel {
@@ -51,11 +53,29 @@ impl Kernel {
     /// Adds or renews an address. Returns whether it is new.
     pub(crate) fn add(&mut self, group: usize, address: IpAddr, now: Time) -> bool {
         let lifetime = if self.has_egress_filter { FILTERED_LIFETIME } else { UNFILTERED_LIFETIME };
-        self.addresses.insert(address, Address { group, valid_until: now + lifetime }).is_none()
+        self.addresses
+            .insert(address, Address { group, valid_until: now + lifetime, is_blocked: false })
+            .is_none()
     }
 
     pub(crate) fn remove_group(&mut self, group: usize) {
         self.addresses.retain(|_, address| address.group != group);
+    }
+
+    /// Leaves a group's addresses to [`Self::remove_blocked`].
+    pub(crate) fn block_group(&mut self, group: usize) {
+        self.addresses.values_mut().for_each(|it| it.is_blocked |= it.group == group);
+    }
+
+    /// Forgets which addresses of the selected groups are blocked, as a new egress filter does.
+    pub(crate) fn unblock(&mut self, is_selected: impl Fn(usize) -> bool) {
+        self.addresses.values_mut().for_each(|it| it.is_blocked &= !is_selected(it.group));
+    }
+
+    /// Removes up to `limit` blocked addresses. Returns whether any remain.
+    pub(crate) fn remove_blocked(&mut self, limit: usize) -> bool {
+        self.addresses.extract_if(.., |_, it| it.is_blocked).take(limit).for_each(drop);
+        self.addresses.values().any(|it| it.is_blocked)
     }
 
     pub(crate) fn clear(&mut self) {
@@ -70,6 +90,7 @@ impl Kernel {
     /// Whether an answer for an agent's address would leave the machine. `local` is the machine's clock at `now`.
     pub(crate) fn answers_for(&self, address: IpAddr, now: Time, local: Mono) -> bool {
         self.get(address, now)
+            .filter(|it| !it.is_blocked)
             .is_some_and(|it| self.filter.get(&it.group).is_none_or(|deadline| local < *deadline))
     }
 

@@ -65,4 +65,5 @@ scenario_tests! {
     failback_waits_until_the_target_reaches_the_network,
     healed_split_ends_without_adverts,
     named_set_with_priority_two_stays,
+    large_claim_or_release_that_is_cut_short_leaves_one_holder,
 }

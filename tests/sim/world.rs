@@ -17,6 +17,7 @@ pub(crate) mod restores;
 pub(crate) mod second_path;
 mod segments;
 mod sets;
+mod slow_kernel;
 mod threads;
 pub(crate) mod twins;
 

@@ -35,6 +35,7 @@ pub mod lab;
 pub mod link;
 pub mod machine;
 pub mod managers;
+pub mod many_addresses;
 pub mod monitor;
 pub mod netns;
 pub mod pages;

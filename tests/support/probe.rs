@@ -90,6 +90,22 @@ pub fn probe_once(node: &Node, address: impl Into<IpAddr>) -> Option<String> {
     Some(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
+/// Sends one probe to each address at once. Returns whether `name` has answered all of them within `timeout`.
+#[must_use]
+pub fn answers_all(node: &Node, addresses: &[IpAddr], name: &str, timeout: Duration) -> bool {
+    let socket = node.namespace.run_inside(|| UdpSocket::bind(wildcard_address(addresses[0])));
+    let socket = socket.expect("a free port exists");
+    enlarge_receive_buffer(&socket);
+    socket.set_read_timeout(Some(timeout)).expect("the timeout is not zero");
+    for address in addresses {
+        let _lost = socket.send_to(b"?", SocketAddr::from((*address, PORT)));
+    }
+    let mut buffer = [0_u8; 64];
+    addresses
+        .iter()
+        .all(|_| socket.recv(&mut buffer).is_ok_and(|length| buffer[..length] == *name.as_bytes()))
+}
+
 /// A reply to a UDP probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeReply {

@@ -7,6 +7,7 @@ use lvsmesh_core::doctor::internal::UnmanagedServers;
 use lvsmesh_core::model::{Document, NodeId, Vip};
 use lvsmesh_core::state::State;
 
+use super::address_count_check::slow_release_warnings;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::member_interfaces::MemberInterfaces;
 use crate::fleet::node_status::NodeResponses;
@@ -33,6 +34,7 @@ pub(super) async fn interface_warnings(
         warnings
             .extend(changed.iter().flat_map(|vip| placement_warnings(&directors, document, vip)));
     }
+    warnings.extend(slow_release_warnings(fleet, state, document).await);
     let servers = UnmanagedServers::new(state, document);
     if servers.has_more_than(&UnmanagedServers::new(state, before)) {
         let members = MemberInterfaces::new(state, &fleet.collect_statuses().await);

@@ -522,7 +522,7 @@ async fn wait_for_new_holder(
                 });
                 let state = fleet.raft.state.borrow().state.clone();
                 match holders.next() {
-                    // On a busy machine, this may be the target's first response that arrives in time.
+                    // The target is still adding addresses, or this is its first response that arrives in time.
                     Some((id, epoch)) if id == target.id => return Ok(moved(epoch)),
                     other => other
                         .and_then(|(id, _)| state.member(id))
@@ -537,13 +537,13 @@ async fn wait_for_new_holder(
     }
 }
 
-/// Returns the epoch of the member's tenure as holder, or `None` if it does not report holding the VIPs.
+/// Returns the epoch of the member's tenure as holder, or `None` if it does not report holding all VIPs.
 async fn query_tenure_epoch(fleet: &FleetHandle, member: &Member) -> Option<u64> {
     fleet
         .query_status(member)
         .await
         .ok()
-        .filter(|response| response.holding)
+        .filter(|response| response.holding && !response.is_adding_addresses)
         .map(|response| response.epoch)
 }
 

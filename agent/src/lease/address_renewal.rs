@@ -9,23 +9,45 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lvsmesh_core::vip_engine::internal::MAX_ADDRESS_LIFETIME;
+use lvsmesh_core::vip_engine::internal::{FENCED_LIFETIME, LONG_FENCED_LIFETIME};
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 
-/// Lifetime of an address behind the egress filter. It must be shorter than the 30 s after which a restarted agent
-/// removes its predecessor's filters.
-const FENCED_LIFETIME: Duration = MAX_ADDRESS_LIFETIME;
-
-/// Number of half-second renewals that are skipped after an address has been given [`FENCED_LIFETIME`].
+/// Number of half-second renewals that are skipped after an address has been given the usual or the long lifetime.
 const SKIPPED_FENCED_RENEWALS: u8 = 3;
+const SKIPPED_LONG_FENCED_RENEWALS: u8 = 200;
+
+/// An address with the lifetime that it has behind the egress filter.
+struct FencedAddress {
+    prepared: PreparedAddress,
+    skipped_renewals: u8,
+}
+
+impl FencedAddress {
+    fn new(address: &PreparedAddress, lifetime: Duration) -> Self {
+        let is_long = lifetime == LONG_FENCED_LIFETIME;
+        Self {
+            prepared: PreparedAddress::with_label(
+                address.ifindex(),
+                address.address(),
+                lifetime,
+                address.label(),
+            ),
+            skipped_renewals: if is_long {
+                SKIPPED_LONG_FENCED_RENEWALS
+            } else {
+                SKIPPED_FENCED_RENEWALS
+            },
+        }
+    }
+}
 
 struct AddressRenewal {
     /// `None` once the address is released. Locked during a renewal, so that no renewal can follow the removal.
-    address: Mutex<Option<PreparedAddress>>,
+    address: Mutex<Option<FencedAddress>>,
     /// Whether a renewal is requested. Clearing it cancels one that is still in the queue.
     is_queued: AtomicBool,
     /// Result of the last renewal; 0 on success.
@@ -34,14 +56,26 @@ struct AddressRenewal {
     skips_left: AtomicU8,
 }
 
+impl AddressRenewal {
+    fn lock_address(&self) -> MutexGuard<'_, Option<FencedAddress>> {
+        self.address.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Renews the locked `address`, or creates it if it is missing, and records the result.
+    fn renew(&self, address: &mut FencedAddress, socket: &mut RouteSocket) -> Result<(), Errno> {
+        let result = socket.claim(&mut address.prepared);
+        let skips = if result.is_ok() { address.skipped_renewals } else { 0 };
+        self.last_errno.store(result.err().map_or(0, |errno| errno as i32), Ordering::Relaxed);
+        self.skips_left.store(skips, Ordering::Relaxed);
+        result
+    }
+}
+
 pub(crate) struct AddressManager {
+    fenced_lifetime: Duration,
     socket: RouteSocket,
     renewals_by_ifindex_and_address: BTreeMap<(u32, IpAddr), Arc<AddressRenewal>>,
     renewal_queue: Sender<Arc<AddressRenewal>>,
-}
-
-fn to_raw_errno(result: Result<(), Errno>) -> i32 {
-    result.err().map_or(0, |errno| errno as i32)
 }
 
 impl AddressManager {
@@ -52,18 +86,15 @@ impl AddressManager {
         std::thread::Builder::new().name("renewal".to_owned()).spawn(move || {
             super::realtime::raise_thread_priority();
             for renewal in renewals {
-                if let Some(address) =
-                    &mut *renewal.address.lock().unwrap_or_else(PoisonError::into_inner)
+                if let Some(address) = &mut *renewal.lock_address()
                     && renewal.is_queued.swap(false, Ordering::Relaxed)
                 {
-                    let result = socket.claim(address);
-                    let skips = if result.is_ok() { SKIPPED_FENCED_RENEWALS } else { 0 };
-                    renewal.last_errno.store(to_raw_errno(result), Ordering::Relaxed);
-                    renewal.skips_left.store(skips, Ordering::Relaxed);
+                    let _recorded = renewal.renew(address, &mut socket);
                 }
             }
         })?;
         Ok(Self {
+            fenced_lifetime: FENCED_LIFETIME,
             socket: RouteSocket::open()?,
             renewals_by_ifindex_and_address: BTreeMap::new(),
             renewal_queue,
@@ -81,50 +112,73 @@ impl AddressManager {
         })
     }
 
-    /// Adds or renews a VIP. If the egress filter protects it (`fenced`), renews it in the background and returns the
-    /// previous renewal's result. Otherwise the VIP gets its own, short lifetime, even if it was fenced until now.
+    /// Adds or renews a VIP. If the egress filter protects it (`fenced`), a renewal runs in the background, and the
+    /// result is the previous one's. Otherwise the VIP gets its own, short lifetime, even if it was fenced until now.
     pub(super) fn claim(
         &mut self,
         address: &mut PreparedAddress,
         fenced: bool,
     ) -> Result<(), Errno> {
         let key = (address.ifindex(), address.address());
-        if let Some(renewal) = self.renewals_by_ifindex_and_address.get(&key).filter(|_| fenced)
-            && (renewal.is_queued.swap(true, Ordering::Relaxed)
-                || self.renewal_queue.send(Arc::clone(renewal)).is_ok())
-        {
-            return match renewal.last_errno.load(Ordering::Relaxed) {
-                0 => Ok(()),
-                errno => Err(Errno::from_raw(errno)),
-            };
+        if fenced && let Some(previous_result) = self.renew_in_background(key) {
+            return previous_result;
         }
-        if let Some(renewal) = self.renewals_by_ifindex_and_address.get(&key) {
-            // Cancel a queued renewal and wait for a running one, because either would restore the long lifetime.
-            let _locked = renewal.address.lock().unwrap_or_else(PoisonError::into_inner);
-            renewal.is_queued.store(false, Ordering::Relaxed);
-            renewal.skips_left.store(0, Ordering::Relaxed);
-        }
-        let result = self.socket.claim(address);
-        self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {
-            // A renewal creates the address again if another program has removed it.
-            let renewed =
-                PreparedAddress::with_label(key.0, key.1, FENCED_LIFETIME, address.label());
+        let renewal = self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {
             Arc::new(AddressRenewal {
-                address: Mutex::new(Some(renewed)),
+                address: Mutex::new(Some(FencedAddress::new(address, self.fenced_lifetime))),
                 is_queued: false.into(),
-                last_errno: to_raw_errno(result).into(),
+                last_errno: 0.into(),
                 skips_left: 0.into(),
             })
         });
-        result
+        // Cancel a queued renewal and wait for a running one, because either would restore the long lifetime.
+        let mut fenced_address = renewal.lock_address();
+        renewal.is_queued.store(false, Ordering::Relaxed);
+        renewal.skips_left.store(0, Ordering::Relaxed);
+        match fenced_address.as_mut().filter(|_| fenced) {
+            Some(fenced_address) => renewal.renew(fenced_address, &mut self.socket),
+            None => self.socket.claim(address),
+        }
+    }
+
+    /// Gives an added address the fenced lifetime. Returns the result of the previous renewal, or `None` if the address
+    /// cannot be renewed in the background.
+    pub(super) fn renew_in_background(&self, key: (u32, IpAddr)) -> Option<Result<(), Errno>> {
+        let renewal = self.renewals_by_ifindex_and_address.get(&key)?;
+        if !renewal.is_queued.swap(true, Ordering::Relaxed) {
+            self.renewal_queue.send(Arc::clone(renewal)).ok()?;
+        }
+        Some(match renewal.last_errno.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            errno => Err(Errno::from_raw(errno)),
+        })
+    }
+
+    /// Changes the lifetime of fenced addresses, from their next renewal on.
+    pub(super) fn set_fenced_lifetime(&mut self, lifetime: Duration) {
+        if std::mem::replace(&mut self.fenced_lifetime, lifetime) == lifetime {
+            return;
+        }
+        for renewal in self.renewals_by_ifindex_and_address.values() {
+            if let Some(address) = &mut *renewal.lock_address() {
+                *address = FencedAddress::new(&address.prepared, lifetime);
+                renewal.skips_left.store(0, Ordering::Relaxed);
+            }
+        }
+    }
+
+    pub(super) fn is_renewing(&self, key: (u32, IpAddr)) -> bool {
+        self.renewals_by_ifindex_and_address.contains_key(&key)
+    }
+
+    pub(super) fn stop_renewing(&mut self, key: (u32, IpAddr)) {
+        if let Some(renewal) = self.renewals_by_ifindex_and_address.remove(&key) {
+            *renewal.lock_address() = None;
+        }
     }
 
     pub(super) fn release(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
-        if let Some(renewal) =
-            self.renewals_by_ifindex_and_address.remove(&(address.ifindex(), address.address()))
-        {
-            *renewal.address.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        }
+        self.stop_renewing((address.ifindex(), address.address()));
         self.socket.release(address)
     }
 }

@@ -10,6 +10,7 @@
 //! that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
@@ -30,6 +31,12 @@ use crate::crash_guard::Guard;
 pub(super) struct FilterRegistration {
     deadline_slot: Slot,
     guarded_entries: BTreeSet<Guarded>,
+}
+
+/// Returns the filter's entry for an address. Only a link-local address has one for each interface.
+pub(super) const fn address_entry(ifindex: u32, address: IpAddr) -> Guarded {
+    let is_link_local = matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+    Guarded::Address { address, ifindex: if is_link_local { ifindex } else { 0 } }
 }
 
 /// A job for the thread that attaches the filter.
@@ -56,6 +63,8 @@ pub(super) struct FilterManager {
     registration_errors: BTreeMap<u32, String>,
     /// The deadline slot of each filter entry. An entry can move from one group's slot to another's.
     slots_by_entry: BTreeMap<Guarded, Slot>,
+    /// The entries whose packets are dropped whatever their slot is.
+    blocked: BTreeSet<Guarded>,
     stale_filters_detached: bool,
 }
 
@@ -85,6 +94,7 @@ impl FilterManager {
             worker,
             slots_by_entry: BTreeMap::new(),
             registration_errors: BTreeMap::new(),
+            blocked: BTreeSet::new(),
             stale_filters_detached: false,
             desired_ifindexes: BTreeSet::new(),
             attached_ifindexes: BTreeSet::new(),
@@ -264,7 +274,9 @@ impl FilterManager {
         armed.guarded_entries = entries;
         let mut fault = None;
         for entry in &armed.guarded_entries {
-            match filter.guard(&armed.deadline_slot, *entry) {
+            let slot =
+                if self.blocked.contains(entry) { Slot::CLOSED } else { armed.deadline_slot };
+            match filter.guard(&slot, *entry) {
                 Ok(()) => drop(self.slots_by_entry.insert(*entry, armed.deadline_slot)),
                 Err(errno) => fault = Some(errno),
             }
@@ -288,10 +300,43 @@ impl FilterManager {
                 continue;
             }
             self.slots_by_entry.remove(&entry);
-            if let Err(error) = filter.release(entry) {
+            if !self.blocked.contains(&entry)
+                && let Err(error) = filter.release(entry)
+            {
                 tracing::warn!(thing = %entry, %error, "cannot remove an address from the eBPF filter");
             }
         }
+    }
+
+    /// Drops all answers for an address until [`Self::unblock_address`], whichever group registers or unregisters it
+    /// meanwhile. Returns `false` if the filter cannot do that.
+    pub(super) fn block_address(&mut self, ifindex: u32, address: IpAddr) -> bool {
+        let entry = address_entry(ifindex, address);
+        let is_blocked = self.interface_fault(ifindex).is_none()
+            && self.filter.as_ref().is_ok_and(|filter| filter.guard(&Slot::CLOSED, entry).is_ok());
+        if is_blocked {
+            self.blocked.insert(entry);
+        }
+        is_blocked
+    }
+
+    /// Returns a blocked address to the group that has registered it, or removes it from the filter.
+    pub(super) fn unblock_address(&mut self, ifindex: u32, address: IpAddr) {
+        let entry = address_entry(ifindex, address);
+        let Ok(filter) = &self.filter else { return };
+        self.blocked.remove(&entry);
+        let outcome = match self.slots_by_entry.get(&entry) {
+            Some(slot) => filter.guard(slot, entry),
+            None => filter.release(entry),
+        };
+        if let Err(error) = outcome {
+            tracing::warn!(%address, %error, "cannot unblock an address in the eBPF filter");
+        }
+    }
+
+    /// Returns why no filter is loaded, if none is.
+    pub(super) fn load_fault(&self) -> Option<FilterFault> {
+        self.filter.as_ref().err().cloned()
     }
 
     /// Lets a group's announcements pass until `until`.

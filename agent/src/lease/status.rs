@@ -113,6 +113,10 @@ pub struct LeaseStatus {
     pub(crate) address_conflicts: BTreeMap<String, String>,
     /// By VIP group name: why its foreign master cannot accept this node's adverts.
     pub(crate) advert_rejections: BTreeMap<String, String>,
+    /// All addresses of the groups whose claim has yet to add the last one.
+    pub(crate) partly_claimed: BTreeSet<IpAddr>,
+    /// Why this agent has no egress filter at all. It is known before there are groups.
+    pub(crate) filter_load_fault: Option<FilterFault>,
     /// Who serves each VIP group.
     pub(crate) masters: BTreeMap<String, Master>,
 }

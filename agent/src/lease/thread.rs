@@ -45,11 +45,16 @@ use super::realtime::{self, RealTimeHandle};
 use super::segment::Segment;
 use super::status::{LeaseStatus, Tenure};
 use super::vip_group::VipGroup;
+use super::work_budget::WorkBudget;
 use crate::raft::RaftHandle;
 
 /// Pause when the deadline is overdue twice in a row and no input is ready. Otherwise a faulty deadline would make the
 /// thread spin, which freezes the machine at real-time priority.
 const IDLE_BACKOFF: Duration = Duration::from_millis(1);
+
+/// After more than [`IDLE_BACKOFF`] of work on addresses, the thread sleeps this long even if input is ready. Many such
+/// iterations in a row would otherwise exceed the CPU limit of a real-time thread.
+const BUSY_PAUSE: Duration = Duration::from_micros(50);
 
 /// Starts the lease thread. After [`LeaseCommand::Stop`], it releases the VIPs and exits.
 ///
@@ -107,10 +112,13 @@ impl LeaseThread {
         // Release all VIPs, whatever ended the loop.
         self.step(Input::Stop);
         self.for_each_group(VipGroup::remove_leftover_addresses);
+        self.context().finish_removals();
         self.publish_status_if_changed();
         self.end_set_tenures();
         // If a VIP could not be removed from its interface, the egress filter stays attached and keeps fencing it.
-        if !self.groups.values().any(VipGroup::is_registered_in_filter) {
+        if self.kernel.removals.is_empty()
+            && !self.groups.values().any(VipGroup::is_registered_in_filter)
+        {
             self.kernel.egress_filter.detach_all(self.kernel.guard.as_ref());
         }
     }
@@ -118,6 +126,7 @@ impl LeaseThread {
     /// Processes all pending inputs, then does everything that is due.
     fn run_iteration(&mut self) {
         self.outputs.counters.turns.add();
+        self.budget = WorkBudget::new(self.timing.span.lease);
         if let Some(page) = self.outputs.guard_memory {
             page.count_loop_iteration();
         }
@@ -146,6 +155,7 @@ impl LeaseThread {
         // Answer only after reading everything that could show that another node is now the holder.
         self.answer_requests();
         self.for_each_group(|group, context| group.extend_filter_deadline(context));
+        self.context().continue_removals();
         self.run_periodic_checks();
         self.publish_status_if_changed();
         self.publish_takeover_timing();
@@ -162,6 +172,9 @@ impl LeaseThread {
     }
 
     fn wait_for_events(&mut self) {
+        if self.budget.spent() > IDLE_BACKOFF {
+            std::thread::sleep(BUSY_PAUSE);
+        }
         let now = self.clock.now();
         let shutdown_deadline =
             self.timers.stopping_since.map(|since| since.after(self.timing.relinquish_every));
@@ -173,6 +186,7 @@ impl LeaseThread {
         let mut deadline = [
             Some(self.engine.deadline()),
             Some(self.timers.next_periodic_check_at),
+            self.kernel.removals.deadline(),
             shutdown_deadline,
             liveness_deadline,
         ]

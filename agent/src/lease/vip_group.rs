@@ -4,6 +4,7 @@
 mod addresses;
 mod context;
 mod events;
+mod removals;
 mod send;
 mod warnings;
 
@@ -15,6 +16,7 @@ use lvsmesh_core::vip_engine::internal::{GroupEffect, GroupId};
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
 pub(super) use self::context::GroupContext;
+pub(super) use self::removals::PendingRemovals;
 pub(crate) use self::warnings::DisplayMac;
 use super::advert_mismatch::Mismatches;
 use super::egress_filter::FilterRegistration;
@@ -48,6 +50,10 @@ enum Operation {
     /// Announcements and replies.
     SendFrame,
 }
+
+/// An effect was not performed, for lack of time or permission. The engine repeats it in the next step.
+#[derive(Debug)]
+struct Withheld;
 
 impl VipGroup {
     pub(super) fn new(id: GroupId, vip: Vip, interface: Result<Interface, String>) -> Self {
@@ -103,22 +109,26 @@ impl VipGroup {
         if let Some(group) = context.engine.group(self.id) {
             self.may_multicast = group.may_multicast();
         }
+        let mut outcome = Ok(());
         match effect {
             GroupEffect::Claim => self.claim(context),
             GroupEffect::Release => self.release(context),
             GroupEffect::Mute => self.mute(context),
             GroupEffect::UpdateAdvertDestinations => self.register_priority_zero_adverts(context),
             GroupEffect::UpdateFence => self.update_fence(context),
-            GroupEffect::AddAddress(address) => self.add_address(address, context),
-            GroupEffect::RenewAddress(address) => self.renew_address(address, context),
+            GroupEffect::AddAddress(address) => outcome = self.add_address(address, context),
+            GroupEffect::RenewAddress(address) => outcome = self.renew_address(address, context),
             GroupEffect::RemoveAddress(address) => {
                 self.remove_addresses(|_, added| added == address, context);
             }
-            GroupEffect::Announce(address) => self.announce(address, context),
-            GroupEffect::Advertise(advert, kind) => self.advertise(&advert, kind, context),
+            GroupEffect::Announce(address) => outcome = self.announce(address, context),
+            GroupEffect::Advertise(ref advert, kind) => self.advertise(advert, kind, context),
             GroupEffect::Probe(address) => self.probe(address, None, context),
             GroupEffect::ProbeArbiters => self.probe_arbiters(context),
-            GroupEffect::Report(event) => self.report(event, context),
+            GroupEffect::Report(event) => return self.report(event, context),
+        }
+        if outcome.is_err() {
+            context.withheld.push((self.id, effect));
         }
     }
 

@@ -267,11 +267,17 @@ impl LocalStatus for LocalNode {
             gated: lease_status.gated.into_iter().collect(),
             ungated_reason: lease_status
                 .gate_faults
-                .iter()
+                .union(&lease_status.filter_load_fault.into_iter().collect())
                 .map(ToString::to_string)
                 .collect::<Vec<_>>()
                 .join("; "),
-            vips_attached: report.vips_attached.iter().map(ToString::to_string).collect(),
+            vips_attached: report
+                .vips_attached
+                .iter()
+                .filter(|it| !lease_status.partly_claimed.contains(it))
+                .map(ToString::to_string)
+                .collect(),
+            is_adding_addresses: !lease_status.partly_claimed.is_empty(),
             hashed: report
                 .hashed
                 .iter()

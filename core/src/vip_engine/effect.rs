@@ -40,7 +40,7 @@ pub enum GroupEffect {
     /// Register the group with the guard and the egress filter, and start to receive ARP and NDP requests. It is
     /// repeated after a change of the configuration.
     Claim,
-    /// Stop answering, and remove the addresses.
+    /// Stop answering, and remove the addresses. Those that the egress filter fences may be removed later.
     Release,
     /// Keep the kernel from answering for the addresses until the next [`Self::Claim`].
     Mute,

@@ -8,6 +8,7 @@ use super::effect::Effect;
 use super::group::{Group, pace_surveys};
 use super::input::{GroupId, Input, Link};
 use super::named_set::NamedSets;
+use super::pacing::Pacing;
 use super::settings::NodeSettings;
 use super::tenure::TenureState;
 use crate::lease::{self, Lease, LeaseConfig, Standing};
@@ -45,8 +46,7 @@ pub struct Engine {
     release_margins: (Duration, Duration),
     /// The group whose timers run first in the next step, so that none starves.
     next_group: GroupId,
-    /// When the last gratuitous ARP or neighbour advertisement was scheduled on each interface.
-    last_announced_at_by_ifindex: BTreeMap<u32, Mono>,
+    pacing: Pacing,
 }
 
 impl Engine {
@@ -67,7 +67,7 @@ impl Engine {
             cached_deadline: None,
             release_margins: (config.timing.release_margin, config.timing.release_margin),
             next_group: GroupId(0),
-            last_announced_at_by_ifindex: BTreeMap::new(),
+            pacing: Pacing::default(),
         }
     }
 
@@ -130,6 +130,13 @@ impl Engine {
         self.have_groups_changed |= matches!(input, Input::SetGroup { .. } | Input::RemoveGroup(_));
         match input {
             Input::Timer { polled_at } => self.run_timers(now, polled_at, out),
+            Input::Withheld(effects) => {
+                for (id, effect) in effects {
+                    if let Some(group) = self.groups.get_mut(&id) {
+                        group.take_back(&effect, now);
+                    }
+                }
+            }
             Input::Lease(input) => self.handle_lease_input(now, input, out),
             // The timer input that follows updates the tenure.
             Input::Packet(id, packet) => {
@@ -388,19 +395,27 @@ impl Engine {
             }
         }
         self.run_named_set_timers(now, polled_at, out);
+        self.run_group_timers(now, out);
+    }
+
+    /// Runs the timers of the groups that are due, as far as one step allows. The groups take turns.
+    fn run_group_timers(&mut self, now: Mono, out: &mut Vec<Effect>) {
         let in_turn =
             self.groups.range(self.next_group..).chain(self.groups.range(..self.next_group));
         let due =
             in_turn.filter(|(_, group)| group.deadline().is_some_and(|deadline| deadline <= now));
         let due: Vec<GroupId> = due.map(|(id, _)| *id).take(MAX_GROUPS_PER_STEP).collect();
-        let mut last_announced_at = std::mem::take(&mut self.last_announced_at_by_ifindex);
+        let may_others_be_due = due.len() == MAX_GROUPS_PER_STEP;
+        let mut pacing = std::mem::take(&mut self.pacing);
+        pacing.begin_step();
         for id in due {
-            self.with_group(id, now, out, |group, context| {
-                group.run_timers(&mut last_announced_at, context);
-            });
-            self.next_group = GroupId(id.0 + 1);
+            // A group that finds the step full goes first in the next one, unless others have had no turn at all.
+            if pacing.has_room() || may_others_be_due {
+                self.next_group = GroupId(id.0 + 1);
+            }
+            self.with_group(id, now, out, |group, context| group.run_timers(&mut pacing, context));
         }
-        self.last_announced_at_by_ifindex = last_announced_at;
+        self.pacing = pacing;
     }
 
     /// Passes an input that concerns the lease to the groups of the default set.

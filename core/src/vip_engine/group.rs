@@ -3,6 +3,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `claim.rs` | claiming and releasing, and the adverts and announcements of a claimed group |
+//! | `bursts.rs` | adding and announcing many addresses over several steps |
 //! | `leased.rs`, `unleased.rs` | the decisions with and without a lease |
 //! | `named_set.rs` | handovers and contests in a named failover set, and changes of set |
 //! | `addresses.rs` | individual addresses that another host or program uses |
@@ -18,6 +19,7 @@
 
 mod addresses;
 mod adverts;
+mod bursts;
 mod claim;
 mod fence;
 mod first_claim;
@@ -31,8 +33,6 @@ mod strangers;
 mod survey;
 mod unadvertised_master;
 mod unleased;
-
-use std::collections::BTreeMap;
 
 use self::addresses::Addresses;
 use self::claim::Claim;
@@ -49,6 +49,7 @@ use self::unadvertised_master::UnadvertisedMaster;
 use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
+use super::pacing::Pacing;
 use super::settings::NodeSettings;
 use crate::model::{Coexist as CoexistPolicy, Vip, Vrrp};
 use crate::time::Mono;
@@ -62,6 +63,8 @@ pub struct Group {
     /// `None` if the group's interface is missing or unusable.
     link: Option<Link>,
     claim: Claim,
+    /// Whether the claim has yet to put its last address on the interface.
+    is_partial: bool,
     coexist: Coexist,
     fallback: Fallback,
     addresses: Addresses,
@@ -117,6 +120,7 @@ impl Group {
             vip,
             link,
             claim: Claim::Released,
+            is_partial: false,
             coexist,
             fallback,
             addresses: Addresses::default(),
@@ -157,6 +161,7 @@ impl Group {
         let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);
+        self.is_partial = old.is_partial;
         self.survey = old.survey;
         self.routers.other_masters = old.routers.other_masters;
         // Under `strict` a standby may claim without probes, although the holder has left an address to another host.
@@ -250,21 +255,17 @@ impl Group {
         .min()
     }
 
-    /// Runs the timers, and emits what is due. `last_announced_at` paces the announcements of each interface.
-    pub(super) fn run_timers(
-        &mut self,
-        last_announced_at: &mut BTreeMap<u32, Mono>,
-        context: &mut Context<'_>,
-    ) {
+    /// Runs the timers, and emits what is due.
+    pub(super) fn run_timers(&mut self, pacing: &mut Pacing, context: &mut Context<'_>) {
         if self.vrid_deadline().is_some_and(|deadline| deadline <= context.now) {
             self.establish_vrid(context);
         }
         self.step_coexist(foreign_master_coexistence::Input::Timer, context);
         self.step_fallback(FallbackInput::Timer, context);
-        self.probe_doubtful_addresses(context);
-        self.send_due(last_announced_at, context);
+        self.probe_doubtful_addresses(pacing, context);
+        self.send_due(pacing, context);
         self.probe_unadvertised_master(context);
         self.survey_if_due(context);
-        self.learn_if_due(last_announced_at, context);
+        self.learn_if_due(pacing, context);
     }
 }

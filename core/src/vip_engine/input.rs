@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::effect::GroupEffect;
 use super::heartbeat::Heartbeat;
 use crate::failover::Posture;
 use crate::failover::internal::{PeerSenders, SetConfig};
@@ -30,6 +31,9 @@ pub enum Input {
         /// Every packet that arrived before this time has been passed to the engine.
         polled_at: Mono,
     },
+    /// The additions, renewals and announcements of the last step for which the caller had no time or no permission.
+    /// Send it before any other input. The next timer continues with them.
+    Withheld(Vec<(GroupId, GroupEffect)>),
     /// An input for the lease state machine.
     Lease(lease::Input),
     Packet(GroupId, Packet),

@@ -6,10 +6,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::many_addresses::{FENCED_LIFETIME, LONG_FENCED_LIFETIME};
 use crate::time::Mono;
 
-/// The longest lifetime that a holder gives a VIP.
-pub const MAX_ADDRESS_LIFETIME: Duration = Duration::from_secs(10);
 /// The kernel removes an expired address up to a second late. Another second is the margin.
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -35,20 +34,33 @@ pub struct Cleanup {
 #[derive(Clone, Copy, Debug)]
 pub struct PreviousRun {
     was_holding: bool,
-    vips_expire_at: Mono,
+    started_at: Mono,
+    /// The lifetime that the previous run has probably given its addresses.
+    lifetime: Duration,
 }
 
 impl PreviousRun {
     /// `was_holding` is from the promise record, and `false` without one. The agent has started at `now`.
     #[must_use]
     pub fn new(now: Mono, was_holding: bool) -> Self {
-        Self { was_holding, vips_expire_at: now.after(MAX_ADDRESS_LIFETIME + EXPIRY_DELAY) }
+        Self { was_holding, started_at: now, lifetime: FENCED_LIFETIME }
+    }
+
+    /// Records the lifetime that a holder gives the addresses of the current groups.
+    pub fn expect_lifetime(&mut self, lifetime: Duration) {
+        self.lifetime = self.lifetime.max(lifetime);
     }
 
     /// Whether [`Self::cleanup`] is still needed.
     #[must_use]
     pub fn may_have_left_vips(self, now: Mono) -> bool {
-        now < self.vips_expire_at
+        now < self.started_at.after(self.longest_wait())
+    }
+
+    /// Returns the time after the agent's start within which the previous run's addresses expire.
+    #[must_use]
+    pub fn longest_wait(self) -> Duration {
+        self.lifetime + EXPIRY_DELAY
     }
 
     /// Whether the promise record must still say that this node holds VIPs.
@@ -62,10 +74,14 @@ impl PreviousRun {
     pub fn cleanup(self, found: &[HostAddress], vips: &[IpAddr]) -> Cleanup {
         let is_own =
             |it: &&HostAddress| it.is_marked || (self.was_holding && vips.contains(&it.address));
-        let expiring = found.iter().filter(|it| it.lifetime <= MAX_ADDRESS_LIFETIME);
+        let may_be_own = |it: &&HostAddress| {
+            it.lifetime <= FENCED_LIFETIME
+                || (it.lifetime <= self.lifetime && vips.contains(&it.address))
+        };
+        let expiring = found.iter().filter(|it| it.lifetime <= LONG_FENCED_LIFETIME);
         Cleanup {
             remove: expiring.clone().filter(is_own).map(|it| it.address).collect(),
-            wait_for: expiring.filter(|it| !is_own(it)).map(|it| it.address).next(),
+            wait_for: expiring.filter(may_be_own).find(|it| !is_own(it)).map(|it| it.address),
         }
     }
 }

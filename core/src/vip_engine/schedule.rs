@@ -45,6 +45,7 @@ pub(super) struct Schedule {
     garp_settings: Garp,
     /// Whether the VIPs are on the interface, so that their lifetime must be renewed.
     needs_address_refresh: bool,
+    has_refreshed_addresses: bool,
 }
 
 impl Schedule {
@@ -64,6 +65,7 @@ impl Schedule {
             advert_interval,
             garp_settings,
             needs_address_refresh,
+            has_refreshed_addresses: false,
         }
     }
 
@@ -78,8 +80,17 @@ impl Schedule {
     }
 
     /// Whether the addresses have been refreshed since the claim or the last restart.
-    pub(super) fn has_refreshed_addresses(&self) -> bool {
-        self.next_address_refresh_at > self.announcements_started_at
+    pub(super) const fn has_refreshed_addresses(&self) -> bool {
+        self.has_refreshed_addresses
+    }
+
+    /// Counts the offsets of the repeated announcements from `now`, so that addresses that are added late get them all.
+    pub(super) fn postpone_repeated_announcements(&mut self, now: Mono) {
+        self.announcements_started_at = now;
+        self.announcement_count = self.announcement_count.min(1);
+        if let Some(at) = self.next_burst_announcement_at() {
+            self.next_announcement_at = at;
+        }
     }
 
     /// Makes the next advert due now, without announcements.
@@ -115,6 +126,7 @@ impl Schedule {
             send_announcement: self.next_announcement_at <= now && !announcing,
         };
         if due.refresh_addresses {
+            self.has_refreshed_addresses = true;
             self.next_address_refresh_at = now.after(ADDRESS_REFRESH_INTERVAL);
         }
         if due.send_advert {

@@ -118,8 +118,8 @@ impl Engine {
         let IncomingMove { holder, token, has_claimed, .. } =
             set.incoming.filter(|_| set.is_table_ready)?;
         // The previous holder forwards until every group is announced.
-        let is_complete =
-            has_claimed && set.is_held() && !self.groups_of(set).any(Group::is_about_to_claim);
+        let is_unfinished = |group: &Group| group.is_about_to_claim() || group.is_partly_claimed();
+        let is_complete = has_claimed && set.is_held() && !self.groups_of(set).any(is_unfinished);
         (!is_complete).then_some(Beat::Ready { holder, token })
     }
 

@@ -3,6 +3,7 @@
 mod addresses;
 mod conflicts;
 mod first_claim;
+mod many_addresses;
 mod named_sets;
 mod other_routers;
 mod pauses;

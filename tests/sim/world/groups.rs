@@ -153,6 +153,7 @@ impl World {
                 return false;
             }
         }
+        kernel.unblock(is_on_network);
         kernel.filter.retain(|group, _| !is_on_network(*group));
         true
     }

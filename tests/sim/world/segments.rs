@@ -17,6 +17,7 @@ use lvsmesh_tests::split_brain::MARKER;
 use super::groups::possible_addresses;
 use super::hosts::{HOST_MAC, Host};
 use super::sets::network_of;
+use super::slow_kernel::SlowKernel;
 use super::{MS, Time, Violation, World};
 use crate::fleet;
 use crate::site::{Accident, NETWORK_COUNT};
@@ -39,6 +40,8 @@ pub(super) struct Segments {
     pub(super) arp_proxy: Option<Mac>,
     /// Whether the default set must have one holder even without `strict`.
     pub(super) expects_one_holder: bool,
+    /// Set if the kernels are so slow that claims and releases are cut short.
+    pub(super) slow_kernel: Option<SlowKernel>,
     /// For each network: from when on it counts as whole.
     pub(super) whole_from: [Time; NETWORK_COUNT],
 }
@@ -124,7 +127,8 @@ impl World {
             false => self.now >= self.segments.whole_from[network_of(*group)],
         };
         for group in self.groups().filter(is_checked) {
-            for address in possible_addresses(group) {
+            let further = self.segments.vips[group].addresses.iter().skip(3).copied();
+            for address in possible_addresses(group).into_iter().chain(further) {
                 let mut answering = suspects()
                     .filter(|node| self.answers_for(*node, group, address))
                     .map(|node| node + 1);
@@ -167,6 +171,7 @@ impl World {
         let claimed = agent.engine.groups().enumerate().filter(|(_, group)| group.is_claimed());
         let goodbyes: Vec<_> = claimed.map(|(group, it)| (group, it.advert().goodbye())).collect();
         let kernel = &mut self.machines[node].kernel;
+        kernel.remove_blocked(usize::MAX);
         for (group, _) in &goodbyes {
             kernel.remove_group(*group);
             kernel.filter.remove(group);
@@ -204,7 +209,11 @@ impl World {
                 self.record_transition(node, group, Transition::Released);
             }
             GroupEffect::Release => {
-                kernel.remove_group(group);
+                if self.segments.slow_kernel.is_some() && kernel.has_egress_filter {
+                    kernel.block_group(group);
+                } else {
+                    kernel.remove_group(group);
+                }
                 kernel.filter.remove(&group);
                 self.record_transition(node, group, Transition::Released);
             }

@@ -51,8 +51,9 @@ impl World {
         let local = self.machines[node].clock.local_time(self.now);
         let agent = self.machines[node].agent.as_mut().expect("checked above");
         agent.lease_wakeup_scheduled = false;
-        let inputs = std::mem::take(&mut agent.lease_inbox);
-        for input in inputs.into_iter().chain([EngineInput::Timer { polled_at: local }]) {
+        let mut inputs = std::mem::take(&mut agent.lease_inbox);
+        inputs.push_back(EngineInput::Timer { polled_at: local });
+        while let Some(input) = self.take_withheld().or_else(|| inputs.pop_front()) {
             if let EngineInput::SetGroup { id, vip, link: Some(_) } = &input {
                 self.remove_unwanted_addresses(node, id.0, vip);
             }
@@ -72,7 +73,7 @@ impl World {
             for effect in effects {
                 match effect {
                     EngineEffect::Lease(effect) => self.handle_lease_effect(node, effect)?,
-                    EngineEffect::Group(id, effect) => self.handle_group_effect(node, id.0, effect),
+                    EngineEffect::Group(id, effect) => self.perform_or_withhold(node, id, effect),
                     EngineEffect::Tenure(set, tenure) => self.handle_tenure(node, set, tenure),
                     EngineEffect::Heartbeat(to, heartbeat) => {
                         self.send_heartbeat(node, to, &heartbeat);
@@ -85,6 +86,9 @@ impl World {
             }
         }
         self.extend_filter_deadlines(node);
+        if self.end_slow_iteration(node) {
+            return Ok(());
+        }
         let machine = &mut self.machines[node];
         let agent = machine.agent.as_mut().expect("only events kill");
         let deadline = machine.clock.true_time(agent.engine.deadline());

@@ -79,6 +79,10 @@ impl LeaseThread {
         for (set, result) in ended_moves {
             self.end_move(&set, result);
         }
+        if !self.withheld.is_empty() {
+            let withheld = std::mem::take(&mut self.withheld);
+            self.step(Input::Withheld(withheld));
+        }
     }
 
     fn holds_default_set(&self) -> bool {
@@ -201,6 +205,7 @@ impl LeaseThread {
         let mut new_status = LeaseStatus { is_waiting_to_vote, sets, ..LeaseStatus::default() };
         self.for_each_group(|group, context| group.add_to_status(now, context, &mut new_status));
         new_status.faults.extend(self.engine.expiry_warning(now, &self.timing));
+        new_status.filter_load_fault = self.kernel.egress_filter.load_fault();
         new_status.lengthened_promise = self.engine.lengthened_promise_note(&self.timing);
         self.outputs.status_tx.send_if_modified(|status| {
             let changed = *status != new_status;

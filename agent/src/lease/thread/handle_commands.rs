@@ -2,7 +2,7 @@
 
 use lvsmesh_core::lease;
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::vip_engine::internal::Input;
+use lvsmesh_core::vip_engine::internal::{Group, Input};
 
 use super::state::LeaseThread;
 use crate::lease::commands::{LeaseCommand, WithoutQuorum};
@@ -79,6 +79,8 @@ impl LeaseThread {
                 self.timers.next_periodic_check_at = self.clock.now();
                 self.step(Input::AddressRemoved);
             }
+            // Each of this thread's own additions would cause a poll. The periodic one finds those of other programs.
+            LeaseCommand::AddressAdded if self.engine.groups().any(Group::is_partly_claimed) => {}
             LeaseCommand::AddressAdded => self.is_interface_poll_due = true,
             LeaseCommand::PeerSenders(senders) => self.step(Input::PeerSenders(senders)),
             LeaseCommand::OwnMacs(macs) => self.step(Input::OwnMacs(macs)),

@@ -10,7 +10,9 @@ use lvsmesh_core::lease::{LeaseConfig, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_core::vip_engine::internal::{Engine, GroupId, LocalAddresses, PreviousRun};
+use lvsmesh_core::vip_engine::internal::{
+    Engine, GroupEffect, GroupId, LocalAddresses, PreviousRun,
+};
 use lvsmesh_kernel::internal::bind_with_priority;
 use tokio::sync::watch;
 
@@ -30,7 +32,8 @@ use crate::lease::failover_timing::{Takeover, TakeoverRecorder};
 use crate::lease::persisted_lease_promise::{PromiseRecord, PromiseState, RECORD_FILE};
 use crate::lease::segment::{Segment, SegmentKey};
 use crate::lease::status::{LeaseStatus, Tenure};
-use crate::lease::vip_group::{GroupContext, VipGroup};
+use crate::lease::vip_group::{GroupContext, PendingRemovals, VipGroup};
+use crate::lease::work_budget::WorkBudget;
 use crate::raft::Directive;
 use crate::transport::lease_hmac::{Authenticator, LeaseKey};
 
@@ -54,6 +57,9 @@ pub(super) struct LeaseThread {
     pub(super) dispatch: Dispatch,
     /// The arbiters that have been probed for the current step's effects.
     pub(super) probed_arbiters: BTreeSet<(SegmentKey, IpAddr)>,
+    /// The current step's effects that go back to the engine.
+    pub(super) withheld: Vec<(GroupId, GroupEffect)>,
+    pub(super) budget: WorkBudget,
     pub(super) is_interface_poll_due: bool,
     pub(super) socket_opener: SocketOpener,
     pub(super) interface_poller: InterfacePoller,
@@ -83,6 +89,7 @@ pub(super) struct LeaseTransport {
 pub(super) struct KernelHandles {
     pub(super) address_manager: AddressManager,
     pub(super) egress_filter: FilterManager,
+    pub(super) removals: PendingRemovals,
     pub(super) guard: Option<Guard>,
 }
 
@@ -182,6 +189,8 @@ impl LeaseThread {
             segments: BTreeMap::new(),
             dispatch: Dispatch::default(),
             probed_arbiters: BTreeSet::new(),
+            withheld: Vec::new(),
+            budget: WorkBudget::new(config.timing.span.lease),
             is_interface_poll_due: false,
             socket_opener: SocketOpener::new(config.inputs.clone()),
             interface_poller: InterfacePoller::start(config.inputs.clone())
@@ -211,6 +220,7 @@ impl LeaseThread {
             kernel: KernelHandles {
                 address_manager,
                 egress_filter: FilterManager::load(config.gate, &config.inputs),
+                removals: PendingRemovals::default(),
                 guard: config.guard,
             },
             timers: LoopTimers {
@@ -252,6 +262,9 @@ impl LeaseThread {
             segments: &self.segments,
             address_manager: &mut self.kernel.address_manager,
             egress_filter: &mut self.kernel.egress_filter,
+            removals: &mut self.kernel.removals,
+            budget: &mut self.budget,
+            withheld: &mut self.withheld,
             counters: &self.outputs.counters,
             guard: self.kernel.guard.as_ref(),
             status_tx: &self.outputs.status_tx,
@@ -260,6 +273,10 @@ impl LeaseThread {
             is_interface_poll_due: &mut self.is_interface_poll_due,
         };
         (&mut self.groups, context)
+    }
+
+    pub(super) fn context(&mut self) -> GroupContext<'_> {
+        self.groups_and_context().1
     }
 
     pub(super) fn for_each_group(
@@ -287,7 +304,9 @@ impl LeaseThread {
         let bound_until = self.engine.lease().bound_until().max(at_least);
         match self.promise_record.store(PromiseState {
             bound_until,
-            may_hold_vips: holding || self.previous_run.counts_as_holding(self.clock.now()),
+            may_hold_vips: holding
+                || !self.kernel.removals.is_empty()
+                || self.previous_run.counts_as_holding(self.clock.now()),
         }) {
             Ok(()) => true,
             Err(error) => {

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vip_engine::internal::{Cleanup, Group, GroupId, Input, LocalAddresses};
+use lvsmesh_core::vip_engine::internal::{
+    Cleanup, Group, GroupId, Input, LocalAddresses, fenced_lifetime,
+};
 use lvsmesh_kernel::internal::host_addresses;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
@@ -33,8 +35,9 @@ impl LeaseThread {
         if now >= self.timers.next_filter_reattach_at {
             self.timers.next_filter_reattach_at = now.after(FILTER_REATTACH_INTERVAL);
             self.sync_filter_interfaces();
-            // VIPs left by an earlier run expire within 11 s, so their filters can be removed by now.
-            self.kernel.egress_filter.detach_stale_filters_once();
+            if !self.previous_run.may_have_left_vips(now) {
+                self.kernel.egress_filter.detach_stale_filters_once();
+            }
             if self.segments.values().any(|it| it.responder.has_fault())
                 && !self.socket_opener.is_pending()
             {
@@ -49,7 +52,10 @@ impl LeaseThread {
     /// or replaced since the snapshot.
     pub(super) fn handle_polled_interfaces(&mut self) {
         let Some(polled) = self.interface_poller.take_latest_snapshot() else { return };
-        if self.vips_of_other_programs(&polled.addresses) != self.fleet.local_conflicts {
+        // The snapshot may have addresses that this thread has removed since, and listing thousands again takes long.
+        if self.kernel.removals.is_empty()
+            && self.vips_of_other_programs(&polled.addresses) != self.fleet.local_conflicts
+        {
             self.update_local_conflicts();
         }
         self.attach_deferred_filters();
@@ -70,8 +76,10 @@ impl LeaseThread {
     /// Returns the VIPs among `local` that this agent has not added.
     fn vips_of_other_programs(&self, local: &LocalAddresses) -> LocalAddresses {
         let others = self.groups.values().flat_map(|group| {
-            let addresses =
-                group.vip.addresses.iter().filter(|address| !group.has_added(**address));
+            let is_own = |address: IpAddr| {
+                group.has_added(address) || self.kernel.removals.contains(address)
+            };
+            let addresses = group.vip.addresses.iter().filter(move |address| !is_own(**address));
             addresses.map(|address| (group.vip.interface.clone(), *address))
         });
         others.filter(|entry| local.contains(entry)).collect()
@@ -107,13 +115,15 @@ impl LeaseThread {
         }
     }
 
-    /// Keeps the egress filter attached to exactly the groups' interfaces, except where it is deferred.
+    /// Keeps the egress filter attached to the groups' interfaces, except where it is deferred, and to those with
+    /// addresses that await their removal.
     fn sync_filter_interfaces(&mut self) {
-        let (deferred, used): (BTreeSet<u32>, BTreeSet<u32>) =
+        let (deferred, mut used): (BTreeSet<u32>, BTreeSet<u32>) =
             self.group_ifindexes().into_iter().partition(|it| self.is_filter_deferred(*it));
         for ifindex in deferred {
             self.kernel.egress_filter.detach_stale_filter(ifindex);
         }
+        used.extend(self.kernel.removals.ifindexes());
         self.kernel.egress_filter.sync_interfaces(&used, self.kernel.guard.as_ref());
     }
 
@@ -184,13 +194,17 @@ impl LeaseThread {
             tracing::warn!(vip = %address, "removed a VIP that the previous agent left behind");
         }
         wait_for.map_or(Ok(()), |address| {
+            let seconds = self.previous_run.longest_wait().as_secs();
             Err(format!(
-                "the previous agent may have left {address} there, which expires within 12 s"
+                "the previous agent may have left {address} there, which expires within {seconds} s"
             ))
         })
     }
 
     fn install(&mut self, mut setup: Setup) {
+        let lifetime = fenced_lifetime(setup.groups.iter().map(|(vip, _)| vip));
+        self.kernel.address_manager.set_fenced_lifetime(lifetime);
+        self.previous_run.expect_lifetime(lifetime);
         self.clean_up_after_previous_run(&mut setup);
         // Release removed groups first, because one of their addresses may now belong to another group.
         let names: BTreeSet<&String> = setup.groups.iter().map(|(vip, _)| &vip.name).collect();

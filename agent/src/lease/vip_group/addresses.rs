@@ -9,10 +9,12 @@ use lvsmesh_core::vip_engine::internal::Group;
 use lvsmesh_kernel::egress_filter::Guarded;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
-use super::{GroupContext, Operation, VipGroup};
+use super::{GroupContext, Operation, VipGroup, Withheld};
 use crate::crash_guard;
+use crate::lease::egress_filter::address_entry;
+use crate::lease::work_budget::Work;
 
-/// Lifetime of a VIP address, in whole seconds. It can last a second longer, as the kernel checks once a second.
+/// Lifetime of an address without the egress filter. It can last a second longer, as the kernel checks once a second.
 const ADDRESS_LIFETIME: Duration = Duration::from_secs(2);
 
 impl VipGroup {
@@ -88,38 +90,56 @@ impl VipGroup {
                 .is_some_and(|ifindex| context.egress_filter.interface_fault(ifindex).is_none())
     }
 
-    pub(super) fn renew_address(&mut self, address: IpAddr, context: &mut GroupContext<'_>) {
+    pub(super) fn renew_address(
+        &mut self,
+        address: IpAddr,
+        context: &mut GroupContext<'_>,
+    ) -> Result<(), Withheld> {
         let is_fresh = |ifindex| context.address_manager.skip_fenced_renewal((ifindex, address));
-        if !(self.is_filtered(context) && self.ifindex().is_some_and(is_fresh)) {
-            self.add_address(address, context);
+        if self.is_filtered(context) && self.ifindex().is_some_and(is_fresh) {
+            return Ok(());
         }
+        self.add_address(address, context)
     }
 
-    pub(super) fn add_address(&mut self, address: IpAddr, context: &mut GroupContext<'_>) {
-        let (Some(ifindex), is_filtered) = (self.ifindex(), self.is_filtered(context)) else {
-            return;
-        };
-        let has_outdated_label = self
-            .added_addresses
-            .get(&(ifindex, address))
-            .is_some_and(|added| added.label() != self.vip.label(address));
+    pub(super) fn add_address(
+        &mut self,
+        address: IpAddr,
+        context: &mut GroupContext<'_>,
+    ) -> Result<(), Withheld> {
+        let Some(ifindex) = self.ifindex() else { return Ok(()) };
+        let key = (ifindex, address);
+        let is_filtered = self.is_filtered(context);
+        let is_renewed_in_background = is_filtered && context.address_manager.is_renewing(key);
+        if !is_renewed_in_background && !context.budget.has_time_for(Work::Addresses) {
+            return Err(Withheld);
+        }
+        self.added_addresses.extend(context.reclaim(ifindex, address).map(|it| (key, it)));
+        let has_outdated_label =
+            self.added_addresses.get(&key).is_some_and(|it| it.label() != self.vip.label(address));
         if has_outdated_label {
+            if !context.budget.has_time_for(Work::Addresses) {
+                return Err(Withheld);
+            }
             // The kernel cannot change the label of an existing address.
-            self.remove_addresses(|index, added| (index, added) == (ifindex, address), context);
+            self.remove_addresses(|index, added| (index, added) == key, context);
         }
         self.relabelled.remove(&address);
         // The guard must know the address before the kernel has it.
-        self.added_addresses.entry((ifindex, address)).or_insert_with(|| {
+        self.added_addresses.entry(key).or_insert_with(|| {
             context
                 .guard
                 .inspect(|guard| guard.register_vips([crash_guard::Vip { ifindex, address }]));
             PreparedAddress::with_label(ifindex, address, ADDRESS_LIFETIME, self.vip.label(address))
         });
+        let started_at = context.clock.now();
         if !self.may_emit(context) {
-            return;
+            return Err(Withheld);
         }
-        let Some(prepared) = self.added_addresses.get_mut(&(ifindex, address)) else { return };
-        match context.address_manager.claim(prepared, is_filtered) {
+        let Some(prepared) = self.added_addresses.get_mut(&key) else { return Ok(()) };
+        let outcome = context.address_manager.claim(prepared, is_filtered);
+        context.budget.spend(Work::Addresses, context.clock.now().since(started_at));
+        match outcome {
             Ok(()) => {
                 context.counters.address_refreshes.add();
                 self.errors.remove(&Operation::AddAddress(address));
@@ -137,6 +157,7 @@ impl VipGroup {
                 context,
             ),
         }
+        Ok(())
     }
 
     /// Removes the added addresses that `is_selected` accepts, by interface index and address. That needs no lease.
@@ -152,15 +173,7 @@ impl VipGroup {
             self.relabelled.remove(&address);
             // Publish the removal first, so that the reconciler does not report it as drift.
             context.status_tx.send_if_modified(|status| status.attached.remove(&address));
-            if let Err(error) = context.address_manager.release(prepared) {
-                // The address's lifetime expires soon anyway.
-                tracing::error!(vip = %address, %error, "cannot remove a VIP");
-                return true;
-            }
-            context
-                .guard
-                .inspect(|guard| guard.unregister_vips([crash_guard::Vip { ifindex, address }]));
-            false
+            !context.remove_or_block(prepared)
         });
     }
 
@@ -186,6 +199,12 @@ impl VipGroup {
         let needs_filter = self.is_claimed(context) || self.is_fenced(context);
         if self.ifindex() == Some(ifindex) && needs_filter && !self.is_registered_in_filter() {
             self.register_in_filter(context);
+            if self.is_filtered(context) {
+                // A long claim would outlast the short lifetime of the addresses that it has added so far.
+                for key in self.added_addresses.keys() {
+                    context.address_manager.renew_in_background(*key);
+                }
+            }
         }
     }
 
@@ -193,11 +212,7 @@ impl VipGroup {
     fn register_in_filter(&mut self, context: &mut GroupContext<'_>) {
         let Some((ifindex, source)) = self.segment_key() else { return };
         let router = Guarded::Router { ifindex, vrid: self.vip.vrrp.vrid, ipv6: source.is_ipv6() };
-        let addresses = self
-            .vip
-            .addresses
-            .iter()
-            .map(|address| Guarded::Address { address: *address, ifindex });
+        let addresses = self.vip.addresses.iter().map(|address| address_entry(ifindex, *address));
         let until = context
             .clock
             .now_unless_suspended()

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{Engine, Group};
+use lvsmesh_core::vip_engine::internal::{Engine, Group, GroupEffect, GroupId};
 use tokio::sync::watch;
 
-use super::VipGroup;
+use super::{PendingRemovals, VipGroup};
 use crate::crash_guard::Guard;
 use crate::lease::address_renewal::AddressManager;
 use crate::lease::clock::Clock;
@@ -15,6 +15,7 @@ use crate::lease::counters::Counters;
 use crate::lease::egress_filter::FilterManager;
 use crate::lease::segment::{Segment, SegmentKey};
 use crate::lease::status::LeaseStatus;
+use crate::lease::work_budget::WorkBudget;
 
 /// The parts of the lease thread that a group borrows in order to send packets and change kernel state.
 pub(in crate::lease) struct GroupContext<'a> {
@@ -23,6 +24,10 @@ pub(in crate::lease) struct GroupContext<'a> {
     pub(in crate::lease) segments: &'a BTreeMap<SegmentKey, Segment>,
     pub(in crate::lease) address_manager: &'a mut AddressManager,
     pub(in crate::lease) egress_filter: &'a mut FilterManager,
+    pub(in crate::lease) removals: &'a mut PendingRemovals,
+    pub(in crate::lease) budget: &'a mut WorkBudget,
+    /// The current step's effects that go back to the engine.
+    pub(in crate::lease) withheld: &'a mut Vec<(GroupId, GroupEffect)>,
     pub(in crate::lease) counters: &'a Counters,
     pub(in crate::lease) guard: Option<&'a Guard>,
     pub(in crate::lease) status_tx: &'a watch::Sender<LeaseStatus>,

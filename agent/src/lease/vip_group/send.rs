@@ -4,14 +4,15 @@
 use std::net::IpAddr;
 
 use lvsmesh_core::model::Peers;
-use lvsmesh_core::vip_engine::internal::AdvertKind;
+use lvsmesh_core::vip_engine::internal::{AdvertKind, GroupEffect};
 use lvsmesh_core::vrrp::packet::frame;
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, group};
 
-use super::{GroupContext, Operation, VipGroup};
+use super::{GroupContext, Operation, VipGroup, Withheld};
 use crate::crash_guard::Goodbye;
 use crate::lease::arp_responder::Request;
 use crate::lease::interface::unicast_destinations;
+use crate::lease::work_budget::Work;
 
 impl VipGroup {
     /// Returns the destinations of the group's adverts. `None` is the multicast group.
@@ -123,21 +124,35 @@ impl VipGroup {
         }
     }
 
-    pub(super) fn announce(&mut self, address: IpAddr, context: &GroupContext<'_>) {
+    pub(super) fn announce(
+        &mut self,
+        address: IpAddr,
+        context: &mut GroupContext<'_>,
+    ) -> Result<(), Withheld> {
         let (Some(segment), Ok(interface)) = (self.segment(context), &self.interface) else {
-            return;
+            return Ok(());
         };
-        let mac = self.vip.virtual_mac().unwrap_or_else(|| segment.current_mac());
-        if segment.responder.fault(address).is_none() && self.may_emit(context) {
-            match segment.send_announcement(address, mac, interface.is_router) {
-                Ok(()) => context.counters.garps_sent.add(),
-                Err(error) => self.record_error(
-                    Operation::SendFrame,
-                    format!("announcing {address}: {error}"),
-                    context,
-                ),
-            }
+        if segment.responder.fault(address).is_some() {
+            return Ok(());
         }
+        let started_at = context.clock.now();
+        let mac = self.vip.virtual_mac().unwrap_or_else(|| segment.current_mac());
+        let is_ready = !context.withheld.contains(&(self.id, GroupEffect::AddAddress(address)))
+            && !context.removals.contains(address);
+        if !(is_ready && context.budget.has_time_for(Work::Announcements) && self.may_emit(context))
+        {
+            return Err(Withheld);
+        }
+        match segment.send_announcement(address, mac, interface.is_router) {
+            Ok(()) => context.counters.garps_sent.add(),
+            Err(error) => self.record_error(
+                Operation::SendFrame,
+                format!("announcing {address}: {error}"),
+                context,
+            ),
+        }
+        context.budget.spend(Work::Announcements, context.clock.now().since(started_at));
+        Ok(())
     }
 
     /// Answers an ARP request or neighbour solicitation for one of the group's addresses, if this node serves it.

@@ -94,12 +94,18 @@ impl VipGroup {
         context: &GroupContext<'_>,
         status: &mut LeaseStatus,
     ) {
-        let claim = match (group.is_claimed(), group.is_about_to_claim()) {
+        let claim = match (
+            group.is_fully_claimed(),
+            group.is_partly_claimed() || group.is_about_to_claim(),
+        ) {
             (true, _) => Claim::Held(group.claim_number()),
             (false, true) => Claim::Pending,
             (false, false) => Claim::Released,
         };
         status.claims.insert(self.vip.name.clone(), claim);
+        if group.is_partly_claimed() {
+            status.partly_claimed.extend(&self.vip.addresses);
+        }
         let is_default = group.is_in_default_set();
         status.yielding |= is_default && group.coexist().state() == State::Yielding;
         if !group.is_claimed() {

@@ -14,6 +14,7 @@ use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{Event, GroupEffect};
 use crate::vip_engine::input::AddressClaim;
+use crate::vip_engine::pacing::Pacing;
 use crate::vip_engine::settings::NodeSettings;
 use crate::vrrp::address_conflicts::AddressConflicts;
 use crate::vrrp::foreign_master_coexistence::{Input, State};
@@ -187,14 +188,18 @@ impl Group {
     }
 
     /// Probes the addresses that are not served, and serves those that are free.
-    pub(super) fn probe_doubtful_addresses(&mut self, context: &mut Context<'_>) {
+    pub(super) fn probe_doubtful_addresses(
+        &mut self,
+        pacing: &mut Pacing,
+        context: &mut Context<'_>,
+    ) {
         if self.is_claimed() {
-            self.probe_added_addresses(context);
+            self.probe_added_addresses(pacing, context);
             self.probe_conflicting_addresses(context);
         }
     }
 
-    fn probe_added_addresses(&mut self, context: &mut Context<'_>) {
+    fn probe_added_addresses(&mut self, pacing: &mut Pacing, context: &mut Context<'_>) {
         let (now, count_before, (required_probes, first_interval)) =
             (context.now, self.addresses.added.len(), ADDED_ADDRESS_PROBES);
         self.addresses.added.retain(|address, state| {
@@ -207,7 +212,7 @@ impl Group {
                 return true;
             }
             let is_free = state.unanswered_probes >= required_probes;
-            if !is_free {
+            if !is_free && pacing.take_packet() {
                 state.unanswered_probes += 1;
                 state.next_probe_at = now.after(if state.user.is_some() {
                     CONFLICT_PROBE_INTERVAL

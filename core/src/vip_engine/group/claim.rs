@@ -1,15 +1,15 @@
 //! Claims and releases a group, and schedules the address refreshes, adverts and announcements of a claimed one.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
+use super::bursts::{Burst, Refresh};
 use super::first_claim::FOUND_TABLE_TIMEOUT;
 use crate::model::Attach;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, GroupEffect};
+use crate::vip_engine::pacing::Pacing;
 use crate::vip_engine::schedule::Schedule;
 use crate::vrrp::{Advert, PRIORITY_GOODBYE};
 
@@ -48,9 +48,9 @@ pub(super) enum Awaiting {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sending {
-    schedule: Schedule,
-    /// The rest of an announcement that `garp.interval` spreads out.
-    announcement: Option<Burst>,
+    pub(super) schedule: Schedule,
+    pub(super) refresh: Option<Refresh>,
+    pub(super) announcement: Option<Burst>,
     /// Set from the start of the announcements until an arbiter answers.
     reach_test: Option<ReachTest>,
 }
@@ -62,21 +62,15 @@ struct ReachTest {
     probes_sent: u8,
 }
 
-/// The rest of a burst with one packet for each address.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Burst {
-    pub(super) next_address_index: usize,
-    pub(super) due_at: Mono,
-}
-
 impl Claim {
     fn deadline(&self) -> Option<Mono> {
         match self {
             Self::Released
             | Self::Silent(Awaiting::LeasedClaim | Awaiting::Reclaim | Awaiting::Successor) => None,
             Self::Starting { since, .. } | Self::Silent(Awaiting::Poll { since }) => Some(*since),
-            Self::Serving(Sending { schedule, announcement, reach_test }) => {
+            Self::Serving(Sending { schedule, refresh, announcement, reach_test }) => {
                 let others = [
+                    refresh.map(|it| it.rest.due_at),
                     announcement.map(|rest| rest.due_at),
                     reach_test.map(|test| test.next_probe_at),
                 ];
@@ -187,11 +181,7 @@ impl Group {
     }
 
     /// Emits the claim, address refreshes, advert and announcements that are due.
-    pub(super) fn send_due(
-        &mut self,
-        last_announced_at: &mut BTreeMap<u32, Mono>,
-        context: &mut Context<'_>,
-    ) {
+    pub(super) fn send_due(&mut self, pacing: &mut Pacing, context: &mut Context<'_>) {
         let now = context.now;
         if self.fallback.is_master() && !self.fallback.may_emit(now) {
             // The actions stay due until the next step, before which the caller reads from the segment.
@@ -199,27 +189,33 @@ impl Group {
         }
         let mut sending = match self.claim {
             Claim::Released | Claim::Silent(_) => return,
-            Claim::Serving(sending) => sending,
+            Claim::Serving(mut sending) => {
+                self.complete_claim(&mut sending);
+                sending
+            }
             Claim::Starting { .. } if self.claim_deadline() > Some(now) => return,
             Claim::Starting { is_renewal, .. } => {
                 self.record_served_by_fleet();
                 context.emit(GroupEffect::Claim);
                 self.survey.postpone(now, is_renewal);
                 let needs_refresh = self.vip.attach != Attach::Responder;
+                self.is_partial = needs_refresh && (self.is_partial || !is_renewal);
                 let schedule =
                     Schedule::new(now, self.vip.vrrp.advert_interval, self.vip.garp, needs_refresh);
-                Sending { schedule, announcement: None, reach_test: self.new_reach_test(now) }
+                Sending {
+                    schedule,
+                    refresh: None,
+                    announcement: None,
+                    reach_test: self.new_reach_test(now),
+                }
             }
         };
-        let refresh = if sending.schedule.has_refreshed_addresses() {
-            GroupEffect::RenewAddress
-        } else {
-            GroupEffect::AddAddress
-        };
+        let is_addition = !sending.schedule.has_refreshed_addresses();
         let due = sending.schedule.take_due_actions(now, sending.announcement.is_some());
-        if due.refresh_addresses {
-            self.served_addresses().for_each(|address| context.emit(refresh(address)));
+        if due.refresh_addresses && (is_addition || sending.refresh.is_none()) {
+            sending.refresh = Some(Refresh { rest: Burst::starting(now), is_addition });
         }
+        self.continue_refresh(&mut sending, pacing, context);
         if due.send_advert {
             self.routers.last_advert_at = Some(now);
             context.emit(GroupEffect::Advertise(self.advert(), AdvertKind::Holder));
@@ -228,14 +224,9 @@ impl Group {
             if self.foreign_master(now).is_none() {
                 self.strangers.record_served(Vec::from_iter(self.served_addresses()));
             }
-            sending.announcement = Some(Burst { next_address_index: 0, due_at: now });
+            sending.announcement = Some(Burst::starting(now));
         }
-        if let Some(rest) = sending.announcement.filter(|rest| rest.due_at <= now) {
-            let announce =
-                |address| self.may_use(address).then_some(GroupEffect::Announce(address));
-            sending.announcement =
-                self.send_paced(rest.next_address_index, announce, last_announced_at, context);
-        }
+        self.continue_announcement(&mut sending, pacing, context);
         if let Some(test) = sending.reach_test.as_mut().filter(|test| test.next_probe_at <= now) {
             *test = ReachTest {
                 next_probe_at: now.after(REACH_PROBE_INTERVAL),
@@ -244,30 +235,5 @@ impl Group {
             context.emit(GroupEffect::ProbeArbiters);
         }
         self.claim = Claim::Serving(sending);
-    }
-
-    /// Emits each address's `packet` from `first_index` on, as fast as `garp.interval` allows. Returns what remains.
-    pub(super) fn send_paced(
-        &self,
-        first_index: usize,
-        packet: impl Fn(IpAddr) -> Option<GroupEffect>,
-        last_announced_at: &mut BTreeMap<u32, Mono>,
-        context: &mut Context<'_>,
-    ) -> Option<Burst> {
-        let (ifindex, now) = (self.link?.ifindex, context.now);
-        let remaining = self.vip.addresses.iter().enumerate().skip(first_index);
-        for (next_address_index, effect) in
-            remaining.filter_map(|(index, address)| Some((index, packet(*address)?)))
-        {
-            let due_at = last_announced_at
-                .get(&ifindex)
-                .map_or(now, |last| last.after(self.vip.garp.interval));
-            if due_at > now {
-                return Some(Burst { next_address_index, due_at });
-            }
-            context.emit(effect);
-            last_announced_at.insert(ifindex, now);
-        }
-        None
     }
 }

@@ -3,7 +3,6 @@
 //! Until it knows that, its claim would be a first one, and yield to any stranger. The rounds are limited, because the
 //! holder may not serve an address, or a proxy may answer for it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::survey::REPLY_TIMEOUT;
@@ -11,6 +10,7 @@ use super::{Group, GroupState};
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::GroupEffect;
+use crate::vip_engine::pacing::Pacing;
 
 const ROUNDS: u8 = 3;
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,11 +50,7 @@ impl Group {
     }
 
     /// Probes the unknown addresses, as fast as `garp.interval` allows.
-    pub(super) fn learn_if_due(
-        &mut self,
-        last_sent_at: &mut BTreeMap<u32, Mono>,
-        context: &mut Context<'_>,
-    ) {
+    pub(super) fn learn_if_due(&mut self, pacing: &mut Pacing, context: &mut Context<'_>) {
         let (now, settings) = (context.now, context.settings);
         if !self.is_learning() {
             self.learning.rounds_left = 0;
@@ -68,7 +64,8 @@ impl Group {
             (can_recognize_holder && !self.strangers.served.contains(&address))
                 .then_some(GroupEffect::Probe(address))
         };
-        let rest = self.send_paced(self.learning.next_index, probe, last_sent_at, context);
+        let remaining = self.learning.next_index..self.vip.addresses.len();
+        let rest = self.send_paced(remaining, probe, pacing, context);
         let learning = &mut self.learning;
         if can_recognize_holder {
             learning.replies_end_at = now.after(REPLY_TIMEOUT);

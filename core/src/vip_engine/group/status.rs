@@ -36,6 +36,7 @@ pub enum GroupState {
 struct Summary {
     state: GroupState,
     is_claimed: bool,
+    is_fully_claimed: bool,
     master: Master,
     leased_state: LeasedState,
     claim_number: u64,
@@ -95,6 +96,18 @@ impl Group {
     #[must_use]
     pub const fn is_claimed(&self) -> bool {
         !matches!(self.claim, Claim::Released | Claim::Starting { is_renewal: false, .. })
+    }
+
+    /// Whether the group is claimed, and its last address has been added. Routes, scripts and status wait for that.
+    #[must_use]
+    pub const fn is_fully_claimed(&self) -> bool {
+        self.is_claimed() && !self.is_partial
+    }
+
+    /// Whether the group is claimed, and not all its addresses have been added yet.
+    #[must_use]
+    pub const fn is_partly_claimed(&self) -> bool {
+        self.is_claimed() && self.is_partial
     }
 
     /// Whether the group is claimed and not silent.
@@ -180,6 +193,7 @@ impl Group {
         Summary {
             state: self.state(),
             is_claimed: self.is_claimed(),
+            is_fully_claimed: self.is_fully_claimed(),
             master: self.master(),
             leased_state: self.coexist.state(),
             claim_number: self.claim_number(),

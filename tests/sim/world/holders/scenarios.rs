@@ -1,5 +1,6 @@
 //! Scripted faults of kernels, other hosts and named failover sets. The seed chooses the groups and the timing.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::failover::Loss;
@@ -8,11 +9,12 @@ use lvsmesh_core::vip_engine::internal::GroupId;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use super::SECOND;
-use crate::faults::Fault;
+use crate::faults::{Fault, random_kill};
 use crate::site::{Accident, DiskFault, Site};
 use crate::world::groups::possible_addresses;
 use crate::world::hosts::{HOST_MAC, Host};
 use crate::world::sets::NamedSets;
+use crate::world::slow_kernel::SlowKernel;
 use crate::world::{Violation, World};
 
 type Outcome = Result<(), Violation>;
@@ -320,4 +322,43 @@ pub(crate) fn healed_split_ends_without_adverts(world: &mut World) -> Outcome {
 pub(crate) fn named_set_with_priority_two_stays(world: &mut World) -> Outcome {
     world.start_named_sets(&pair(), |vip| vip.vrrp.priority = 2)?;
     world.expect_for(30 * SECOND, "both sets stay", World::are_named_sets_on_preferred_directors)
+}
+
+/// A planned move of 300 addresses meets a fault while the old holder still removes them, and the new one adds them.
+pub(crate) fn large_claim_or_release_that_is_cut_short_leaves_one_holder(
+    world: &mut World,
+) -> Outcome {
+    world.segments.slow_kernel = Some(SlowKernel::default());
+    world.start_and_settle(&pair_with_witness(), |vip| {
+        let network = vip.name.parse().unwrap();
+        vip.attach = Attach::Address;
+        vip.addresses.truncate(1);
+        vip.addresses.extend((1..150).map(|last| IpAddr::from([10, 2, network, last])));
+        vip.excluded = 149;
+    })?;
+    for _ in 0..4 {
+        let holder = world.sole_holder(0).ok_or(Violation::new("the holder has released"))?;
+        let successor = 1 - holder;
+        world.begin_fault(Fault::Move { node: holder, successor })?;
+        world.expect_within(world.failover_timeout(), "both have some of the addresses", |it| {
+            [holder, successor]
+                .iter()
+                .all(|node| (1..300).contains(&it.machines[*node].kernel.addresses.len()))
+        })?;
+        let node = world.rng.index(2);
+        let fault = match world.rng.index(4) {
+            0 => random_kill(node, &mut world.rng),
+            1 => Fault::Pause { node },
+            2 => Fault::Cut { from: 1 << node, to: u8::MAX, lease: true, raft: true },
+            _ => Fault::Move { node: successor, successor: holder },
+        };
+        world.begin_fault(fault)?;
+        let duration = world.rng.in_range(0..2 * world.promise());
+        world.pass(duration)?;
+        world.end_fault(fault)?;
+        // The addresses of a killed agent may have to expire first.
+        world.pass(13 * SECOND)?;
+        world.wait_until_all_served()?;
+    }
+    Ok(())
 }
