@@ -164,10 +164,16 @@ async fn supervise_sources<P: Proposer, U: ConnectionTracker>(
             let safeguards = Safeguards::new(config.1);
             let (proposer, state, context) = (proposer.clone(), state.clone(), context.clone());
             let bridges = Bridges::new(&pool, &config.0, context.checks.clone());
-            let syncer =
-                PoolSyncer { pool: pool.clone(), safeguards, bridges, proposer, state, context };
-            let source = config.0.clone();
-            let task = tasks.spawn(async move { run_source(&source, syncer).await });
+            let syncer = PoolSyncer {
+                pool: pool.clone(),
+                source: config.0.clone(),
+                safeguards,
+                bridges,
+                proposer,
+                state,
+                context,
+            };
+            let task = tasks.spawn(run_source(syncer));
             running.insert(pool, (config, task));
         }
         // Reap aborted tasks.
@@ -188,12 +194,9 @@ fn source_configs(state: &State) -> BTreeMap<String, SourceConfig> {
 }
 
 /// Runs a pool's discovery source forever. Each source type implements [`Source`] and has a match arm here.
-async fn run_source<P: Proposer, U: ConnectionTracker>(
-    source: &Discovery,
-    syncer: PoolSyncer<P, U>,
-) {
+async fn run_source<P: Proposer, U: ConnectionTracker>(syncer: PoolSyncer<P, U>) {
     let secrets = syncer.context.secrets.clone();
-    match source {
+    match &syncer.source.clone() {
         Discovery::File(source) => syncer.run(File::new(source)).await,
         Discovery::Dns(source) => syncer.run(Dns::new(source)).await,
         Discovery::Http(source) => syncer.run(Http::new(source, &secrets)).await,
@@ -211,6 +214,7 @@ async fn run_source<P: Proposer, U: ConnectionTracker>(
 /// Syncs one pool from its discovery source into the Raft log.
 struct PoolSyncer<P, U> {
     pool: String,
+    source: Discovery,
     safeguards: Safeguards,
     bridges: Bridges,
     proposer: P,
@@ -224,8 +228,8 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         loop {
             let (result, unhealthy, mut warnings) = match source.snapshot().await {
                 Ok(_) if source.is_certainly_empty() => {
-                    let reason = "the service has no endpoints, so no real server is usable";
-                    (Err(reason.to_owned()), self.current_servers(), Warnings::default())
+                    let (reason, gone) = self.interpret_empty_service();
+                    (Err(reason.to_owned()), gone, Warnings::default())
                 }
                 Ok(found) => {
                     let warnings = found.warnings();
@@ -306,6 +310,11 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
             None
         };
         let state = self.state.borrow().state.clone();
+        let configured = state.document().pool(&self.pool).map(|it| &it.source);
+        if !matches!(configured, Some(PoolSource::Discovery(it)) if *it == self.source) {
+            // The result would pass for one of the new source. Retry, in case that change is undone at once.
+            return Err("the pool's source has changed".to_owned());
+        }
         let (pool, previous) = (&self.pool, state.discovered(&self.pool));
         let unhealthy =
             last_reported_unhealthy(result.as_deref().unwrap_or_default(), unhealthy, previous);
@@ -352,11 +361,21 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         Ok((has_changed, again))
     }
 
-    fn current_servers(&self) -> BTreeSet<SocketAddr> {
+    /// Returns the reason to report for a service without endpoints, and the servers that it proves to be gone: those
+    /// that it has listed itself.
+    fn interpret_empty_service(&self) -> (&'static str, BTreeSet<SocketAddr>) {
         let applied = self.state.borrow();
-        let servers =
-            applied.state.discovered(&self.pool).into_iter().flat_map(|it| &it.real_servers);
-        servers.map(RealServer::socket_addr).collect()
+        let last = applied.state.discovered(&self.pool);
+        let servers = last.into_iter().flat_map(|it| &it.real_servers).map(RealServer::socket_addr);
+        match last.map(|it| &it.inherited).filter(|it| !it.is_empty()) {
+            Some(inherited) => (
+                "the service has no endpoints; the real servers from before the switch to it stay",
+                servers.filter(|it| !inherited.contains(it)).collect(),
+            ),
+            None => {
+                ("the service has no endpoints, so no real server is usable", servers.collect())
+            }
+        }
     }
 
     async fn propose(&self, discovered: Discovered) -> Result<(), String> {

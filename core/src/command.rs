@@ -340,6 +340,12 @@ pub struct Discovered {
     pub unhealthy: BTreeSet<SocketAddr>,
     /// The real servers that the source no longer lists. They stay with weight 0 while their connections drain.
     pub unlisted: BTreeSet<SocketAddr>,
+    /// The real servers of an earlier source or static list that the current source has never listed.
+    ///
+    /// Older agents drop this field, so replicas may differ in it. Only proposals may depend on it, and never the
+    /// outcome of an entry.
+    #[doc(hidden)]
+    pub inherited: BTreeSet<SocketAddr>,
 }
 
 /// Whether a discovery result is up to date.

@@ -88,6 +88,7 @@ pub fn merge_discovery_result(
                 real_servers: by_address.into_values().collect(),
                 unhealthy: BTreeSet::new(),
                 unlisted: BTreeSet::new(),
+                inherited: BTreeSet::new(),
             };
         }
         Ok(_) => "the discovery source returned no real servers".to_owned(),
@@ -105,6 +106,7 @@ pub fn merge_discovery_result(
         real_servers,
         unhealthy: BTreeSet::new(),
         unlisted: BTreeSet::new(),
+        inherited: BTreeSet::new(),
     }
 }
 
@@ -146,6 +148,7 @@ mod tests {
             real_servers: vec![real_server(3, 80, 1)],
             unhealthy: [].into(),
             unlisted: [].into(),
+            inherited: [].into(),
         };
         let empty = "the discovery source returned no real servers";
         let stale = |reason: &str| SourceStatus::Stale(reason.into());
@@ -168,6 +171,7 @@ mod tests {
                 real_servers,
                 unhealthy: [].into(),
                 unlisted: [].into(),
+                inherited: [].into(),
             };
             assert_eq!(merge_discovery_result("web", result, last), expected, "{reason}");
         }

@@ -1,3 +1,5 @@
+mod empty_service;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -489,34 +491,4 @@ fn only_a_server_that_its_agent_has_not_set_up_waits_for_the_log() {
     fleet.apply_command(Command::Discovered(result));
     fleet.mark_ready(crate::fixtures::WEB_1);
     assert_eq!(servers_awaiting_setup(&fleet.state, "web", &found), BTreeSet::new());
-}
-
-#[tokio::test]
-async fn last_pods_are_down_only_if_their_slices_exist_and_are_empty() {
-    use serde_json::json;
-
-    let metadata = json!({ "name": "web-a", "resourceVersion": "1" });
-    for (slices, is_down) in [(json!([{ "metadata": metadata }]), true), (json!([]), false)] {
-        let list = json!({ "metadata": metadata, "items": slices }).to_string();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let source = lvsmesh_core::model::KubernetesSource {
-            service: "web".to_owned(),
-            namespace: Some("default".to_owned()),
-            port: None,
-            url: Some(format!("http://{}", listener.local_addr().unwrap())),
-            token_file: None,
-            verify: true,
-            tls: Default::default(),
-        };
-        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(list)).into_future());
-        let log = FakeLog::new(document_with_source(Discovery::Kubernetes(source)));
-        let pod = RealServer::new([10, 0, 0, 1].into(), 80, 1);
-        let last = lvsmesh_core::discovery::merge_discovery_result("web", Ok(vec![pod]), None);
-        log.propose(Command::Discovered(last)).await.unwrap();
-        let (_status, raft_status) = watch::channel(leader_status());
-        tokio::spawn(run_discovery(log.clone(), raft_status, SourceWarnings::default()));
-        log.wait_for_pool("stale", &[80]).await;
-        let found = log.state.borrow().state.discovered("web").cloned().unwrap();
-        assert_eq!(found.unhealthy.contains(&pod.socket_addr()), is_down, "{found:?}");
-    }
 }

@@ -220,6 +220,7 @@ fn warnings_are_one_line_each_and_ordered_by_urgency() {
         real_servers: vec![real_server(3), real_server(102)],
         unhealthy: [].into(),
         unlisted: [].into(),
+        inherited: [].into(),
     }));
     let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
     fleet.apply_command(Command::Ready(Readiness { node: LVS_2, digest: 1, fault, items: None }));

@@ -135,6 +135,7 @@ impl Safeguards {
         let mut reevaluate_by =
             |at: Mono| reevaluate_at = Some(reevaluate_at.map_or(at, |other: Mono| other.min(at)));
         let mut flapping = Vec::new();
+        let mut inherited = last.map(|last| last.inherited.clone()).unwrap_or_default();
         let listed = match next.status {
             SourceStatus::Synced => Some(std::mem::take(&mut next.real_servers)),
             SourceStatus::Stale(_) | SourceStatus::Lost(_) => {
@@ -142,6 +143,9 @@ impl Safeguards {
             }
         };
         if let Some(mut listed) = listed {
+            for server in &listed {
+                inherited.remove(&server.socket_addr());
+            }
             let mut kept = retiring_servers(previous, &listed);
             if let Some(Shrink { since, previous_count }) =
                 self.update_shrink(previous, &listed, now)
@@ -184,15 +188,17 @@ impl Safeguards {
             keep
         });
         // A new leader has no drain times until the source responds, so it keeps the replicated list meanwhile.
-        let inherited = last.filter(|_| next.status != SourceStatus::Synced);
+        let replicated = last.filter(|_| next.status != SourceStatus::Synced);
         let is_unlisted = |server: &&RealServer| {
             let address = server.socket_addr();
             self.draining_since.contains_key(&address)
                 || (server.weight == 0
-                    && inherited.is_some_and(|last| last.unlisted.contains(&address)))
+                    && replicated.is_some_and(|last| last.unlisted.contains(&address)))
         };
         next.unlisted =
             next.real_servers.iter().filter(is_unlisted).map(RealServer::socket_addr).collect();
+        let remaining = next.real_servers.iter().map(RealServer::socket_addr);
+        next.inherited = remaining.filter(|it| inherited.contains(it)).collect();
         SafeguardedResult { discovered: next, again: reevaluate_at, restless: flapping }
     }
 

@@ -549,6 +549,7 @@ fn discovered_pool_uses_latest_discovery_result() {
         real_servers,
         unhealthy: [].into(),
         unlisted: [].into(),
+        inherited: [].into(),
     }));
     assert_eq!(fleet.table(), [(100, vec![(9, 4)])]);
     fleet.report_readiness(WEB_1, None);

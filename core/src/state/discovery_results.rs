@@ -45,8 +45,7 @@ impl State {
         let document = Arc::clone(self.document());
         let Some(pool) = discovered_pool(&document, &discovered.pool) else { return };
         let unprobed = self.find_unprobed([(pool, discovered.real_servers.as_slice())]);
-        let listed: BTreeSet<SocketAddr> =
-            discovered.real_servers.iter().map(RealServer::socket_addr).collect();
+        let listed = addresses(&discovered.real_servers);
         let previous = self.real_servers(pool).iter().map(RealServer::socket_addr);
         let removed: Vec<SocketAddr> = previous.filter(|it| !listed.contains(it)).collect();
         self.store_discovery_result(discovered);
@@ -73,16 +72,18 @@ impl State {
 
     /// Drops the discovery results of pools that no longer have a source. If a pool's query has changed, the old result
     /// is kept and marked stale until a new one arrives, so that a typo in the source does not empty a serving pool.
+    /// After any change to the source, which may now be another cluster, the servers count as inherited.
     pub(super) fn prune_discovery_results(&mut self, before: &Document) {
         let document = Arc::clone(self.document());
         self.discovered.retain(|name, discovered| {
             let Some(discovery) = document.pool(name).and_then(discovery_source) else {
                 return false;
             };
-            let same_query = before
-                .pool(name)
-                .and_then(discovery_source)
-                .is_some_and(|old| old.has_same_query(discovery));
+            let old_source = before.pool(name).and_then(discovery_source);
+            if old_source != Some(discovery) {
+                discovered.inherited = addresses(&discovered.real_servers);
+            }
+            let same_query = old_source.is_some_and(|old| old.has_same_query(discovery));
             if !same_query && !discovered.real_servers.is_empty() {
                 let reason = "the discovery source has changed and has not responded yet";
                 discovered.status = SourceStatus::Stale(reason.to_owned());
@@ -114,6 +115,7 @@ impl State {
                 let kept = Discovered {
                     pool: pool.name.clone(),
                     status,
+                    inherited: addresses(&real_servers),
                     real_servers,
                     unhealthy: BTreeSet::new(),
                     unlisted: BTreeSet::new(),
@@ -122,6 +124,10 @@ impl State {
             }
         }
     }
+}
+
+fn addresses(servers: &[RealServer]) -> BTreeSet<SocketAddr> {
+    servers.iter().map(RealServer::socket_addr).collect()
 }
 
 fn discovered_pool<'a>(document: &'a Document, name: &str) -> Option<&'a Pool> {

@@ -85,6 +85,7 @@ fn discovery_result(servers: &[u8], status: SourceStatus) -> Command {
         real_servers,
         unhealthy: [].into(),
         unlisted: [].into(),
+        inherited: [].into(),
     })
 }
 
@@ -432,6 +433,33 @@ fn discovery_result_is_stale_when_query_changes_and_dropped_when_source_is_remov
 }
 
 #[test]
+fn servers_are_inherited_after_each_change_of_the_source_and_after_no_other() {
+    let with_dns = |name: &str| {
+        let mut document = document(&[]);
+        document.pools[0].source = dns_source(name);
+        document
+    };
+    let inherited = |fleet: &Fixture| fleet.state.discovered("web").unwrap().inherited.clone();
+    let mut fleet = Fixture::new();
+    fleet.state.raise_cluster_version(crate::version::LEVEL);
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    fleet.apply_command(apply_document_command(with_dns("one"), None));
+    assert_eq!(inherited(&fleet), [server(3).socket_addr()].into());
+
+    fleet.apply_command(discovery_result(&[4], SourceStatus::Synced));
+    let mut without_services = with_dns("one");
+    without_services.services.clear();
+    fleet.apply_command(apply_document_command(without_services, None));
+    assert_eq!(inherited(&fleet), [].into());
+
+    fleet.apply_command(apply_document_command(with_dns("two"), None));
+    assert_eq!(inherited(&fleet), [server(4).socket_addr()].into());
+    fleet.apply_command(discovery_result(&[5], SourceStatus::Synced));
+    fleet.apply_command(apply_document_command(with_dns("one"), None));
+    assert_eq!(inherited(&fleet), [server(5).socket_addr()].into(), "a rollback is a change too");
+}
+
+#[test]
 fn empty_discovery_result_is_dropped_when_query_changes() {
     let mut with_dns = document(&[]);
     with_dns.pools[0].source = dns_source("one");
@@ -515,7 +543,8 @@ fn snapshot_restore_fails_on_invalid_members_but_not_on_reports_of_unknown_objec
         ("readiness of a stranger",     |p| p.readiness.push(Readiness { node: NodeId(7), digest: 0, fault: None, items: None })),
         ("health of a stranger",        |p| p.health.push(HealthChange { pool: "other".into(), ..p.health[0].clone() })),
         ("a source for a listed pool",  |p| p.discovered.push(Discovered {
-                                            pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![], unhealthy: [].into(), unlisted: [].into() })),
+                                            pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![], unhealthy: [].into(),
+                                            unlisted: [].into(), inherited: [].into() })),
     ];
     for (case, corrupt) in cases {
         let mut parts = good.clone();
@@ -606,6 +635,7 @@ fn discovered_server_is_down_until_probed_and_survives_snapshot() {
             real_servers: last_octets.iter().map(|&last| server(last)).collect(),
             unhealthy: [].into(),
             unlisted: [].into(),
+            inherited: [].into(),
         })
     };
     fleet.apply_command(discover(&[3]));

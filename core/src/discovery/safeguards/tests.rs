@@ -108,6 +108,25 @@ fn result_names_the_unlisted_real_servers_also_under_a_new_leader() {
 }
 
 #[test]
+fn real_server_is_inherited_until_the_source_lists_it_or_it_leaves() {
+    let inherited = |pool: &TestPool| pool.last_discovered.clone().unwrap().inherited;
+    let both = BTreeSet::from([1, 2].map(server_address));
+    let mut pool = TestPool::new(Guard::default(), &[1, 2]);
+    pool.last_discovered.as_mut().unwrap().inherited = both.clone();
+    pool.apply_result(1, Err("timed out".into()));
+    pool.discover(2, &[]);
+    assert_eq!(inherited(&pool), both);
+
+    pool.can_listed_serve = false;
+    assert_eq!(pool.discover(3, &[2, 3]), "1:1 2:1 3:1");
+    assert_eq!(inherited(&pool), [server_address(1)].into());
+    pool.can_listed_serve = true;
+    pool.discover(4, &[2, 3]);
+    assert_eq!(pool.discover(10, &[2, 3]), "2:1 3:1");
+    assert_eq!(inherited(&pool), BTreeSet::new());
+}
+
+#[test]
 fn unlisted_real_server_drains_until_idle_or_timeout() {
     let mut pool = TestPool::new(Guard::default(), &[1, 2, 3]);
     pool.servers_in_use = BTreeSet::from([server_address(1), server_address(3)]);

@@ -44,6 +44,7 @@ impl TestFleet {
             real_servers: real_servers.to_vec(),
             unhealthy,
             unlisted: [].into(),
+            inherited: [].into(),
         }));
     }
 

@@ -43,6 +43,7 @@ impl TestFleet {
             real_servers: vec![real_server_at(9, 1), real_server_at(10, 0), real_server_at(11, 0)],
             unhealthy: [].into(),
             unlisted: last_octets.iter().map(|it| real_server_at(*it, 0).socket_addr()).collect(),
+            inherited: [].into(),
         }));
     }
 

@@ -106,6 +106,7 @@ fn standby_drops_its_table_while_discovery_lists_it() {
             real_servers: vec![real_server_at(9, 1), real_server_at(second, 1)],
             unhealthy: [].into(),
             unlisted: [].into(),
+            inherited: [].into(),
         }));
         planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
         assert_eq!(planner.plan().table.len(), service_count, "with .{second}");

@@ -270,6 +270,7 @@ impl TestFleet {
                         .collect(),
                     unhealthy: [].into(),
                     unlisted: [].into(),
+                    inherited: [].into(),
                 }));
             }
             Event::Health(pool, server, up) | Event::Suspect(pool, server, up) => {

@@ -63,6 +63,7 @@ fn real_server_keeps_its_other_services_when_it_leaves_a_discovered_pool() {
             real_servers,
             unhealthy: [].into(),
             unlisted: [].into(),
+            inherited: [].into(),
         }));
     };
     discover(&mut fleet, vec![real_server_at(3, 1), real_server_at(7, 1)]);

@@ -66,6 +66,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                         .map(|(it, weight)| RealServer { weight, ..server(it) })
                         .collect(),
                     unlisted: [].into(),
+                    inherited: [].into(),
                 }),
             }
         },

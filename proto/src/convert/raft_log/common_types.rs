@@ -189,6 +189,7 @@ impl From<&Discovered> for internal::Discovered {
             real_servers: discovered.real_servers.iter().map(Into::into).collect(),
             unhealthy: discovered.unhealthy.iter().map(ToString::to_string).collect(),
             unlisted: discovered.unlisted.iter().map(ToString::to_string).collect(),
+            inherited: discovered.inherited.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -215,12 +216,15 @@ impl TryFrom<internal::Discovered> for Discovered {
             wire.unhealthy.iter().map(|at| parse_field("discovered.unhealthy", at, "ADDRESS:PORT"));
         let unlisted =
             wire.unlisted.iter().map(|at| parse_field("discovered.unlisted", at, "ADDRESS:PORT"));
+        let inherited =
+            wire.inherited.iter().map(|at| parse_field("discovered.inherited", at, "ADDRESS:PORT"));
         Ok(Self {
             pool: wire.pool,
             status,
             real_servers,
             unhealthy: unhealthy.collect::<Result<_, _>>()?,
             unlisted: unlisted.collect::<Result<_, _>>()?,
+            inherited: inherited.collect::<Result<_, _>>()?,
         })
     }
 }

@@ -52,7 +52,11 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         known,
     } = snapshot_without_history(state.parts());
     health.iter_mut().for_each(|change| change.on_agent = None);
-    discovered.iter_mut().for_each(|discovered| discovered.reason.clear());
+    for discovered in &mut discovered {
+        discovered.reason.clear();
+        // A node that an older release has run on may lack these.
+        discovered.inherited.clear();
+    }
     let strip_text = |event| v1::Event {
         reason: String::new(),
         author: String::new(),

@@ -271,6 +271,7 @@ fn arb_command() -> impl Strategy<Value = Command> {
                 real_servers,
                 unhealthy: [].into(),
                 unlisted: [].into(),
+                inherited: [].into(),
             })
         }),
     ]
@@ -415,6 +416,7 @@ fn arb_state() -> impl Strategy<Value = State> {
                 real_servers: discovered_servers.clone(),
                 unhealthy: [].into(),
                 unlisted: [].into(),
+                inherited: [].into(),
             };
             apply(&mut state, Command::Discovered(discovered));
             let down = listed.iter().map(|server| HealthChange {

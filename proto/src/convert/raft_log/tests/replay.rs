@@ -234,6 +234,7 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
                     real_servers,
                     unhealthy: [].into(),
                     unlisted: [].into(),
+                    inherited: [].into(),
                 })
             })
             .boxed(),
