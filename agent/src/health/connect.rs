@@ -160,6 +160,11 @@ pub(super) fn classify_error(action: &str, error: &io::Error) -> ProbeResult {
     }
 }
 
+/// Whether the fault of a probe is a refused connection. Another agent reports only this text.
+pub(super) fn is_refusal(fault: &str) -> bool {
+    fault.ends_with(Errno::ECONNREFUSED.desc())
+}
+
 /// Returns the error text without the errno number, such as `Connection refused`.
 pub(super) fn error_text(error: &io::Error) -> String {
     let errno = error.raw_os_error().map(Errno::from_raw);
@@ -183,6 +188,16 @@ mod tests {
             [Errno::ECONNREFUSED, Errno::EHOSTUNREACH, Errno::ENETUNREACH, Errno::ETIMEDOUT]
         {
             assert!(matches!(classify(remote_error), ProbeResult::Failed(_)), "{remote_error}");
+        }
+    }
+
+    #[test]
+    fn only_a_refused_connection_is_a_refusal() {
+        for errno in [Errno::ECONNREFUSED, Errno::ECONNRESET, Errno::EHOSTUNREACH] {
+            let ProbeResult::Failed(fault) = classify_error("asking", &errno.into()) else {
+                panic!("{errno} is no failure");
+            };
+            assert_eq!(is_refusal(&fault), errno == Errno::ECONNREFUSED, "{fault}");
         }
     }
 

@@ -8,11 +8,24 @@ use lvsmesh_core::state::State;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::checks::Checks;
-use super::connect::ProbeResult;
+use super::connect::{ProbeResult, is_refusal};
 use super::probe::run_probe;
 
 /// Maximum number of requests that are queued, and of those that are running.
 pub(super) const MAX_REQUESTS: usize = 64;
+
+/// Why a real server's checks did not pass.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CheckFailure {
+    /// Nothing listens on the port.
+    #[error("its health check fails: {0}")]
+    Refused(String),
+    /// Any other failure, such as a timeout or a wrong answer. A working server has these now and then.
+    #[error("its health check fails: {0}")]
+    Failed(String),
+    #[error("its health check cannot run: {0}")]
+    NotRun(String),
+}
 
 /// Passes requests to the health checks that this node runs as the leader or a holder. Clones share the queue.
 #[derive(Clone, Debug, Default)]
@@ -21,16 +34,18 @@ pub(crate) struct OnDemandChecks(watch::Sender<Option<mpsc::Sender<CheckRequest>
 impl OnDemandChecks {
     /// Runs all checks of a real server, and returns the first failure.
     pub(crate) async fn check(&self, pool: &str, real_server: SocketAddr) -> Result<(), String> {
-        let result = self.check_if_started(pool, real_server).await;
-        result.unwrap_or_else(|| Err("the health checks have not started yet".to_owned()))
+        let Some(failures) = self.check_if_started(pool, real_server).await else {
+            return Err("the health checks have not started yet".to_owned());
+        };
+        failures.first().map_or(Ok(()), |failure| Err(failure.to_string()))
     }
 
-    /// Returns `None` if this node does not run the health checks.
+    /// Returns all failures, or `None` if this node does not run the health checks.
     pub(crate) async fn check_if_started(
         &self,
         pool: &str,
         real_server: SocketAddr,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Vec<CheckFailure>> {
         let queue = self.0.borrow().clone()?;
         let (reply, result) = oneshot::channel();
         queue.send(CheckRequest { pool: pool.to_owned(), real_server, reply }).await.ok()?;
@@ -48,7 +63,7 @@ impl OnDemandChecks {
 pub(super) struct CheckRequest {
     pool: String,
     real_server: SocketAddr,
-    reply: oneshot::Sender<Result<(), String>>,
+    reply: oneshot::Sender<Vec<CheckFailure>>,
 }
 
 impl CheckRequest {
@@ -68,16 +83,17 @@ impl CheckRequest {
                     None => probe.await,
                 };
                 match result {
-                    ProbeResult::Healthy | ProbeResult::Weighted(_) => Ok(()),
-                    ProbeResult::Failed(fault) => Err(format!("its health check fails: {fault}")),
-                    ProbeResult::NotRun(reason) => {
-                        Err(format!("its health check cannot run: {reason}"))
+                    ProbeResult::Healthy | ProbeResult::Weighted(_) => None,
+                    ProbeResult::Failed(fault) if is_refusal(&fault) => {
+                        Some(CheckFailure::Refused(fault))
                     }
+                    ProbeResult::Failed(fault) => Some(CheckFailure::Failed(fault)),
+                    ProbeResult::NotRun(reason) => Some(CheckFailure::NotRun(reason)),
                 }
             });
         }
         async move {
-            let _sent = self.reply.send(join_all(probes).await.into_iter().collect());
+            let _sent = self.reply.send(join_all(probes).await.into_iter().flatten().collect());
         }
     }
 }
