@@ -1,12 +1,13 @@
-//! Directors with a full connection tracking table, or with many interfaces.
+//! Machines with a full connection tracking table, or with many interfaces.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use lvsmesh_kernel::conntrack;
-use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::{Options, reference_lab};
+use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::process::memory_kib;
 use lvsmesh_tests::{Fleet, eventually, timing};
 use netlink_packet_core::{NLA_F_NESTED, NLM_F_CREATE, NLM_F_REQUEST};
@@ -108,6 +109,36 @@ fn full_conntrack_table_is_named_and_only_its_own_timeouts_are_unknown() {
     });
     drop(refusing);
     eventually("a refusal still counts", TIMEOUT, || is_shown(81, " down"));
+}
+
+#[test]
+fn real_server_whose_own_conntrack_table_is_full_fails_the_check_of_its_agent() {
+    let lab = reference_lab();
+    // The agents' own packets need no entry.
+    lab.run_on(
+        RS_1.0,
+        "for hook in prerouting output; do nft \"table ip t { chain $hook { type filter hook $hook priority raw;
+           th dport 80 accept; th sport 80 accept; notrack; ct state new counter; }; }\"; done",
+    );
+    let _application = WebServer::start(lab.node(RS_1.0), 80);
+    let fleet = Fleet::start_on(lab, &Options::default());
+    let pools_and_services = format!(
+        "pools:
+- name: web
+  real_servers: [{{ address: {}, port: 80 }}]
+  check: {{ kind: tcp, by: agent, interval: 1s, timeout: 1s, retries: 0 }}",
+        RS_1.1
+    );
+    fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
+    let is_shown = |text: &str| fleet.ctl.run(&["pool", "list", "web"]).out.contains(text);
+    eventually("it is up", TIMEOUT, || is_shown(" up").then_some(()));
+
+    let server = &fleet.lab.node(RS_1.0).namespace;
+    let mut next_flow = 0;
+    eventually("it is down", TIMEOUT, || {
+        server.run_inside(|| fill_conntrack_table(&mut next_flow));
+        (is_shown(" down") && is_shown("its agent: connecting to")).then_some(())
+    });
 }
 
 #[test]

@@ -29,6 +29,11 @@ impl DropCount {
         reading
     }
 
+    /// Returns a count that never rises.
+    pub(super) fn ignored() -> Self {
+        Self { drops: None, read_at: Instant::now() }
+    }
+
     /// Whether a full table has dropped packets since this reading.
     pub(super) fn has_risen(self) -> bool {
         self.drops.is_some()

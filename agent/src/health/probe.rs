@@ -221,6 +221,13 @@ pub(super) async fn run_probe(probe: Probe) -> ProbeResult {
     discard_late_failure(probe.timeout, probe.run()).await
 }
 
+/// Like [`run_probe`], for a real server that probes itself. Its full connection tracking table drops its clients too,
+/// and therefore excuses no timeout.
+pub(super) async fn run_own_probe(probe: Probe) -> ProbeResult {
+    let probing = Box::pin(probe.kind.run(&probe.target));
+    discard_late_failure(probe.timeout, probe.with_timeout(DropCount::ignored(), probing)).await
+}
+
 /// Completes a probe whose TCP connect is already in progress.
 pub(super) async fn finish_tcp_probe(probe: Probe, tcp_connect: TcpConnect) -> ProbeResult {
     discard_late_failure(probe.timeout, probe.with_timeout(tcp_connect.drops, tcp_connect.finish()))

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 
 use super::command::AllowedPrograms;
 use super::connect::ProbeResult;
-use super::probe::{Probe, ProbeKind, run_probe};
+use super::probe::{Probe, ProbeKind, run_own_probe, run_probe};
 use super::remote_probe::RemoteProbe;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
@@ -40,7 +40,7 @@ pub async fn handle_probe_request(
         target: real_server.socket_addr().into(),
         timeout: check.timeout * AGENT_TIMEOUT_QUARTERS / 4,
     };
-    Ok(to_response(run_probe(probe).await))
+    Ok(to_response(run_own_probe(probe).await))
 }
 
 /// Repeats one of the leader's probes, using the check's definition in this node's own state.
