@@ -30,7 +30,7 @@ pub mod internal {
     pub use super::outage::SetOutage;
     pub use super::senders::{PeerSenders, SenderId, is_virtual_mac};
     pub use super::sets::{SetConfig, SetReport};
-    pub use super::uplink::{Neighbours, PROBE_INTERVAL, Traffic, Uplink};
+    pub use super::uplink::{MAX_OWN_PACKETS, Neighbours, PROBE_INTERVAL, Traffic, Uplink};
 }
 
 pub use controller::{Controller, DISK_TEST_INTERVAL, Decision, Local, Rival, TICK};

@@ -7,7 +7,7 @@ pub use crate::nft::exclusion::{
     delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
 };
 pub use crate::nft::ruleset::list_firewall_rules;
-pub use crate::raw::frame_watch::FrameWatch;
+pub use crate::raw::frame_watch::{FrameWatch, ShortFrameCounter};
 pub use crate::routing::events::RouteEvents;
 pub use crate::socket_priority::bind_with_priority;
 pub use crate::vip_probe::syn::send_syn;

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod added_addresses;
+mod busy_port;
 mod confirmations;
 mod containment;
 mod degraded;

@@ -7,7 +7,7 @@
 //! While any neighbour replies, a slow or rate-limiting router gets no fast probe.
 //!
 //! An interface that keeps receiving many packets may lose the gateway's replies to overload, which would follow the
-//! VIPs. It gets more rounds, with two probes in each.
+//! VIPs. It gets more rounds, with two probes in each. The fleet's own packets are no such load.
 //!
 //! The silence of members may also mean that they have lost the clients' part of the segment. So it is never confirmed,
 //! and the director uses the unanswered rounds to watch for its clients' traffic.
@@ -28,8 +28,10 @@ const MAX_UNANSWERED_ROUNDS: u8 = 3;
 const MAX_BUSY_ROUNDS: u8 = 7;
 /// A busy interface repeats its probe for this many unanswered rounds, which includes the wait before a handover.
 const MAX_REPEATED_ROUNDS: u8 = MAX_BUSY_ROUNDS + 2;
-/// An interface is busy if it receives more packets than this in an unanswered round.
+/// An interface is busy if it receives more packets than this in an unanswered round, besides the fleet's own.
 const MAX_IDLE_PACKETS: u64 = 50;
+/// At most this many packets of a round count as the fleet's own. Masqueraded clients use the director's address too.
+pub const MAX_OWN_PACKETS: usize = 4000;
 /// Time after which a reply counts as missed, and the interval between fast probes.
 const FAST_INTERVAL: Duration = Duration::from_millis(40);
 /// Number of probes with which a director tests its own silence, and another director's.
@@ -115,6 +117,8 @@ pub struct Uplink {
     unanswered_rounds: u8,
     /// The interface's packet counter at the start of this round, if the gateway left the last one unanswered.
     packets_before_round: Option<u64>,
+    /// The number of the fleet's own packets in this round.
+    own_packets: usize,
     repeats_probe_at: Option<Mono>,
     /// Whether the last step only repeats the gateway's probe.
     is_repeating: bool,
@@ -178,6 +182,17 @@ impl Uplink {
             watch.heard_director_at =
                 traffic.from_directors.then_some(now).or(watch.heard_director_at);
         }
+    }
+
+    /// Whether [`Self::record_own_packets`] must precede each step.
+    #[must_use]
+    pub const fn counts_own_packets(&self) -> bool {
+        self.packets_before_round.is_some()
+    }
+
+    /// Records how many of the packets since the last step were the fleet's own.
+    pub fn record_own_packets(&mut self, count: usize) {
+        self.own_packets = self.own_packets.saturating_add(count).min(MAX_OWN_PACKETS);
     }
 
     /// Returns whether a silent director has replied since the last call. Its side of the segment may have missed this
@@ -274,7 +289,8 @@ impl Uplink {
             && (1..MAX_REPEATED_ROUNDS).contains(&self.unanswered_rounds);
         let after = is_in_doubt.then(received_packets);
         let before = std::mem::replace(&mut self.packets_before_round, after);
-        before.zip(after).is_some_and(|(old, new)| new.saturating_sub(old) > MAX_IDLE_PACKETS)
+        let limit = MAX_IDLE_PACKETS + std::mem::take(&mut self.own_packets) as u64;
+        before.zip(after).is_some_and(|(old, new)| new.saturating_sub(old) > limit)
     }
 
     fn start_round(&mut self, now: Mono, is_busy: bool) {

@@ -1,4 +1,4 @@
-//! Packet sockets that only tell whether certain frames arrive on an interface.
+//! Packet sockets that only tell whether, or how often, certain frames arrive on an interface.
 //!
 //! Their filters run for every frame, so they should be open only while the answer is needed. Addresses are compared by
 //! their last 32 bits.
@@ -30,6 +30,8 @@ const HAS_VLAN_TAG: u32 = 0xffff_f000 + 48;
 const NEIGHBOUR_SOLICITATION: u32 = 135;
 /// More than the smallest receive buffer holds.
 const MAX_QUEUED_FRAMES: usize = 16;
+/// Receive buffer for each frame that is to be counted. The kernel doubles it, for its own overhead.
+const BUFFER_PER_FRAME: usize = 1024;
 
 #[derive(Debug)]
 pub struct FrameWatch(Vec<FrameListener>);
@@ -62,11 +64,16 @@ impl FrameWatch {
                 SockFilter::new(LOAD_WORD_AT_INDEX, 0, 0, 0),
             ]
         };
-        let value = |address: &IpAddr| match address {
+        Self::open(ifindex, load, &Vec::from_iter(addresses.iter().map(Self::compared_bits)))
+    }
+
+    /// Returns the part of an address by which it is recognised.
+    #[must_use]
+    pub fn compared_bits(address: &IpAddr) -> u32 {
+        match address {
             IpAddr::V4(address) => address.to_bits(),
             IpAddr::V6(address) => last_word(&address.octets()),
-        };
-        Self::open(ifindex, load, &Vec::from_iter(addresses.iter().map(value)))
+        }
     }
 
     /// Watches for frames from these MAC addresses.
@@ -115,6 +122,45 @@ impl FrameWatch {
             (0..MAX_QUEUED_FRAMES).take_while(has_frame).count()
         };
         self.0.iter().map(drain).sum::<usize>() > 0
+    }
+}
+
+/// Counts the short frames that [`FrameWatch::for_addresses`] would see.
+#[derive(Debug)]
+pub struct ShortFrameCounter {
+    watch: FrameWatch,
+    capacity: usize,
+}
+
+impl ShortFrameCounter {
+    /// Frames of this length or more are bulk traffic.
+    const LONG_FRAME: usize = 1400;
+
+    /// Opens a counter with room for about `capacity` frames between two readings. It misses the rest.
+    ///
+    /// # Errors
+    ///
+    /// As for [`FrameListener::arp`].
+    pub fn open(ifindex: u32, addresses: &[IpAddr], capacity: usize) -> Result<Self, KernelError> {
+        let watch = FrameWatch::for_addresses(ifindex, addresses)?;
+        let size = capacity * BUFFER_PER_FRAME;
+        for listener in &watch.0 {
+            // In a user namespace, the size cannot exceed `net.core.rmem_max`.
+            let _best_effort = setsockopt(listener, sockopt::RcvBufForce, &size)
+                .or_else(|_| setsockopt(listener, sockopt::RcvBuf, &size));
+        }
+        Ok(Self { watch, capacity })
+    }
+
+    /// Returns the number of short frames since the last call.
+    #[must_use]
+    pub fn take_count(&self) -> usize {
+        let mut buffer = [0; Self::LONG_FRAME];
+        let count = |listener: &FrameListener| {
+            let lengths = std::iter::from_fn(|| Some(listener.receive(&mut buffer).ok()??.len()));
+            lengths.take(self.capacity).filter(|length| *length < Self::LONG_FRAME).count()
+        };
+        self.watch.0.iter().map(count).sum()
     }
 }
 

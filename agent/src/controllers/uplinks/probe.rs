@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use lvsmesh_core::failover::internal::{Inquiries, Uplink};
+use lvsmesh_core::failover::internal::{Inquiries, MAX_OWN_PACKETS, Uplink};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::packet::arp::{Mac, Operation, Packet};
 use lvsmesh_core::packet::ndp;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::received_packets;
+use lvsmesh_kernel::internal::ShortFrameCounter;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 
 use super::segment::Segment;
@@ -35,6 +36,7 @@ pub(super) struct Probe {
     /// The neighbours that have replied to their last probe.
     replied: BTreeSet<IpAddr>,
     traffic: Option<TrafficSockets>,
+    own_packets: Option<ShortFrameCounter>,
 }
 
 impl Probe {
@@ -79,6 +81,7 @@ impl Probe {
             macs,
             replied: BTreeSet::new(),
             traffic: None,
+            own_packets: None,
         })
     }
 
@@ -97,11 +100,33 @@ impl Probe {
         if let Some(sockets) = &self.traffic {
             self.uplink.record_traffic(raw_now(), sockets.read());
         }
+        if let Some(counter) = &self.own_packets {
+            self.uplink.record_own_packets(counter.take_count());
+        }
         let received = || {
             received_packets().ok().and_then(|all| all.get(interface).copied()).unwrap_or_default()
         };
         if self.uplink.step((raw_now(), is_round), inquiries, received) {
             self.send_probes();
+        }
+        self.count_own_packets_if_needed();
+    }
+
+    /// Opens or closes the counter of the fleet's own packets. The lease, Raft, gRPC and health checks all arrive as
+    /// short packets for the director's own addresses. Without a counter, they count as load.
+    fn count_own_packets_if_needed(&mut self) {
+        if !self.uplink.counts_own_packets() {
+            if let Some(counter) = self.own_packets.take() {
+                // Closing a packet socket waits for an RCU grace period, which is long under load.
+                tokio::task::spawn_blocking(move || drop(counter));
+            }
+        } else if self.own_packets.is_none() {
+            let Segment { ifindex, own_addresses, .. } = &self.segment;
+            self.own_packets = ShortFrameCounter::open(*ifindex, own_addresses, MAX_OWN_PACKETS)
+                .inspect_err(
+                    |error| tracing::debug!(%error, "cannot count the fleet's own packets"),
+                )
+                .ok();
         }
     }
 

@@ -13,6 +13,7 @@ use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::interface::Interface;
+use lvsmesh_kernel::internal::FrameWatch;
 
 /// Maximum number of members, besides the directors, that stand in for a gateway.
 const MAX_WITNESSES: usize = 3;
@@ -55,6 +56,8 @@ pub(super) struct Segment {
     pub(super) neighbours: Neighbours,
     /// The source address of the probes to each neighbour.
     pub(super) sources: BTreeMap<IpAddr, IpAddr>,
+    /// The interface's addresses that a packet filter can tell from the VIPs.
+    pub(super) own_addresses: Vec<IpAddr>,
 }
 
 impl Segment {
@@ -108,12 +111,15 @@ impl Segment {
         }
         let sources =
             references.union(&directors).filter_map(|it| Some((*it, source(*it)?))).collect();
+        let vip_endings: BTreeSet<u32> = vips.iter().map(FrameWatch::compared_bits).collect();
+        let is_distinct = |it: &IpAddr| !vip_endings.contains(&FrameWatch::compared_bits(it));
+        let own_addresses = own.iter().map(|it| it.addr()).filter(is_distinct).collect();
         let own = networks()
             .map(|own| own.addr())
             .min_by_key(IpAddr::is_ipv6)
             .filter(|_| members.is_enabled);
         let neighbours = Neighbours { own, references, has_gateway, directors };
-        Some(Self { ifindex: link.index, mac: link.mac?, neighbours, sources })
+        Some(Self { ifindex: link.index, mac: link.mac?, neighbours, sources, own_addresses })
     }
 }
 
@@ -151,6 +157,12 @@ mod tests {
             references("", &["192.0.2.3", "192.0.2.4", "192.0.2.5", "192.0.2.6"]).len(),
             1 + MAX_WITNESSES
         );
+    }
+
+    #[test]
+    fn own_addresses_include_none_that_ends_like_a_vip() {
+        let found = segment("192.0.2.100/24 192.0.2.1/24 fe80::c000:264/64", "", "192.0.2.2", &[]);
+        assert_eq!(found.own_addresses, addresses::<Vec<_>>("192.0.2.1"));
     }
 
     #[test]

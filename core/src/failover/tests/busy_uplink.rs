@@ -19,6 +19,11 @@ struct Record {
 
 /// Runs 25 rounds. One packet arrives each millisecond, until `busy_ms` after the first lost probe.
 fn run(has_arbiters: bool, busy_ms: u64) -> Record {
+    run_with_own_packets(has_arbiters, busy_ms, 0)
+}
+
+/// Like [`run`]. In addition, `own_per_step` packets of the fleet arrive every 10 ms.
+fn run_with_own_packets(has_arbiters: bool, busy_ms: u64, own_per_step: usize) -> Record {
     let mut uplink = Uplink::default();
     uplink.has_arbiters = has_arbiters;
     uplink.neighbours = Neighbours {
@@ -32,7 +37,10 @@ fn run(has_arbiters: bool, busy_ms: u64) -> Record {
     for ms in (0..10_000).step_by(10) {
         uplink.record_replies(at_ms(ms), std::mem::take(&mut replies));
         let before = uplink.is_connected();
-        let received = || ms.min(FIRST_LOSS_MS + busy_ms);
+        let received = || ms.min(FIRST_LOSS_MS + busy_ms) + ms / 10 * own_per_step as u64;
+        if uplink.counts_own_packets() {
+            uplink.record_own_packets(own_per_step);
+        }
         if uplink.step((at_ms(ms), ms % 400 == 0), (HOLDER, &Inquiries::new()), received) {
             replies = uplink.targets();
             record.gateway_probes += usize::from(replies.contains(&GATEWAY));
@@ -64,4 +72,18 @@ fn clean_cut_under_load_and_silent_arbiters_count_after_three_rounds() {
         assert_eq!(record.changes, [(1200, Some(false))]);
         assert_eq!(record.gateway_probes, 25);
     }
+}
+
+#[test]
+fn own_packets_neither_postpone_the_result_nor_hide_the_clients() {
+    for own_per_step in [2, 100] {
+        assert_eq!(run_with_own_packets(false, 0, own_per_step).changes, [(1200, Some(false))]);
+        let with_clients = run_with_own_packets(false, 10_000, own_per_step);
+        assert_eq!(with_clients.changes, [(1200, None), (2800, Some(false))]);
+    }
+}
+
+#[test]
+fn flood_to_the_own_address_postpones_the_result() {
+    assert_eq!(run_with_own_packets(false, 0, 110).changes, [(1200, None), (2800, Some(false))]);
 }
