@@ -342,6 +342,17 @@ pub fn check_sync_counters(
     check_sync_ratio(narrow(synced), narrow(total))
 }
 
+/// Whether [`check_sync_counters`] would skip one of the holder's services. Even one without active connections counts:
+/// a connection that the holder has taken over is not in its counters while it is idle.
+#[doc(hidden)]
+#[must_use]
+pub fn lacks_sync_counters(
+    holder: &BTreeMap<String, u64>,
+    standby: &BTreeMap<String, u64>,
+) -> bool {
+    holder.keys().any(|service| !standby.contains_key(service))
+}
+
 fn wait_verdict(to: NodeId, until: Until) -> Verdict {
     Verdict::Wait(Waiting { to, until })
 }

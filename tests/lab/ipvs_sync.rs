@@ -13,11 +13,10 @@ use socket2::{Domain, Protocol, Socket, Type};
 const TIMEOUT: Duration = Duration::from_secs(40);
 const SYNC: &str = ", ipvs: { connections: keep, sync: { interface: eth0 } }";
 
-fn start_pair(document: &Document) -> Fleet {
+fn start_pair(document: &Document, dedicated_directors: bool) -> Fleet {
     Lab::require_ipvs();
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, CLIENT]);
-    let options =
-        Options { dedicated_directors: true, without_witness: true, ..Options::default() };
+    let options = Options { dedicated_directors, without_witness: true, ..Options::default() };
     let fleet = Fleet::start_on(lab, &options);
     fleet.apply(document);
     fleet.wait_until_converged();
@@ -56,7 +55,7 @@ services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
     );
     let extra_fleet_keys = format!("{SYNC}, failback: delayed, failback_delay: 2s");
     let document = Document { pools_and_services, extra_fleet_keys, ..Document::vip_only() };
-    let fleet = start_pair(&document);
+    let fleet = start_pair(&document, true);
     open_connections(&fleet, 0..count);
     let prefer_second = document.to_yaml().replace("[lvs-1, lvs-2]", "[lvs-2, lvs-1]");
     let _applied = fleet.ctl.apply(&prefer_second, &[]).expect_success();
@@ -85,6 +84,42 @@ fn failback_completes_with_150000_connections() {
     fail_back_with(150_000);
 }
 
+/// The second director is also a real server, so as a standby it has no services and no counters.
+fn fail_back_without_counters(count: u32) {
+    let pools_and_services = format!(
+        "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}, {{ address: {}, port: 80, weight: 0 }}] }}]
+services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
+        RS_1.1, LVS_2.1
+    );
+    let extra_fleet_keys = format!("{SYNC}, failback: delayed, failback_delay: 2s");
+    let document = Document { pools_and_services, extra_fleet_keys, ..Document::vip_only() };
+    let fleet = start_pair(&document, false);
+    let missing = count / 5;
+    open_connections(&fleet, missing..count);
+    fleet.lab.run_on(
+        LVS_2.0,
+        "nft 'table ip t { chain c { type filter hook input priority 0; udp dport 8848 drop; }; }'",
+    );
+    open_connections(&fleet, 0..missing);
+    let prefer_second = document.to_yaml().replace("[lvs-1, lvs-2]", "[lvs-2, lvs-1]");
+    let _applied = fleet.ctl.apply(&prefer_second, &[]).expect_success();
+    let status = fleet.wait_for_status("the failback waits", TIMEOUT, |status| {
+        status.vips[0].failback.as_ref().is_some_and(|it| it.reason.contains("1024 sampled"))
+    });
+    assert_eq!(status.vips[0].holder, LVS_1.0);
+}
+
+#[test]
+fn failback_reads_a_long_table_of_a_standby_without_counters() {
+    fail_back_without_counters(12_000);
+}
+
+#[test]
+fn failback_reads_65536_entries_of_a_standby_without_counters() {
+    // A fifth of them does not reach the standby.
+    fail_back_without_counters(81_920);
+}
+
 /// Returns the name of the server that answers this flow.
 fn responder(flow: &UdpSocket) -> Option<String> {
     flow.set_read_timeout(Some(Duration::from_millis(300))).ok()?;
@@ -106,7 +141,7 @@ services: [{{ name: dns, vip: web, port: 9, protocol: udp, scheduler: rr, pool: 
         );
         Document { pools_and_services, extra_fleet_keys: SYNC.to_owned(), ..Document::vip_only() }
     };
-    let fleet = start_pair(&document(&[RS_1.1, RS_2.1]));
+    let fleet = start_pair(&document(&[RS_1.1, RS_2.1]), true);
     let _servers = [RS_1.0, RS_2.0].map(|name| {
         let hide = "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2";
         fleet.lab.run_on(name, &format!("{hide}; ip address add {VIP} dev lo"));

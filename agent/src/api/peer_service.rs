@@ -471,7 +471,7 @@ impl Peer for PeerService {
         let doing = "compare the IPVS connections";
         let result = failback::synced_connections::handle_compare_request(
             digests,
-            request.get_ref().accepts_partial,
+            failback::synced_connections::max_entries(request.get_ref()),
         )
         .await;
         Ok(Response::new(
