@@ -51,3 +51,34 @@ fn removal_fails_and_keeps_a_server_whose_weight_was_restored() {
     let _revision = fleet.wait_until_converged();
     assert_eq!(fleet.ctl.status().unwrap().services[0].total, 4);
 }
+
+#[test]
+fn removal_waits_until_a_newer_change_is_confirmed_or_rolled_back() {
+    let (fleet, _) = fleet_with_four_servers();
+    let timeout = Duration::from_secs(60);
+    let remove_beside_pending_change = |server: &str, change: &str, within: &str| {
+        let removal = fleet.ctl.start(&["realserver", "remove", server, "--drain", "5s"]);
+        eventually("the drain is committed", timeout, || {
+            removal.output().contains("draining 1 real server").then_some(())
+        });
+        removal.signal(Signal::SIGSTOP);
+        let change = ["service", "set", "web", change, "--confirm-within", within];
+        let _pending = fleet.ctl.run(&change).expect_success();
+        removal.signal(Signal::SIGCONT);
+        eventually("it waits", timeout, || {
+            removal.output().contains("removal waits").then_some(())
+        });
+        removal
+    };
+
+    let mut removal = remove_beside_pending_change("192.168.3.51:80", "scheduler=lc", "1h");
+    assert!(fleet.ctl.run(&["status"]).out.contains("will be rolled back"));
+    let _confirmed = fleet.ctl.run(&["confirm"]).expect_success();
+    assert_eq!(removal.wait(timeout).code(), Some(0), "{}", removal.output());
+
+    let mut removal = remove_beside_pending_change("192.168.3.52:80", "scheduler=sed", "20s");
+    assert_eq!(removal.wait(timeout).code(), Some(5), "{}", removal.output());
+    let _revision = fleet.wait_until_converged();
+    assert!(fleet.ctl.run(&["get"]).out.contains("scheduler: lc"));
+    assert_eq!(fleet.ctl.status().unwrap().services[0].total, 3);
+}

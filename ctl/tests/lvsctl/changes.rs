@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use crate::agent::{Behaviour, start_agent};
+use crate::agent::{Behaviour, MockAgent, serve, start_agent};
 use crate::{DOCUMENT, run_lvsctl, write_temp_file};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,6 +149,34 @@ async fn apply_with_drain_times_out_at_weight_0_when_connections_cannot_be_count
         "{}",
         emptied.stderr
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removal_after_a_drain_waits_while_it_would_confirm_a_newer_change() {
+    let agent = MockAgent::default();
+    let endpoint = serve(agent.clone(), None).await.to_string();
+    let lvsctl = async |arguments: &[&str]| {
+        run_lvsctl(&[&["--insecure", "--endpoint", &endpoint], arguments].concat()).await
+    };
+    let two_servers = "real_servers: [{address: 192.168.3.4, port: 80}, ";
+    let (_directory, path) = write_temp_file(&DOCUMENT.replace("real_servers: [", two_servers));
+    assert_eq!(lvsctl(&["apply", "-f", &path]).await.code, 0);
+
+    // The drain is revision 3, and the mock's newest revision is 4.
+    let change = Some(v1::ApplyResponse { revision: 3, ..Default::default() });
+    agent.script.respond(v1::ApplyOnTrialResponse { change, trial: None });
+    let vips = vec![v1::VipStatus { holder: "lvs-1".into(), ..Default::default() }];
+    agent.script.respond(v1::StatusResponse { vips, ..Default::default() });
+    for confirms in [4, 4, 0] {
+        agent.script.respond(v1::ApplyResponse { confirms, ..Default::default() });
+    }
+    let removed = lvsctl(&["realserver", "remove", "192.168.3.4:80", "--drain", "1s"]).await;
+    assert_eq!(removed.code, 0, "{}", removed.stderr);
+    let notice = "the removal waits until revision 4 is confirmed or rolled back";
+    assert_eq!(removed.stderr.matches(notice).count(), 1, "{}", removed.stderr);
+    assert!(agent.script.take::<v1::ApplyResponse>().is_none(), "it did not wait to the end");
+    let applied = agent.recorded.lock().unwrap().last_apply.clone().unwrap();
+    assert_eq!((applied.dry_run, applied.expected_revision), (false, Some(4)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,6 +29,9 @@ const DRAIN_PROPAGATION_DELAY: Duration = Duration::from_secs(2);
 /// Time added to the drain revision's confirmation window, because the removal may have to wait for a new leader.
 const CONFIRM_MARGIN: Duration = Duration::from_secs(60);
 
+/// Interval at which the removal checks whether another change still awaits confirmation.
+const PENDING_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Maximum confirmation window that a fleet accepts.
 const MAX_CONFIRM_WITHIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -121,7 +124,8 @@ pub(super) struct Drained {
 }
 
 impl Drained {
-    /// Removes the drained servers from the newest revision, unless that has undone `edit`.
+    /// Removes the drained servers from the newest revision, unless that has undone `edit`. Waits while a newer
+    /// change awaits confirmation, because the removal would confirm it.
     pub(super) async fn complete_edit(
         &self,
         client: &Client,
@@ -129,6 +133,7 @@ impl Drained {
         change_options: &ChangeOptions,
     ) -> Result<(ApplyResponse, Option<Trial>), Failure> {
         let mut backoff = ConflictBackoff::new(CONFIRM_MARGIN);
+        let mut awaited_revision = None;
         loop {
             let latest = fetch_latest_revision(client).await?;
             let document = self.remove_from(latest.document);
@@ -140,13 +145,44 @@ impl Drained {
                 expected_revision: Some(latest.revision),
                 change_options: change_options.clone(),
             };
-            match change.send(client).await {
+            let result = match self.would_confirm_newer_change(client, &change).await {
+                Ok(false) => change.send(client).await,
+                Ok(true) => {
+                    if awaited_revision.replace(latest.revision) != Some(latest.revision) {
+                        print_stderr(&format!(
+                            "the removal waits until revision {} is confirmed or rolled back",
+                            latest.revision
+                        ));
+                    }
+                    sleep(PENDING_POLL_INTERVAL).await;
+                    backoff = ConflictBackoff::new(CONFIRM_MARGIN);
+                    continue;
+                }
+                Err(failure) => Err(failure),
+            };
+            match result {
                 Err(failure) if failure.exit_code == Exit::Conflict => {
                     sleep(backoff.next_delay().ok_or(failure)?).await;
                 }
                 result => return result,
             }
         }
+    }
+
+    /// Asks the leader with a dry run. A change becomes pending only with a new revision, so a negative answer holds
+    /// for as long as the expected revision of `change` does.
+    async fn would_confirm_newer_change(
+        &self,
+        client: &Client,
+        change: &ChangeRequest,
+    ) -> Result<bool, Failure> {
+        if change.expected_revision == Some(self.revision) {
+            return Ok(false);
+        }
+        let mut preview = change.clone();
+        preview.change_options.dry_run = true;
+        let (response, _) = preview.send(client).await?;
+        Ok(response.confirms > self.revision)
     }
 
     /// Keeps a server whose weight somebody has restored.
