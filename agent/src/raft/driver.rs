@@ -35,6 +35,7 @@ use super::node::{Node, NodeEffect, NodeInput, Refusal};
 use super::state_machine::StateMachine;
 use super::status::{Applied, RaftStatus};
 use super::storage::{FIRST_TERM, LogStore, StoreError};
+use super::transport::MAX_BATCH_BYTES;
 
 /// Ticks that a non-voter processes per wakeup. It neither votes nor sends heartbeats, and most nodes of a large fleet
 /// are non-voters.
@@ -58,7 +59,7 @@ pub(super) struct Compaction {
     max_bytes: u64,
     /// Bounds the CPU time of a restart, whatever the entries are.
     max_replay_time: Duration,
-    /// Number of entries kept before the snapshot, for slightly lagging followers.
+    /// Number of entries kept before the snapshot, for slightly lagging followers, as far as they fit into `max_bytes`.
     trailing_entries: u64,
 }
 
@@ -505,7 +506,11 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         let index = self.node.view().applied;
         let data = self.state_machine.take_snapshot(index);
         tracing::debug!(index, bytes = data.len(), "snapshot stored");
-        let snapshot = NodeInput::Snapshot { index, data, keep: self.compaction.trailing_entries };
+        let Compaction { trailing_entries, max_bytes, .. } = self.compaction;
+        // If the snapshot is too large to be sent, a follower can catch up only from the log.
+        let max_bytes = if data.len() > MAX_BATCH_BYTES { u64::MAX } else { max_bytes };
+        let keep = self.state_machine.retain_entries(index, trailing_entries, max_bytes);
+        let snapshot = NodeInput::Snapshot { index, data, keep };
         let effects = self.write_monitor.time_write(|| self.node.step(snapshot))?;
         self.execute_effects(effects)
     }

@@ -1,5 +1,6 @@
 //! The replicated state machine, which applies committed entries to the [`State`] and returns their outcomes.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub(super) struct StateMachine {
     /// CPU time that those entries took, and that a restart would spend on them again.
     replay_time: Duration,
     snapshot_index: u64,
+    /// Index and size of the applied entries that are still in the log, oldest first.
+    entry_sizes: VecDeque<(u64, u64)>,
 }
 
 impl StateMachine {
@@ -83,6 +86,7 @@ impl StateMachine {
         self.checkpoint_if_due(committed.index);
         let outcome = self.state.apply_at(committed.index, unix_ms, command);
         self.bytes_since_snapshot += committed.data.len() as u64;
+        self.entry_sizes.push_back((committed.index, committed.data.len() as u64));
         self.replay_time += thread_cpu_time().saturating_sub(cpu_time_before);
         outcome
     }
@@ -123,6 +127,19 @@ impl StateMachine {
         self.bytes_since_snapshot = 0;
         self.replay_time = Duration::ZERO;
         convert::encode_snapshot(&self.state)
+    }
+
+    /// Returns how many entries up to `applied` fit into both maximums, and forgets the older ones.
+    pub(super) fn retain_entries(&mut self, applied: u64, max_entries: u64, max_bytes: u64) -> u64 {
+        let mut bytes = 0;
+        let newest_excess = self.entry_sizes.iter().rev().find(|(_, size)| {
+            bytes += size;
+            bytes > max_bytes
+        });
+        let count =
+            newest_excess.map_or(max_entries, |(index, _)| max_entries.min(applied - index));
+        self.entry_sizes.retain(|(index, _)| applied - index < count);
+        count
     }
 }
 
@@ -224,5 +241,20 @@ mod tests {
         other.restore(6, &data).unwrap();
         assert_eq!(other.to_applied().state, machine.to_applied().state);
         assert_eq!(other.log_size_since_snapshot(8), (2, 0));
+    }
+
+    #[test]
+    fn retained_entries_are_limited_by_number_and_by_size() {
+        let size = sample_entry(1, "").data.len() as u64;
+        let mut machine = StateMachine::default();
+        for index in 1..=10 {
+            machine.apply(&sample_entry(index, "")).unwrap();
+        }
+        assert_eq!(machine.retain_entries(10, 8, 9 * size), 8);
+        assert_eq!(machine.retain_entries(10, 8, 5 * size), 5);
+        machine.apply(&sample_entry(11, "")).unwrap();
+        assert_eq!(machine.retain_entries(11, 8, 5 * size - 1), 4, "older ones count too");
+        assert_eq!(machine.retain_entries(11, 8, size - 1), 0);
+        assert!(machine.entry_sizes.is_empty());
     }
 }

@@ -270,6 +270,25 @@ async fn short_log_is_compacted_if_it_is_slow_to_apply() {
 }
 
 #[tokio::test]
+async fn log_of_few_large_entries_stays_within_twice_its_size_limit() {
+    let mut fleet = Fleet::bootstrap();
+    fleet.compaction = Compaction { max_bytes: 500, ..Compaction::default() };
+    let node = fleet.start_node(NodeId(1));
+    node.elect().await;
+    for round in 0..50 {
+        node.handle.propose(admit_command(&format!("m{round}"))).await.unwrap();
+    }
+    node.stop();
+    let store = RedbStore::open(&fleet.log_path(NodeId(1))).unwrap();
+    let first = raft::Storage::first_index(&store).unwrap();
+    let last = raft::Storage::last_index(&store).unwrap();
+    let context = raft::GetEntriesContext::empty(false);
+    let entries = raft::Storage::entries(&store, first, last + 1, None, context).unwrap();
+    let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
+    assert!((250..=1000).contains(&bytes), "{bytes} bytes");
+}
+
+#[tokio::test]
 async fn joining_node_gets_a_snapshot_when_long_log_was_compacted() {
     let mut fleet = Fleet::bootstrap();
     fleet.compaction = Compaction { max_entries: 20, trailing_entries: 3, ..Compaction::default() };
