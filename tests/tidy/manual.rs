@@ -2,6 +2,7 @@
 
 mod commands;
 mod keys;
+mod limits;
 mod markdown;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -459,3 +459,15 @@ fn apply_to_copy(state: &State, apply: Apply) -> Result<v1::ApplyResponse, CallE
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_of_1000_bytes_is_the_longest_that_is_accepted() {
+        let message = "é".repeat(500);
+        assert!(validate_message_len(&message).is_ok());
+        assert!(validate_message_len(&(message + "x")).is_err());
+    }
+}

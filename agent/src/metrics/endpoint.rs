@@ -292,4 +292,22 @@ mod tests {
              # HELP b_total Sent.\n# TYPE b_total counter\nb_total{to=\"# x\"} 3\n"
         );
     }
+
+    #[test]
+    fn scrape_waits_while_four_responses_of_over_256_kib_are_unsent() {
+        use futures_util::FutureExt as _;
+        use tower::ServiceExt as _;
+
+        for (length, is_limited) in [(256 << 10, false), ((256 << 10) + 1, true)] {
+            let permits = Arc::new(Semaphore::new(MAX_UNSENT_SCRAPES));
+            let router = Router::new()
+                .route("/", routing::get(async move || "x".repeat(length)))
+                .route_layer(from_fn_with_state(permits, limit_unsent_scrapes));
+            let scrape = || router.clone().oneshot(Request::new(Body::empty())).now_or_never();
+            let unsent = [(); 4].map(|()| scrape().unwrap());
+            assert_eq!(scrape().is_none(), is_limited);
+            drop(unsent);
+            assert!(scrape().is_some());
+        }
+    }
 }

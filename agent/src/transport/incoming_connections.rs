@@ -216,4 +216,32 @@ mod tests {
         }
         assert!(connect_tls(member, address, HANDSHAKE_TIMEOUT).await.is_ok());
     }
+
+    #[tokio::test]
+    async fn strangers_get_256_handshakes_at_once_and_members_512() {
+        lvsmesh_kernel::raw::raise_open_files().unwrap();
+        let authority = TestCa::new();
+        let load =
+            |name: &str| Credentials::load(&authority.issue_node("web", name), name).unwrap();
+        let client = load("lvs-2").client_config();
+        for (is_member, limit) in [(false, 256), (true, 512)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let incoming =
+                tls_connections_with_reserve(listener, load("lvs-1"), move |_| is_member);
+            let (sender, mut accepted) = tokio::sync::mpsc::unbounded_channel();
+            tokio::spawn(incoming.map(move |it| sender.send(it)).count());
+            let started_at = std::time::Instant::now();
+            let mut stalled = Vec::new();
+            for _ in 1..limit {
+                stalled.push(TcpStream::connect(address).await.unwrap());
+            }
+            let _last = connect_tls(client.clone(), address, HANDSHAKE_TIMEOUT).await.unwrap();
+            accepted.recv().await.unwrap().unwrap();
+            stalled.push(TcpStream::connect(address).await.unwrap());
+            let excess = connect_tls(client.clone(), address, HANDSHAKE_TIMEOUT).await;
+            // On a slow machine, the first stalled handshake may have timed out.
+            assert!(excess.is_err() || started_at.elapsed() >= HANDSHAKE_TIMEOUT, "{limit}");
+        }
+    }
 }

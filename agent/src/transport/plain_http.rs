@@ -54,8 +54,8 @@ async fn serve_connection(connection: TcpStream, router: Router) {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+pub(crate) mod tests {
+    use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
     use super::*;
 
@@ -65,14 +65,38 @@ mod tests {
         let address = listener.local_addr().unwrap();
         tokio::spawn(serve(listener, Router::new()));
         let mut slow = Vec::new();
-        for _ in 0..MAX_CONNECTIONS {
+        for _ in 0..64 {
             let mut connection = TcpStream::connect(address).await.unwrap();
             connection.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
             slow.push(connection);
         }
         let mut excess = TcpStream::connect(address).await.unwrap();
         assert!(timeout(ANONYMOUS_LIFETIME / 4, excess.read_u8()).await.unwrap().is_err());
-        slow[0].write_all(b"\r\n").await.unwrap();
-        assert_eq!(slow[0].read_u8().await.unwrap(), b'H');
+        slow[63].write_all(b"\r\n").await.unwrap();
+        assert_eq!(slow[63].read_u8().await.unwrap(), b'H');
+    }
+
+    /// Sends 65,531 bytes of headers and then `end`, and returns the status code of the response.
+    pub(crate) async fn status_for_long_headers(
+        mut connection: impl AsyncRead + AsyncWrite + Unpin,
+        end: &str,
+    ) -> String {
+        let start = "GET / HTTP/1.1\r\nlong: ";
+        let request = format!("{start}{}{end}", "x".repeat(65_531 - start.len()));
+        connection.write_all(request.as_bytes()).await.unwrap();
+        let mut response = [0; 12];
+        connection.read_exact(&mut response).await.unwrap();
+        String::from_utf8_lossy(&response[9..]).into_owned()
+    }
+
+    #[tokio::test]
+    async fn scrape_is_refused_when_its_headers_reach_64_kib() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(serve(listener, Router::new()));
+        for (end, status) in [("\r\n\r\n", "404"), ("xxxx", "431")] {
+            let connection = TcpStream::connect(address).await.unwrap();
+            assert_eq!(status_for_long_headers(connection, end).await, status);
+        }
     }
 }

@@ -155,6 +155,7 @@ where
 mod tests {
     use super::*;
     use crate::fixtures::ip;
+    use crate::transport::plain_http::tests::status_for_long_headers;
 
     #[tokio::test]
     async fn only_a_connection_without_a_session_has_a_deadline() {
@@ -170,5 +171,14 @@ mod tests {
         assert!(!is_closed(ANONYMOUS_LIFETIME, false).await);
         assert!(is_closed(Duration::ZERO, false).await);
         assert!(!is_closed(Duration::ZERO, true).await);
+    }
+
+    #[tokio::test]
+    async fn page_request_is_refused_when_its_headers_reach_64_kib() {
+        for (end, status) in [("\r\n\r\n", "404"), ("xxxx", "431")] {
+            let (client, server) = tokio::io::duplex(1 << 20);
+            tokio::spawn(serve_http(server, Router::new(), std::future::pending()));
+            assert_eq!(status_for_long_headers(client, end).await, status);
+        }
     }
 }

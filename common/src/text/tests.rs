@@ -151,3 +151,24 @@ fn alias_expansion_over_the_byte_limit_is_rejected() {
     let fault = parse_yaml_bytes(text.into()).map(drop).unwrap_err();
     assert!(fault.ends_with("aliases (`*name`) expand to more than 128 MiB"), "{fault}");
 }
+
+#[test]
+fn aliases_may_expand_to_exactly_the_limits() {
+    let values = |count: usize| {
+        let text = Text::decode(format!("[&a x, {}]", "*a, ".repeat(count)).into()).unwrap();
+        yaml::yaml_with_alias_limit(&text, 1000)
+    };
+    assert!(values(1000).is_ok());
+    assert!(values(1001).is_err());
+    let text = format!("[&a {}, {}]", "x".repeat(1 << 17), "*a, ".repeat(1 << 10));
+    assert_eq!(parse_yaml_bytes(text.into()).map(drop), Ok(()));
+}
+
+#[test]
+fn input_of_128_mib_is_the_largest_that_is_read() {
+    // The decoder gives up at the first lone surrogate, which keeps the test short.
+    let invalid = || b"\xff\xfe".chain(io::repeat(0xdc));
+    let read = |length: u64| read_text(invalid().take(length)).map(drop);
+    assert!(matches!(read(128 << 20), Err(Unreadable::Utf16)));
+    assert!(matches!(read((128 << 20) + 1), Err(Unreadable::Long)));
+}

@@ -210,9 +210,10 @@ mod tests {
                 start_ms: None,
             }
         };
-        let mut operators: Operators = (0..MAX_OPERATORS).map(record).collect();
-        assert!(!operators.add(record(MAX_OPERATORS), 9));
-        assert!(operators.add(record(MAX_OPERATORS), 10));
+        let mut operators: Operators = (1..1000).map(record).collect();
+        assert!(operators.add(record(1000), 9));
+        assert!(!operators.add(record(1001), 9));
+        assert!(operators.add(record(1001), 10));
         assert_eq!(operators.all().len(), 1);
     }
 }

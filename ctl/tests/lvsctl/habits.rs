@@ -383,9 +383,15 @@ async fn first_mistakes_with_vips_get_a_hint() {
 }
 
 #[tokio::test]
+async fn empty_standard_input_is_rejected() {
+    let stderr = run_lvsctl(&["lint", "-f", "-"]).await.stderr;
+    assert!(stderr.contains("it is empty"), "{stderr}");
+}
+
+#[tokio::test]
 async fn huge_file_is_not_read_as_a_snapshot() {
     let (_directory, path) = write_temp_file("");
-    std::fs::File::create(&path).unwrap().set_len(2 << 30).unwrap();
+    std::fs::File::create(&path).unwrap().set_len((1 << 30) + 1).unwrap();
     let stderr = run_lvsctl(&["snapshot", "inspect", &path]).await.stderr;
     assert!(stderr.contains("smaller than 1 GiB"), "{stderr}");
 }

@@ -2,7 +2,8 @@
 
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::time::Duration;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use lvsmesh_agent::pki::anonymous_client;
 use lvsmesh_agent::pki::join_token::JoinToken;
@@ -13,7 +14,7 @@ use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::probe::probe_once;
 use lvsmesh_tests::process::memory_kib;
-use lvsmesh_tests::{Lab, timing};
+use lvsmesh_tests::{Fleet, Lab, timing};
 use tokio::io::AsyncWriteExt as _;
 
 const ENROL_PATH: &str = "/lvsmesh.internal.v1.Peer/Enrol";
@@ -66,6 +67,66 @@ fn open_silent_connections(cluster: &Cluster, from: &str, to: Ipv4Addr) -> Vec<T
         .node(from)
         .namespace
         .run_inside(|| (0..CONNECTION_COUNT).flat_map(connect).collect())
+}
+
+/// Reads what has arrived, and returns whether the agent has left the connection open.
+fn is_open(mut connection: &TcpStream) -> bool {
+    connection.set_nonblocking(true).expect("it is a socket");
+    let result = io::copy(&mut connection, &mut io::sink());
+    result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+}
+
+fn wait_until_open(connections: &[TcpStream], count: usize) {
+    timing::eventually(&format!("{count} connections are open"), Duration::from_secs(30), || {
+        (connections.iter().filter(|it| is_open(it)).count() == count).then_some(())
+    });
+}
+
+#[test]
+fn web_ui_admits_256_strangers_and_silent_connections_last_until_their_deadlines() {
+    lvsmesh_kernel::raw::raise_open_files().expect("the limit can be read");
+    let mut fleet = Fleet::start();
+    fleet.agent_mut(LVS_1.0).enable_web_ui();
+    let connect = |port: u16, count: usize| -> Vec<TcpStream> {
+        let connect_one = |_| TcpStream::connect((LVS_1.1, port)).unwrap();
+        fleet.client().namespace.run_inside(|| (0..count).map(connect_one).collect())
+    };
+    let started_at = Instant::now();
+    let (handshake, browsers) = (connect(7400, 1), connect(7403, 257));
+    wait_until_open(&handshake, 0);
+    assert!(started_at.elapsed() >= Duration::from_secs(2));
+    wait_until_open(&browsers[256..], 0);
+    let admitted = &browsers[..256];
+    assert!(admitted.iter().all(is_open) || started_at.elapsed() >= Duration::from_secs(10));
+    wait_until_open(admitted, 0);
+    assert!(started_at.elapsed() >= Duration::from_secs(10));
+}
+
+#[test]
+fn caller_without_a_certificate_gets_256_connections_and_16_kib_for_a_request() {
+    lvsmesh_kernel::raw::raise_open_files().expect("the limit can be read");
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let file = cluster.lab.directory(CLIENT.0).join("request");
+    // Returns the response's headers.
+    let enrol = |message_len: u32, header_len: usize| {
+        let message = vec![0; message_len as usize];
+        std::fs::write(&file, [&[0], &message_len.to_be_bytes()[..], &message].concat()).unwrap();
+        let mut curl = Command::new("curl");
+        curl.args(["-ski", "--noproxy", "*", "-m", "20", "-X", "POST", "-T"]).arg(&file);
+        curl.args(["-H", &format!("long: {}", "x".repeat(header_len))]);
+        curl.arg(format!("https://{VIP}:7400{ENROL_PATH}"));
+        let output = cluster.lab.node(CLIENT.0).namespace.run_inside(|| curl.output()).unwrap();
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    // The other headers take a few hundred bytes.
+    let response = enrol(16 << 10, 15 << 10);
+    assert!(response.contains("decode%20Protobuf"), "zeros are read, but invalid: {response}");
+    let response = enrol((16 << 10) + 1, 1);
+    assert!(response.contains("too%20large"), "{response}");
+    let response = enrol(1, 16 << 10);
+    assert!(response.starts_with("HTTP/2 431"), "{response}");
+
+    wait_until_open(&start_slow_requests(&cluster, CLIENT.0, VIP), 256);
 }
 
 #[test]
@@ -127,12 +188,14 @@ fn slow_requests_are_closed_at_the_deadline() {
     let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, 7402));
     let mut scrape = cluster.lab.node(LVS_1.0).namespace.run_inside(connect).unwrap();
     scrape.write_all(b"GET /metrics HTTP/1.1\r\n").unwrap();
+    let started_at = Instant::now();
     for mut connection in start_slow_requests(&cluster, CLIENT.0, VIP).into_iter().chain([scrape]) {
         connection.set_nonblocking(false).unwrap();
         connection.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
         let result = io::copy(&mut connection, &mut io::sink());
         assert!(!result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock));
     }
+    assert!(started_at.elapsed() >= Duration::from_secs(60));
 }
 
 #[test]

@@ -55,6 +55,17 @@ async fn cross_origin_redirect_drops_token_and_refuses_body() {
 }
 
 #[tokio::test]
+async fn body_may_have_exactly_the_maximum_size() {
+    let url = format!("{}/echo", start_server().await);
+    let echo = |length: usize| {
+        let request = Request::new(url.clone(), Tls::default());
+        fetch_text(request.post("x".repeat(length - "none, ".len())))
+    };
+    assert_eq!(echo(1000).await.map(|text| text.len()), Ok(1000));
+    assert_eq!(echo(1001).await, Err(ClientError::TooLarge(1000).to_string()));
+}
+
+#[tokio::test]
 async fn redirect_loop_fails_at_limit() {
     let url = format!("{}/loop", start_server().await);
     assert_eq!(

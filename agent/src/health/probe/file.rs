@@ -98,4 +98,11 @@ mod tests {
             ProbeResult::NotRun(format!("{}: is not a regular file", directory.path().display()))
         );
     }
+
+    #[test]
+    fn only_the_first_4_kib_of_a_file_are_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, " ".repeat(4095) + "12").unwrap();
+        assert_eq!(read_without_comments(file.path()).unwrap().trim(), "1");
+    }
 }

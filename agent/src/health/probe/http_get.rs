@@ -220,6 +220,7 @@ mod tests {
             .route("/ready", get(async || "all is ready\n"))
             .route("/down", get(async || (StatusCode::SERVICE_UNAVAILABLE, "ready")))
             .route("/host", get(host))
+            .route("/full", get(async || "x".repeat((1 << 20) - 1) + "yz"))
             .route("/large", get(async || "x".repeat(MAX_BODY_LEN + 1)));
         tokio::spawn(async move { axum::serve(listener, router).await });
 
@@ -242,6 +243,8 @@ mod tests {
             (page_with("/ready", |p| p.digest = Some("0E8B9D0C0F6F3A0F0D5C0C6C7B0A1D2E".into())),
                                                                                 url("/ready has the MD5 sum SUM")),
             (page_with("/large", |p| p.digest = Some("0".repeat(32))),               url("/large is larger than 1048576 bytes, so its MD5 sum cannot be checked")),
+            (page_with("/full", |p| p.body = Some("y".into())),                      None),
+            (page_with("/full", |p| p.body = Some("z".into())), url("/full does not match `check.body`")),
             (page_with("/large", |p| p.body = Some("x$".into())),                    None),
         ];
         let sum = Md5::digest(b"all is ready\n");

@@ -144,7 +144,9 @@ fn oversized_list_is_refused_unless_it_is_already_stored() {
             "Document.pools" => tree!({ name: "web", real_servers: [] }),
             _ => first_item(value).clone(),
         };
-        *value = Value::List(vec![item; key.max_items + 1]);
+        *value = Value::List(vec![item.clone(); key.max_items]);
+        assert_eq!(added_violations(&decode_committed(&tree).unwrap(), &original), [], "{name}");
+        *find(&DOCUMENT, &mut tree, &name).unwrap() = Value::List(vec![item; key.max_items + 1]);
         let stored = decode_committed(&tree).unwrap();
         let faults = added_violations(&stored, &original);
         assert!(

@@ -189,6 +189,20 @@ fn at_most_64_sets_are_allowed() {
 }
 
 #[test]
+fn set_name_has_at_most_63_characters() {
+    let faults = |length: usize| {
+        let mut document = two_sets(&[]);
+        document.vips[1].failover_set = SetName::new(&"a".repeat(length));
+        fault_lines(&encode(&document))
+    };
+    assert_eq!(faults(63), "");
+    assert_eq!(
+        faults(64),
+        "vips[1].failover_set: is 64 characters long: expected 1 to 63 characters"
+    );
+}
+
+#[test]
 fn warnings_depend_on_which_groups_share_a_set() {
     let opposite =
         || vec![("vips.0.preference", tree!(["a", "b"])), ("vips.1.preference", tree!(["b", "a"]))];

@@ -17,6 +17,16 @@ fn routed_tree(changes: &[(&str, Value)]) -> Value {
 }
 
 #[test]
+fn routed_group_has_at_most_200_addresses() {
+    let faults = |count: u8| {
+        let addresses = (1..=count).map(|last| format!("192.0.2.{last}").as_str().into());
+        fault_lines(&routed_tree(&[("vips.0.addresses", Value::List(addresses.collect()))]))
+    };
+    assert_eq!(faults(200), "");
+    assert_eq!(faults(201), "vips[0].addresses: 201 addresses: expected 1 to 200");
+}
+
+#[test]
 fn routed_service_defaults_to_mh_port_unless_persistent() {
     for (persistence, by_port) in [("0s", true), ("50s", false)] {
         let document =

@@ -119,6 +119,23 @@ fn only_successful_requests_are_audited() {
 }
 
 #[test]
+fn audit_log_keeps_last_200_changes() {
+    let mut fleet = Fixture::new();
+    for number in 1..=201 {
+        let act = AuditRecord {
+            author: "operator/ada".into(),
+            from: String::new(),
+            unix_ms: number,
+            what: "failover to a".into(),
+            request: String::new(),
+        };
+        fleet.apply_command(Command::Asked { act, command: None });
+    }
+    let times = fleet.state.audit_log().all().map(|(_, record)| record.unix_ms);
+    assert_eq!(Vec::from_iter(times), Vec::from_iter(2..=201));
+}
+
+#[test]
 fn operator_certificates_are_dropped_when_their_ca_is_retired() {
     let mut fleet = Fixture::new();
     let operator = |name: &str, key| Command::AddOperator {

@@ -150,4 +150,22 @@ mod tests {
         let (user, host) = author.split_once('@').expect("USER@HOST");
         assert!(!user.is_empty() && !host.is_empty() && !host.ends_with('\n'), "{author:?}");
     }
+
+    #[test]
+    fn message_of_1000_bytes_is_the_longest_that_is_sent() {
+        let message = "é".repeat(500);
+        assert!(check_message_len(&message).is_ok());
+        assert!(check_message_len(&(message + "x")).is_err());
+    }
+
+    #[test]
+    fn request_of_8_mib_is_the_largest_that_is_sent() {
+        // The field's tag and length take five bytes.
+        let request = |length: usize| v1::ApplyRequest {
+            message: "x".repeat(length - 5),
+            ..Default::default()
+        };
+        assert!(check_request_len(&request(8 << 20)).is_ok());
+        assert!(check_request_len(&request((8 << 20) + 1)).is_err());
+    }
 }

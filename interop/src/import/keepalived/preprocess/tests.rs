@@ -162,6 +162,15 @@ fn limit_errors(files: Vec<(String, String)>) -> Vec<String> {
 }
 
 #[test]
+fn configuration_may_have_500000_lines_and_2000000_words() {
+    let errors = |text: String| limit_errors(vec![("/a".to_owned(), text)]);
+    let full = "a b c d\n".repeat(500_000);
+    assert_eq!(errors(full), [""; 0]);
+    let excess = errors("a\n".repeat(500_001));
+    assert!(matches!(&excess[..], [error] if error.contains("500000 lines")), "{excess:?}");
+}
+
+#[test]
 fn mutually_including_files_hit_the_expansion_limits() {
     // Unchecked, the work grows with the factorial of the number of files.
     for (size, limit) in [(0, "100000 repeated includes"), (10_000, "bytes from parameters")] {
