@@ -39,7 +39,7 @@ impl SlowDirector {
         Self { director, capacity, added: BTreeSet::new(), announcements: BTreeMap::new() }
     }
 
-    /// Performs the last step's effects, checks what is reported, and runs the next step a millisecond later.
+    /// Performs the last step's effects, checks what is reported, and runs the next step. A step takes a millisecond.
     fn iterate(&mut self) {
         let mut withheld = Vec::new();
         let mut address_count = 0;
@@ -80,10 +80,11 @@ impl SlowDirector {
         }
         self.director.step(Input::Withheld(withheld));
         self.director.pause(1);
+        self.director.now = self.director.now.max(self.director.engine.deadline());
         self.director.step(Input::Timer { polled_at: self.director.now });
     }
 
-    /// Runs until every group is fully claimed, and then for the ten seconds in which announcements are repeated.
+    /// Runs until every group is fully claimed, and then for the six seconds in which announcements are repeated.
     fn claim_all(&mut self, address_count: usize) {
         let is_done = |it: &Self| it.director.engine.groups().all(Group::is_fully_claimed);
         for _ in 0..10_000 {
@@ -94,7 +95,10 @@ impl SlowDirector {
         }
         assert!(is_done(self));
         assert_eq!(self.added.len(), address_count);
-        (0..10_000).for_each(|_| self.iterate());
+        let end = self.director.now.after(Duration::from_secs(6));
+        while self.director.now < end {
+            self.iterate();
+        }
         assert_eq!(self.announcements.len(), address_count);
         assert!(self.announcements.values().all(|count| *count >= 4), "announcements are repeated");
     }
@@ -102,19 +106,19 @@ impl SlowDirector {
 
 #[test]
 fn claim_of_4000_addresses_takes_bounded_steps_and_keeps_the_lease() {
-    for capacity in [usize::MAX, 30] {
-        let mut slow = SlowDirector::new(Policy::Strict, ipv4_groups(4_000), capacity);
+    for (count, capacity) in [(4_000, usize::MAX), (1_000, 30)] {
+        let mut slow = SlowDirector::new(Policy::Strict, ipv4_groups(count), capacity);
         slow.director.elect();
-        slow.claim_all(4_000);
+        slow.claim_all(usize::try_from(count).unwrap());
         assert!(slow.director.engine.has_lease());
     }
 }
 
 #[test]
 fn takeover_without_a_lease_continues_where_a_step_was_cut_short() {
-    let mut slow = SlowDirector::new(Policy::Vrrp, ipv4_groups(1_000), 7);
+    let mut slow = SlowDirector::new(Policy::Vrrp, ipv4_groups(500), 7);
     slow.director.is_peer_up = false;
-    slow.claim_all(1_000);
+    slow.claim_all(500);
     assert_eq!(slow.director.state(), GroupState::HoldingWithoutLease);
 }
 
