@@ -5,8 +5,10 @@
 //! target/debug/many_addresses --addresses 400 --only ipv4
 //! ```
 //!
-//! The addresses are in groups of 220, with `attach: address` and default timing. keepalived has an instance for each
-//! group, and adverts every second. The holder is cut off and killed. *Failover* is the time until a client, which
+//! The addresses are in groups of 220, with `attach: address` and default timing. Three voters have
+//! `no_quorum: strict`, and a pair `auto`. keepalived has an instance for each group, and adverts every second.
+//!
+//! The holder is cut off and killed. *Failover* is the time until a client, which
 //! knows the old holder's MAC address, is answered for three addresses of each group. *Leases lost* counts those that
 //! expired on a live director, from the first claim to the end.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
@@ -137,7 +139,8 @@ fn measure_fleet(
             + log.matches("the lease expired and was renewed").count()
     };
     let before = count_expiries();
-    let _applied = fleet.ctl.apply(&addresses.document(), &["--timeout", "60s"]).expect_success();
+    let document = addresses.document(if has_witness { "strict" } else { "auto" });
+    let _applied = fleet.ctl.apply(&document, &["--timeout", "60s"]).expect_success();
     (measure(&fleet.lab, addresses), count_expiries() - before)
 }
 

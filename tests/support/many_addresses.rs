@@ -38,7 +38,7 @@ impl ManyAddresses {
 
     /// Returns a document with `attach: address`, which prefers the first director.
     #[must_use]
-    pub fn document(&self) -> String {
+    pub fn document(&self, no_quorum: &str) -> String {
         let list = |addresses: &[IpAddr]| {
             Vec::from_iter(addresses.iter().map(|it| format!("'{it}'"))).join(", ")
         };
@@ -54,7 +54,7 @@ impl ManyAddresses {
             )
         };
         let groups: String = self.0.chunks(GROUP_SIZE).zip(1..).map(group).collect();
-        format!("fleet: {{ name: {FLEET} }}\nvips:\n{groups}")
+        format!("fleet: {{ name: {FLEET}, no_quorum: {no_quorum} }}\nvips:\n{groups}")
     }
 
     /// Whether `name` answers the client for the first, middle and last address of each group. All addresses would not

@@ -17,7 +17,7 @@ const CHECK_LAST_ADDRESS: &str = r#"[notify]
 command = ['/bin/sh', '-c', """
 [ $2 = MASTER ] || exit 0
 last=$((${1#g} < 19 ? ${1#g} * 220 : 4000))
-for address in 198.18.$((last / 256)).$((last % 256)) fd00:18::1:$(printf %x $last); do ip route get $address; done |
+for address in 198.18.$((last / 256)).$((last % 256)) fd00:18::1:$(printf %x $last); do ip route get $address; done 2>&1 |
   grep -c ^local >>{directory}/notify-calls
 """]
 "#;
@@ -47,7 +47,8 @@ fn wait_until_removed_from(fleet: &Fleet, addresses: &ManyAddresses, name: &str)
 }
 
 fn serve(fleet: &Fleet, addresses: &ManyAddresses) {
-    let output = fleet.ctl.apply(&addresses.document(), &["--timeout", "60s"]);
+    let no_quorum = if fleet.node_names().len() == 2 { "auto" } else { "strict" };
+    let output = fleet.ctl.apply(&addresses.document(no_quorum), &["--timeout", "60s"]);
     assert!(!output.err.contains("egress filter"), "{}", output.err);
     let _applied = output.expect_success();
     wait_until_served_by(fleet, addresses, LVS_1.0);
@@ -133,7 +134,7 @@ fn ipv6_addresses_that_await_their_removal_are_fenced() {
 #[test]
 fn apply_warns_above_256_addresses_without_the_egress_filter() {
     let (fleet, _echoes) = start(Options { egress_filter: false, ..Options::default() });
-    let output = fleet.ctl.apply(&ManyAddresses::ipv4(257).document(), &["--dry-run"]);
+    let output = fleet.ctl.apply(&ManyAddresses::ipv4(257).document("strict"), &["--dry-run"]);
     let expected = format!(
         "{} may hold 257 addresses with `attach: address`, but it has no egress filter",
         LVS_2.0
