@@ -23,7 +23,7 @@ use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions};
 use lvsmesh_tests::lab::ipv6_address;
 use lvsmesh_tests::many_addresses::{ADVERTISED_COUNT, GROUP_SIZE, ManyAddresses};
-use lvsmesh_tests::peers::keepalived::{Instance, Keepalived};
+use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::{Lab, timing};
 

@@ -230,7 +230,7 @@ mod tests {
             let incoming =
                 tls_connections_with_reserve(listener, load("lvs-1"), move |_| is_member);
             let (sender, mut accepted) = tokio::sync::mpsc::unbounded_channel();
-            tokio::spawn(incoming.map(move |it| sender.send(it)).count());
+            tokio::spawn(incoming.map(move |it| sender.send(it).is_ok()).count());
             let started_at = std::time::Instant::now();
             let mut stalled = Vec::new();
             for _ in 1..limit {
