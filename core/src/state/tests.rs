@@ -441,7 +441,7 @@ fn servers_are_inherited_after_each_change_of_the_source_and_after_no_other() {
     };
     let inherited = |fleet: &Fixture| fleet.state.discovered("web").unwrap().inherited.clone();
     let mut fleet = Fixture::new();
-    fleet.state.raise_cluster_version(version::LEVEL);
+    fleet.state.raise_cluster_version(LEVEL);
     fleet.apply_command(apply_document_command(document(&[3]), None));
     fleet.apply_command(apply_document_command(with_dns("one"), None));
     assert_eq!(inherited(&fleet), [server(3).socket_addr()].into());
