@@ -1,18 +1,31 @@
-//! Blocking reads that callers repeat after a timeout. A hung file system then costs one thread for each file, instead
-//! of one for each attempt.
+//! Blocking reads that callers repeat after a timeout. A hung file system then costs a few threads for each file,
+//! instead of one for each attempt.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
 
 /// The start and the result of the last read. It is locked during a read.
 type LastRead<T> = tokio::sync::Mutex<Option<(Instant, T)>>;
 
+/// Time after which a read that hangs is left alone, because the file may have been replaced or mounted again. It
+/// doubles while the new reads hang too.
+const FIRST_PATIENCE: Duration = Duration::from_secs(10);
+const MAX_PATIENCE: Duration = Duration::from_secs(3600);
+
+/// The reads of one key, while any runs or is awaited.
+#[derive(Debug)]
+struct Queue<T> {
+    last_read: Weak<LastRead<T>>,
+    created_at: Instant,
+    patience: Duration,
+}
+
 /// Runs one read at a time for each key. Callers that wait for the same key share the next read.
 #[derive(Debug)]
-pub(crate) struct SharedReads<K, T>(Mutex<BTreeMap<K, Weak<LastRead<T>>>>);
+pub(crate) struct SharedReads<K, T>(Mutex<BTreeMap<K, Queue<T>>>);
 
 impl<K: Ord, T: Clone + Send + 'static> SharedReads<K, T> {
     pub(crate) const fn new() -> Self {
@@ -22,7 +35,7 @@ impl<K: Ord, T: Clone + Send + 'static> SharedReads<K, T> {
     /// Returns the result of a read that started after this call.
     pub(crate) async fn read(&self, key: K, read: impl FnOnce() -> T + Send + 'static) -> T {
         let asked_at = Instant::now();
-        let mut last_read = self.last_read(key).lock_owned().await;
+        let mut last_read = self.last_read(key, asked_at).lock_owned().await;
         if let Some((started_at, result)) = &*last_read
             && *started_at > asked_at
         {
@@ -37,21 +50,30 @@ impl<K: Ord, T: Clone + Send + 'static> SharedReads<K, T> {
         super::join(&mut task).await
     }
 
-    fn last_read(&self, key: K) -> Arc<LastRead<T>> {
+    fn last_read(&self, key: K, now: Instant) -> Arc<LastRead<T>> {
         let mut in_use = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        in_use.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            in_use.retain(|_, last_read| last_read.strong_count() > 0);
-            let last_read = Arc::default();
-            in_use.insert(key, Arc::downgrade(&last_read));
-            last_read
-        })
+        let mut patience = FIRST_PATIENCE;
+        if let Some(queue) = in_use.get(&key)
+            && let Some(last_read) = queue.last_read.upgrade()
+        {
+            if now < queue.created_at + queue.patience {
+                return last_read;
+            }
+            patience = (queue.patience * 2).min(MAX_PATIENCE);
+        }
+        in_use.retain(|_, queue| queue.last_read.strong_count() > 0);
+        let last_read = Arc::default();
+        in_use.insert(
+            key,
+            Queue { last_read: Arc::downgrade(&last_read), created_at: now, patience },
+        );
+        last_read
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use tokio::time::timeout;
 
@@ -72,5 +94,21 @@ mod tests {
         let results = tokio::join!(biased; reads.read("hung", || "first"), reads.read("hung", || "second"), unblock);
         assert_eq!(results, ("first", "first", ()));
         assert_eq!(reads.read("hung", || "later").await, "later");
+    }
+
+    #[test]
+    fn read_that_hangs_is_replaced_at_growing_intervals() {
+        let reads = SharedReads::<(), ()>::new();
+        let start = Instant::now();
+        let mut hung: Vec<Arc<LastRead<()>>> = Vec::new();
+        let mut started_after = Vec::new();
+        for seconds in 0..100 {
+            let read = reads.last_read((), start + Duration::from_secs(seconds));
+            if !hung.iter().any(|it| Arc::ptr_eq(it, &read)) {
+                hung.push(read);
+                started_after.push(seconds);
+            }
+        }
+        assert_eq!(started_after, [0, 10, 30, 70]);
     }
 }

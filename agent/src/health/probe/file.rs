@@ -22,7 +22,7 @@ pub(super) async fn run(file: &Arc<Path>) -> ProbeResult {
     }
 }
 
-/// Reads the number in the file, or 0 if the file is empty or missing. A hung file system blocks one thread for
+/// Reads the number in the file, or 0 if the file is empty or missing. A hung file system blocks a few threads for
 /// each file, however many checks and retries wait for it.
 pub(in crate::health) async fn read_number(file: &Arc<Path>) -> Result<i64, String> {
     static READS: SharedReads<Arc<Path>, Result<i64, String>> = SharedReads::new();
