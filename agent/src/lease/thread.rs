@@ -112,7 +112,7 @@ impl LeaseThread {
         // Release all VIPs, whatever ended the loop.
         self.step(Input::Stop);
         self.for_each_group(VipGroup::remove_leftover_addresses);
-        self.context().finish_removals();
+        self.finish_removals();
         self.publish_status_if_changed();
         self.end_set_tenures();
         // If a VIP could not be removed from its interface, the egress filter stays attached and keeps fencing it.
@@ -120,6 +120,15 @@ impl LeaseThread {
             && !self.groups.values().any(VipGroup::is_registered_in_filter)
         {
             self.kernel.egress_filter.detach_all(self.kernel.guard.as_ref());
+        }
+    }
+
+    /// Removes all pending addresses, unless the kernel refuses one.
+    fn finish_removals(&mut self) {
+        while self.kernel.removals.deadline().is_some_and(|at| at <= self.clock.now()) {
+            std::thread::sleep(BUSY_PAUSE);
+            self.budget = WorkBudget::new(self.timing.span.lease);
+            self.context().continue_removals();
         }
     }
 

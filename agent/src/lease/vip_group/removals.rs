@@ -102,10 +102,4 @@ impl GroupContext<'_> {
             self.finish_removal(address);
         }
     }
-
-    /// Removes all pending addresses, however long that takes.
-    pub(in crate::lease) fn finish_removals(&mut self) {
-        let addresses: Vec<IpAddr> = self.removals.by_address.keys().copied().collect();
-        addresses.into_iter().for_each(|address| self.finish_removal(address));
-    }
 }
