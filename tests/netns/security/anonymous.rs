@@ -42,6 +42,16 @@ fn unfinished_requests() -> Vec<u8> {
 }
 
 fn start_slow_requests(cluster: &Cluster, from: &str, to: Ipv4Addr) -> Vec<TcpStream> {
+    open_tls_connections(cluster, from, to, &unfinished_requests())
+}
+
+/// Opens connections without a certificate, and sends `bytes` on each.
+fn open_tls_connections(
+    cluster: &Cluster,
+    from: &str,
+    to: Ipv4Addr,
+    bytes: &[u8],
+) -> Vec<TcpStream> {
     let token = JoinToken::read(&cluster.create_join_token("realserver")).expect("it is a token");
     let config = anonymous_client::with_pin(token.pin).expect("TLS is available");
     let open_all = async {
@@ -50,7 +60,7 @@ fn start_slow_requests(cluster: &Cluster, from: &str, to: Ipv4Addr) -> Vec<TcpSt
             let mut stream =
                 connect_tls(config.clone(), (to, 7400).into(), Duration::from_secs(10)).await?;
             // The agent closes the connections past its limit.
-            drop(stream.write_all(&unfinished_requests()).await);
+            drop(stream.write_all(bytes).await);
             connections.push(stream.into_inner().0.into_std()?);
         }
         io::Result::Ok(connections)
@@ -77,7 +87,7 @@ fn is_open(mut connection: &TcpStream) -> bool {
 }
 
 fn wait_until_open(connections: &[TcpStream], count: usize) {
-    timing::eventually(&format!("{count} connections are open"), Duration::from_secs(30), || {
+    timing::eventually(&format!("{count} connections are open"), Duration::from_secs(90), || {
         (connections.iter().filter(|it| is_open(it)).count() == count).then_some(())
     });
 }
@@ -126,7 +136,12 @@ fn caller_without_a_certificate_gets_256_connections_and_16_kib_for_a_request() 
     let response = enrol(1, 16 << 10);
     assert!(response.starts_with("HTTP/2 431"), "{response}");
 
-    wait_until_open(&start_slow_requests(&cluster, CLIENT.0, VIP), 256);
+    // Before HTTP/2 has begun, no keepalive closes a silent connection, so only the deadline does.
+    let started_at = Instant::now();
+    let silent = open_tls_connections(&cluster, CLIENT.0, VIP, &[]);
+    wait_until_open(&silent, 256);
+    wait_until_open(&silent, 0);
+    assert!(started_at.elapsed() >= Duration::from_secs(60));
 }
 
 #[test]
@@ -185,10 +200,10 @@ fn join_retries_while_its_address_has_all_slots() {
 fn slow_requests_are_closed_at_the_deadline() {
     lvsmesh_kernel::raw::raise_open_files().expect("the limit can be read");
     let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let started_at = Instant::now();
     let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, 7402));
     let mut scrape = cluster.lab.node(LVS_1.0).namespace.run_inside(connect).unwrap();
     scrape.write_all(b"GET /metrics HTTP/1.1\r\n").unwrap();
-    let started_at = Instant::now();
     for mut connection in start_slow_requests(&cluster, CLIENT.0, VIP).into_iter().chain([scrape]) {
         connection.set_nonblocking(false).unwrap();
         connection.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
