@@ -1,17 +1,20 @@
 //! Measures a failover of three voters whose disks take long for each sync. Needs root and strace.
 //!
 //! ```text
-//! target/debug/slow_syncs --delay-ms 400 --rounds 3
+//! target/debug/slow_syncs --delay-ms 400 --rounds 5
 //! ```
 //!
 //! The fleet has default timing and `no_quorum: strict`. The holder is cut off, and the time ends when its successor
 //! answers a client. If `LVSMESH_BASELINE` names the directory of another `lvs-agent`, the two take turns.
+//!
+//! A voter's periodic test write adds a sync if it falls into the election, so the rounds are spread over its interval.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use lvsmesh_core::failover::DISK_TEST_INTERVAL;
 use lvsmesh_tests::disk::delay_syncs;
 use lvsmesh_tests::document::{
     CLIENT, GROUP_NETWORK, LVS_1, LVS_2, RS_1, group_address, many_groups,
@@ -30,10 +33,10 @@ struct Options {
     #[arg(long, default_value_t = 400)]
     delay_ms: u64,
     #[arg(long, default_value_t = 5)]
-    rounds: usize,
+    rounds: u32,
 }
 
-fn measure(delay: Duration, release_directory: Option<PathBuf>) -> Duration {
+fn measure(delay: Duration, phase: Duration, release_directory: Option<PathBuf>) -> Duration {
     let lab = reference_lab();
     lab.run_on(CLIENT.0, &format!("ip route add {GROUP_NETWORK} dev eth0"));
     let options = FleetOptions {
@@ -48,7 +51,7 @@ fn measure(delay: Duration, release_directory: Option<PathBuf>) -> Duration {
     let prober =
         Prober::start_with_interval(Duration::from_millis(5), fleet.client(), group_address(1));
     let responder = || prober.current_responder(Duration::from_millis(100));
-    std::thread::sleep(SETTLING_TIME);
+    std::thread::sleep(SETTLING_TIME + phase);
     let holder = eventually("a director serves", TIMEOUT, responder);
     let standby = if holder == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
     let _delays = [standby, RS_1.0].map(|name| delay_syncs(fleet.agent(name), delay));
@@ -65,9 +68,10 @@ fn main() {
     timing::enable_realtime_probes();
     let releases = compared_releases();
     let mut times = vec![Vec::new(); releases.len()];
-    for _ in 0..options.rounds {
+    for round in 0..options.rounds {
+        let phase = DISK_TEST_INTERVAL * round / options.rounds;
         for ((_, directory), times) in releases.iter().zip(&mut times) {
-            times.push(measure(Duration::from_millis(options.delay_ms), directory.clone()));
+            times.push(measure(Duration::from_millis(options.delay_ms), phase, directory.clone()));
         }
     }
     println!("| release | median | all rounds |\n|---|---|---|");
