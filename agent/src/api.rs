@@ -22,6 +22,7 @@ mod failover;
 mod grpc_health;
 mod handler_state;
 mod ipvs;
+mod live_directors;
 mod operator_certificates;
 mod overrides;
 pub mod peer_service;

@@ -1,14 +1,24 @@
-//! Previews a change's kernel operations with the same planner that later applies it.
+//! Previews a change: what clients will notice, and its kernel operations, from the planner that later applies it.
 //!
 //! The inputs are the replicated state, a command that is not yet in the log, and a node's observed kernel state. The
 //! resulting operations have two phases. The first runs immediately. The second runs after the real servers report
 //! readiness, because directors send them no traffic before that.
 
+mod addresses;
+mod client_effects;
+mod keys;
+mod services;
 mod simulation;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+#[doc(hidden)]
+pub use client_effects::{ClientEffect, Impact, LiveDirectors, client_effects};
+#[doc(hidden)]
+pub use keys::key_impact;
 pub use simulation::{Simulation, simulate};
 
 use crate::command::{Command, Outcome, Readiness, Rejection};

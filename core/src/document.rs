@@ -11,6 +11,7 @@
 
 mod address_labels;
 mod change_rules;
+pub(crate) mod changed_keys;
 mod discovery;
 mod failover_sets;
 pub mod feature_level;

@@ -54,6 +54,7 @@ mod many_addresses;
 mod named_set;
 mod pacing;
 mod peers;
+pub(crate) mod reconfiguration;
 mod schedule;
 mod set_move;
 mod settings;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Arg, Command};
+use lvsmesh_core::change_preview::{Impact, key_impact};
 use lvsmesh_core::document::{DOCUMENT, Key, Kind, Object};
 use lvsmesh_core::model::text;
 
@@ -149,10 +150,51 @@ pub(crate) fn render_document_reference() -> String {
             tables.render_rows(&nested_path("", key), object)
         );
     }
-    page + &format!(
+    page += &format!(
         "\nNot implemented, and refused by name: {}.\n",
         tables.unimplemented_keys.join(", ")
-    )
+    );
+    page + &render_key_impacts()
+}
+
+/// Renders the worst effect on clients of a change to each key.
+fn render_key_impacts() -> String {
+    let mut text = "\n## What clients notice of a change\n\n\
+        [`lvsctl plan`](../guides/changes.md#preview) works out the effect of a given change. This table has the worst\n\
+        effect of each key. A change to any other key is harmless.\n\n\
+        | effect | keys |\n|---|---|\n"
+        .to_owned();
+    let rows = [
+        (Impact::Outage, "outage"),
+        (Impact::Gap, "gap"),
+        (Impact::Unpredictable, "cannot be predicted"),
+    ];
+    for (impact, name) in rows {
+        let mut paths = Vec::new();
+        for key in DOCUMENT.keys {
+            paths.extend(
+                key.kind
+                    .object()
+                    .into_iter()
+                    .flat_map(|it| paths_with_impact(&nested_path("", key), it, impact)),
+            );
+        }
+        text += &format!("| {name} | {} |\n", paths.join(", "));
+    }
+    text
+}
+
+/// Returns the keys below `path` with `impact`. A map that has the impact stands for its keys.
+fn paths_with_impact(path: &str, object: &Object, impact: Impact) -> Vec<String> {
+    let mut paths = Vec::new();
+    for key in object.keys {
+        if key_impact(object.name, key.name) == Some(impact) {
+            paths.push(format!("`{path}.{}`", key.name));
+        } else if let Some(nested) = key.kind.object() {
+            paths.extend(paths_with_impact(&nested_path(&format!("{path}."), key), nested, impact));
+        }
+    }
+    paths
 }
 
 #[derive(Default)]

@@ -1,32 +1,32 @@
-//! `lvsctl plan` and `lvsctl diff --kernel`: collects each node's planned kernel operations.
+//! `lvsctl plan` and `lvsctl diff --kernel`: predicts what clients will notice, and collects each node's planned kernel
+//! operations.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{describe_regressions, healthy_services_and_groups};
-use lvsmesh_core::change_preview::ProjectedState;
+use lvsmesh_core::change_preview::{Impact, ProjectedState, client_effects};
 use lvsmesh_core::command::{Amend, Apply, Command};
-use lvsmesh_core::model::{DocumentDelta, Member};
-use lvsmesh_core::service_health::{Facts, Holder, Holding};
+use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert::encode_entry;
 use lvsmesh_proto::internal::v1::ForeseeRequest;
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::apply::{complete_document, document_warnings, feature_needed_by_apply, preview_apply};
+use super::live_directors::live_directors;
 use super::simulate::simulate_on_live_fleet;
-use super::vip_interface_check;
 use super::{document_jobs, dry_run};
 use crate::blocking::queue;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::node_status::NodeResponses;
 use crate::status::ipvs_table::KernelReader;
-use crate::transport::channels::one_line;
+use crate::transport::channels::{Channels, one_line};
 
 /// Time to wait for a node's plan before reporting a timeout for it. Reading a table of 10,000 real servers takes a
 /// tenth of this.
@@ -37,9 +37,12 @@ pub(super) async fn plan_change(
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
-    let v1::PlanRequest { document, expected_revision, node, simulate } = request;
+    if request.clients_only && request.simulate.is_none() {
+        return plan_for_clients(&kernel.fleet, context, &request).await;
+    }
+    let v1::PlanRequest { document, expected_revision, node, clients_only, simulate } = request;
     if let Some(failures) = simulate {
-        if document.is_some() || expected_revision.is_some() || !node.is_empty() {
+        if document.is_some() || expected_revision.is_some() || !node.is_empty() || clients_only {
             let reason = "cannot be combined with other fields".to_owned();
             return Err(CallError::Field { field: "simulate", reason });
         }
@@ -62,32 +65,13 @@ pub(super) async fn plan_change(
         kernel.fleet.check_member_feature_levels(&need).await?;
         warnings.extend(document_warnings(&kernel.fleet, &document).await);
         warnings.extend(cluster_version::dry_run_version_bump_warning(&need, &state));
-        let unclaimable =
-            vip_interface_check::groups_without_interface(&kernel.fleet, &document).await;
-        let (author, message) = (context.author.clone(), String::new());
-        let delta = DocumentDelta::between(state.declared_document(), &document);
-        let input_len = document_jobs::change_len(&state, &document);
-        let document = Arc::unwrap_or_clone(document);
-        let apply =
-            Apply { document, expected_revision, author: author.clone(), message, unix_ms: 0 };
-        let preview = preview_apply(&state, apply).await?;
-        (response.unchanged, response.changes) = (preview.unchanged, preview.changes);
+        let reports = kernel.fleet.query_directors().await;
+        let change = Change { state: &state, document, expected_revision, author: &context.author };
+        (response, command) = change.predict(&kernel.fleet, &reports).await?;
         if response.unchanged {
             return Ok(response);
         }
         response.warnings = warnings;
-        let message = String::new();
-        command = Some(Command::Amend(Amend {
-            base: revision,
-            amendment: delta,
-            author,
-            message,
-            unix_ms: 0,
-        }));
-        let state = Arc::clone(&state);
-        let command = command.clone();
-        response.outages =
-            queue::API.run(input_len, move || predict_outages(&state, command, unclaimable)).await;
     }
     response.nodes = collect_node_plans(kernel, context, members, command, revision).await;
     if state.document().routed().next().is_some() || state.document().named_sets().next().is_some()
@@ -100,16 +84,105 @@ pub(super) async fn plan_change(
     Ok(response)
 }
 
-/// Describes the services and VIP groups that work now and would not after `command`.
-fn predict_outages(
-    state: &State,
-    command: Option<Command>,
-    unclaimable: BTreeMap<String, String>,
-) -> Vec<String> {
-    let Ok(ahead) = ProjectedState::new(state, command) else { return Vec::new() };
-    let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
-    let healthy_before = healthy_services_and_groups(state, &Facts::held(true));
-    describe_regressions(&ahead.settled, &Facts { holding, ..Facts::default() }, &healthy_before)
+/// Has the leader predict the effects on clients. It has the newest revision, and knows which directors are running.
+async fn plan_for_clients(
+    fleet: &FleetHandle,
+    context: &CallContext,
+    request: &v1::PlanRequest,
+) -> Result<v1::PlanResponse, CallError> {
+    let Some(document) = request.document.as_ref().filter(|_| request.node.is_empty()) else {
+        let reason = "needs `document`, and cannot be combined with `node`".to_owned();
+        return Err(CallError::Field { field: "clients_only", reason });
+    };
+    let on_leader = || async {
+        let sent = document_jobs::validate(document.clone()).await?;
+        let state = fleet.applied_state();
+        let (document, _) = complete_document(&state, &sent, context).await?;
+        let heard = fleet.local.status().reporting;
+        let is_running = |it: &&Member| it.id == fleet.identity.id || heard.contains(&it.id.0);
+        let running: Vec<Member> =
+            state.members().filter(|it| it.is_director()).filter(is_running).cloned().collect();
+        let reports = fleet.query_nodes(running).await;
+        let expected_revision = request.expected_revision;
+        let change = Change { state: &state, document, expected_revision, author: &context.author };
+        Ok(change.predict(fleet, &reports).await?.0)
+    };
+    let forward = async |channels: Channels, address| {
+        channels
+            .control_client(address)
+            .plan(context.request(request.clone()))
+            .await
+            .map(Response::into_inner)
+    };
+    fleet.leader.call(context, on_leader, forward).await
+}
+
+/// A complete and valid document that is to replace that of `state`.
+struct Change<'a> {
+    state: &'a Arc<State>,
+    document: Arc<Document>,
+    expected_revision: Option<u64>,
+    author: &'a str,
+}
+
+impl Change<'_> {
+    /// Returns a plan with the changes and their effects on clients, and the command, unless nothing changes.
+    async fn predict(
+        self,
+        fleet: &FleetHandle,
+        reports: &NodeResponses,
+    ) -> Result<(v1::PlanResponse, Option<Command>), CallError> {
+        let Self { state, document, expected_revision, author } = self;
+        let revision = state.revision();
+        let amendment = DocumentDelta::between(state.declared_document(), &document);
+        let input_len = document_jobs::change_len(state, &document);
+        let document = Arc::unwrap_or_clone(document);
+        let apply = Apply {
+            document,
+            expected_revision,
+            author: author.to_owned(),
+            message: String::new(),
+            unix_ms: 0,
+        };
+        let preview = preview_apply(state, apply).await?;
+        let mut response = v1::PlanResponse {
+            revision,
+            unchanged: preview.unchanged,
+            changes: preview.changes,
+            covers_all_keys: true,
+            ..v1::PlanResponse::default()
+        };
+        if response.unchanged {
+            return Ok((response, None));
+        }
+        let amend = Amend {
+            base: revision,
+            amendment,
+            author: author.to_owned(),
+            message: String::new(),
+            unix_ms: 0,
+        };
+        let command = Some(Command::Amend(amend));
+        let voters = fleet.raft.status.borrow().voters.clone();
+        let directors = live_directors(state, &voters, reports);
+        let job = {
+            let state = Arc::clone(state);
+            let command = command.clone();
+            move || {
+                ProjectedState::new(&state, command)
+                    .map(|it| client_effects(&state, &it, &directors))
+            }
+        };
+        for effect in queue::API.run(input_len, job).await? {
+            match effect.impact {
+                Impact::Outage => response.outages.push(effect.description),
+                Impact::Unpredictable => response.unpredictable.push(effect.description),
+                Impact::Gap => response.gaps.push(effect.description),
+                Impact::Harmless => {}
+            }
+        }
+        Ok((response, command))
+    }
 }
 
 /// Returns the total number of connections that the change would drop. Only the holder counts for a VRRP group. Routed

@@ -1,7 +1,7 @@
 //! Warns if a valid document does not fit the members' interfaces: a director could never hold a VIP group, or clients
 //! could not reach a VIP or a real server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use lvsmesh_core::doctor::internal::UnmanagedServers;
 use lvsmesh_core::model::{Document, NodeId, Vip};
@@ -61,21 +61,6 @@ fn placement_warnings(
     }
     let misplacements = directors.misplacements(document, vip).into_iter();
     misplacements.map(|it| format!("{}; run `{}`", it.line, it.command)).collect()
-}
-
-/// Returns the VIP groups whose interface exists on none of their reachable directors, each with a reason.
-pub(super) async fn groups_without_interface(
-    fleet: &FleetHandle,
-    document: &Document,
-) -> BTreeMap<String, String> {
-    let (reports, state) = (fleet.query_directors().await, fleet.applied_state());
-    let lacking = document.held().filter(|vip| {
-        let reported = reported_interfaces(&state, &reports, document, vip);
-        !reported.is_empty() && reported.iter().all(|(_, names)| !names.contains(&vip.interface))
-    });
-    lacking
-        .map(|vip| (vip.name.clone(), format!("no director has an interface `{}`", vip.interface)))
-        .collect()
 }
 
 /// Returns each director with each interface of the groups that it may hold.

@@ -38,6 +38,17 @@ pub(crate) fn external_priority(vip: &Vip, responses: &NodeResponses) -> Option<
         .max()
 }
 
+/// Whether a VRRP daemon on a member has the group's addresses. It may advertise on another interface than theirs.
+pub(crate) fn has_external_daemon(vip: &Vip, responses: &NodeResponses) -> bool {
+    successful_responses(responses)
+        .any(|(_, it)| it.vrrp_daemon.is_some() && it.local_conflicts.contains(&vip.name))
+}
+
+/// Whether a VRRP router outside the fleet is master of the group.
+pub(crate) fn is_left_to_other_router(vip: &Vip, responses: &NodeResponses) -> bool {
+    has_external_daemon(vip, responses) || external_priority(vip, responses).is_some()
+}
+
 /// Whether several holders of the group's failover set have the group.
 pub(super) fn is_contested(vip: &Vip, responses: &NodeResponses) -> bool {
     successful_responses(responses)

@@ -50,6 +50,7 @@ use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
 use super::pacing::Pacing;
+use super::reconfiguration::is_same_virtual_router;
 use super::settings::NodeSettings;
 use crate::model::{Coexist as CoexistPolicy, Vip, Vrrp};
 use crate::time::Mono;
@@ -157,7 +158,6 @@ impl Group {
                 old.coexist.step(context.now, foreign_master_coexistence::Input::Lost);
             old.leased_since = None;
         }
-        let virtual_router = |vip: &Vip| (vip.interface.clone(), vip.vrrp.vrid, vip.is_ipv6_only());
         let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);
@@ -170,8 +170,7 @@ impl Group {
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
         let is_yielded = self.is_hand_back(&old.vip, old.hand_back_request);
         self.inherit_history(old.history, is_yielded);
-        let is_same_router =
-            old.link.is_some() && virtual_router(&old.vip) == virtual_router(&self.vip);
+        let is_same_router = old.link.is_some() && is_same_virtual_router(&old.vip, &self.vip);
         if is_same_router {
             // Unicast adverts have shown nothing about the VRID, and are not affected by it.
             if self.vrid_use != VridUse::Established

@@ -24,7 +24,8 @@ pub(crate) fn render_plan(
         warnings,
         nodes,
         outages,
-        connections_cut,
+        gaps,
+        unpredictable,
         ..
     } = response;
     if *unchanged {
@@ -44,19 +45,63 @@ pub(crate) fn render_plan(
         };
         text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
-    text += &format!("\n{}", render_node_operations(nodes, "nothing to do", painter));
-    text += &match connections_cut.unwrap_or_else(|| count_dropped_connections(nodes)) {
-        0 => "\nno open connections are dropped\n".to_owned(),
-        1 => format!("\n{}\n", painter.paint(Tone::Removed, "1 open connection is dropped")),
-        count => {
-            let line = format!("{count} open connections are dropped");
-            format!("\n{}\n", painter.paint(Tone::Removed, &line))
-        }
-    };
+    let is_harmless = response.covers_all_keys
+        && outages.is_empty()
+        && gaps.is_empty()
+        && unpredictable.is_empty();
+    text += &format!("\n{}", render_client_effects(response, painter));
+    let idle_text =
+        if is_harmless { "nothing to do" } else { "no changes to IPVS or to kernel settings" };
+    text += &format!("\n{}", render_node_operations(nodes, idle_text, painter));
+    text += &render_dropped_connections(response, is_harmless, painter);
     for warning in warnings {
         text += &format!("{}\n", painter.paint(Tone::Changed, &format!("warning: {warning}")));
     }
     text + &format!("\nTo apply exactly this plan:\n  {apply_command}\n")
+}
+
+/// Renders what clients will notice, apart from the outages, with which a plan starts.
+fn render_client_effects(response: &PlanResponse, painter: Painter) -> String {
+    let PlanResponse { outages, gaps, unpredictable, covers_all_keys, .. } = response;
+    if !covers_all_keys {
+        return "This agent is too old to predict what happens to the addresses.\n".to_owned();
+    }
+    let line = |label: &str, effect: &String| {
+        format!("  {}\n", painter.paint(Tone::Changed, &format!("{label}: {effect}")))
+    };
+    let mut lines: Vec<String> = Vec::new();
+    match outages.len() {
+        0 => {}
+        1 => lines.push("  the outage above\n".to_owned()),
+        count => lines.push(format!("  the {count} outages above\n")),
+    }
+    lines.extend(gaps.iter().map(|it| line("gap", it)));
+    lines.extend(unpredictable.iter().map(|it| line("cannot be predicted", it)));
+    if lines.is_empty() {
+        return "Every address and service stays up.\n".to_owned();
+    }
+    format!("What clients will notice:\n{}", lines.concat())
+}
+
+/// Renders the number of dropped connections. Only IPVS counts connections, and only those that a kernel operation
+/// drops, so the number is complete only if the change is otherwise harmless and every node has answered.
+fn render_dropped_connections(
+    response: &PlanResponse,
+    is_harmless: bool,
+    painter: Painter,
+) -> String {
+    let is_complete = is_harmless && response.nodes.iter().all(|node| node.fault.is_empty());
+    let line = match response
+        .connections_cut
+        .unwrap_or_else(|| count_dropped_connections(&response.nodes))
+    {
+        0 if is_complete => return "\nno open connections are dropped\n".to_owned(),
+        0 => return String::new(),
+        1 => "1 open connection is dropped".to_owned(),
+        count => format!("{count} open connections are dropped"),
+    };
+    let line = if is_complete { line } else { format!("at least {line}") };
+    format!("\n{}\n", painter.paint(Tone::Removed, &line))
 }
 
 /// Renders each node's kernel operations. `idle_text` is shown for a node without any.
@@ -169,7 +214,7 @@ mod tests {
         let unreachable =
             PlannedNode { fault: "request timed out".into(), ..planned_node("web-2", vec![]) };
         PlanResponse {
-            simulation: None,
+            covers_all_keys: true,
             revision: 7,
             unchanged: false,
             changes: vec!["services/web: scheduler wlc -> rr".into(), "pools/old: removed".into()],
@@ -193,6 +238,8 @@ mod tests {
           ~ services/web: scheduler wlc -> rr
           - pools/old: removed
 
+        Every address and service stays up.
+
         lvs-1, which holds the VIPs: 3 operations
           ~ set service tcp 192.168.3.100:80 to rr
           - remove real server 192.168.3.4:80 from tcp 192.168.3.100:80, which drops 214 open connections
@@ -203,7 +250,7 @@ mod tests {
           ! no IPVS
         ! no plan from web-2: request timed out
 
-        214 open connections are dropped
+        at least 214 open connections are dropped
         warning: services/web: beware
 
         To apply exactly this plan:
@@ -212,6 +259,48 @@ mod tests {
         let unchanged = PlanResponse { revision: 7, unchanged: true, ..PlanResponse::default() };
         let text = "revision 7 already matches; there is nothing to change\n";
         assert_eq!(render_plan(&unchanged, "", Painter(true)), text);
+    }
+
+    #[test]
+    fn plan_claims_nothing_about_connections_that_it_has_not_counted() {
+        let harmless = PlanResponse {
+            revision: 7,
+            changes: vec!["vips/web: changed".into()],
+            nodes: vec![PlannedNode { holding: true, ..planned_node("lvs-1", vec![]) }],
+            covers_all_keys: true,
+            ..PlanResponse::default()
+        };
+        let render =
+            |response: &PlanResponse| render_plan(response, "lvsctl apply", Painter(false));
+        assert!(render(&harmless).contains("nothing to do\n\nno open connections are dropped\n"));
+
+        let harmful = PlanResponse {
+            outages: vec!["VIP group web no longer serves 192.0.2.1".into()],
+            gaps: vec!["VIP group web (192.0.2.2) moves".into()],
+            unpredictable: vec!["vips/web: `routes` changes".into()],
+            ..harmless.clone()
+        };
+        insta::assert_snapshot!(render(&harmful), @r"
+        OUTAGE after this change: VIP group web no longer serves 192.0.2.1
+        1 change to revision 7:
+          ~ vips/web: changed
+
+        What clients will notice:
+          the outage above
+          gap: VIP group web (192.0.2.2) moves
+          cannot be predicted: vips/web: `routes` changes
+
+        lvs-1, which holds the VIPs: no changes to IPVS or to kernel settings
+
+        To apply exactly this plan:
+          lvsctl apply
+        ");
+
+        let from_old_agent = render(&PlanResponse { covers_all_keys: false, ..harmless });
+        assert!(
+            from_old_agent.contains("too old") && !from_old_agent.contains("dropped"),
+            "{from_old_agent}"
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ fn plan_starts_with_outage_warning_and_reapplying_confirms_a_pending_change() {
     std::fs::write(&file, cluster.document().to_yaml().replace("eth2", "eth9"))
         .expect("the lab's directory is writable");
     let plan = ctl.run(&["plan", "-f", &file.display().to_string()]).out;
-    assert!(plan.starts_with("OUTAGE after this change: VIP group second is down"), "{plan}");
+    assert!(plan.starts_with("OUTAGE after this change: VIP group second ("), "{plan}");
 
     let rest = "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }] }]\n";
     let document = Document { pools_and_services: rest.into(), ..cluster.document() }.to_yaml();

@@ -7,15 +7,13 @@ use super::Group;
 use super::claim::Claim;
 use crate::model::{Coexist as CoexistPolicy, Vip};
 use crate::time::Mono;
+use crate::vip_engine::reconfiguration::yields_to_foreign_router;
 use crate::vip_engine::settings::NodeSettings;
 use crate::vrrp::{Master, PRIORITY_GOODBYE};
 
 /// Maximum time for which a claim waits for found services. It is shorter than a VRRP backup's default timeout, and
 /// keeps a hung disk from preventing the claim.
 pub(super) const FOUND_TABLE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The highest priority that `lvsctl vip yield` sets by default. A script may set it in another way.
-const MAX_YIELD_PRIORITY: u8 = 2;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
@@ -49,13 +47,9 @@ impl Group {
         self.vip.vrrp.coexist == CoexistPolicy::Yield && !self.history.was_served_by_fleet
     }
 
-    /// Whether the change from `old` returns the group to a foreign router. Any other change to `coexist: yield` leaves
-    /// the VIPs where they are.
+    /// Whether the change from `old`, or an operator's request, returns the group to a foreign router.
     pub(super) fn is_hand_back(&self, old: &Vip, old_request: Option<u64>) -> bool {
-        let policies = (old.vrrp.coexist, self.vip.vrrp.coexist);
-        self.hand_back_request > old_request
-            || (policies == (CoexistPolicy::Contest, CoexistPolicy::Yield)
-                && self.vip.vrrp.priority <= MAX_YIELD_PRIORITY)
+        self.hand_back_request > old_request || yields_to_foreign_router(old, &self.vip)
     }
 
     pub(super) fn inherit_history(&mut self, old: History, is_yielded: bool) {

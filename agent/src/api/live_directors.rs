@@ -1,0 +1,50 @@
+//! Collects what the preview of a change needs from the directors' status responses.
+
+use std::collections::BTreeSet;
+
+use lvsmesh_core::change_preview::LiveDirectors;
+use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, Vip};
+use lvsmesh_core::service_health::{Facts, Reason};
+use lvsmesh_core::state::State;
+
+use crate::fleet::node_status::{NodeResponses, reported_set_holder, successful_responses};
+use crate::fleet::set_holders::{has_group, is_left_to_other_router};
+
+pub(super) fn live_directors(
+    state: &State,
+    voters: &BTreeSet<NodeId>,
+    responses: &NodeResponses,
+) -> LiveDirectors {
+    let mut directors = LiveDirectors::default();
+    let mut unclaimable = Vec::new();
+    for (id, response) in successful_responses(responses).filter(|(id, _)| voters.contains(id)) {
+        let names: BTreeSet<String> = response.interfaces.iter().cloned().collect();
+        directors.interfaces.insert(id, Some(names).filter(|names| !names.is_empty()));
+        unclaimable.push(Fitness::from(response).unclaimable);
+    }
+    for set in state.document().named_sets().chain([&SetName::DEFAULT]) {
+        directors
+            .holders
+            .extend(reported_set_holder(responses, set).map(|(id, _)| (set.clone(), id)));
+    }
+
+    // A group that only lacks a holder at this moment counts as served, because a failover may be under way.
+    let recorded = Facts::recorded(state);
+    let is_unserved = |vip: &&Vip| {
+        if vip.is_routed() {
+            return recorded.of_group(&vip.name) == Some(Reason::NotAnnounced);
+        }
+        let is_unclaimable =
+            !unclaimable.is_empty() && unclaimable.iter().all(|it| it.contains_key(&vip.name));
+        let is_claimed = || {
+            successful_responses(responses)
+                .any(|(_, it)| it.claimed_groups.contains(&vip.name) && has_group(it, vip))
+        };
+        (is_unclaimable || is_left_to_other_router(vip, responses)) && !is_claimed()
+    };
+    directors.unserved_groups =
+        state.document().vips.iter().filter(is_unserved).map(|it| it.name.clone()).collect();
+    directors
+}

@@ -1,0 +1,235 @@
+//! Predicts which VIPs stop being served after a change, and which have a gap.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
+use crate::kernel_planner::internal::{preferred_directors_in, set_directors};
+use crate::model::internal::SetName;
+use crate::model::{Attach, Failback, NodeId, Vip};
+use crate::service_health::Reason;
+use crate::state::State;
+use crate::vip_engine::reconfiguration::{Interruption, interruption};
+
+pub(super) fn effects(old: &State, new: &State, directors: &LiveDirectors) -> Vec<ClientEffect> {
+    let outlook = Outlook::new(old, new, directors);
+    let new_groups = by_name(&new.document().vips, |vip| &vip.name);
+    let mut new_owners: BTreeMap<IpAddr, &Vip> = BTreeMap::new();
+    for vip in &new.document().vips {
+        new_owners.extend(vip.addresses.iter().map(|address| (*address, vip)));
+    }
+
+    let mut effects = Vec::new();
+    for vip in old.document().vips.iter().filter(|it| !directors.unserved_groups.contains(&it.name))
+    {
+        let mut addresses_by_owner: BTreeMap<Option<&String>, Vec<IpAddr>> = BTreeMap::new();
+        for address in &vip.addresses {
+            let owner = new_owners.get(address).map(|it| &it.name);
+            addresses_by_owner.entry(owner).or_default().push(*address);
+        }
+        if vip.addresses.is_empty() {
+            addresses_by_owner.insert(new_groups.get(&vip.name).map(|it| &it.name), Vec::new());
+        }
+        for (owner, addresses) in addresses_by_owner {
+            let subject = Subject { old: vip, addresses };
+            match owner.and_then(|name| new_groups.get(name)) {
+                Some(owner) => effects.extend(outlook.effects_on(&subject, owner)),
+                None => effects.push(subject.removal()),
+            }
+        }
+    }
+    effects
+}
+
+/// Addresses of one group that are all in the same group, or in none, after the change.
+struct Subject<'a> {
+    old: &'a Vip,
+    /// Empty for a group that has no addresses, and only runs notify scripts.
+    addresses: Vec<IpAddr>,
+}
+
+impl Subject<'_> {
+    fn removal(&self) -> ClientEffect {
+        let name = &self.old.name;
+        let description = match self.addresses.as_slice() {
+            [] => format!("VIP group {name} is removed, so no director is its master"),
+            addresses => format!("VIP group {name} no longer serves {}", list(addresses)),
+        };
+        ClientEffect { impact: Impact::Outage, addresses: self.addresses.clone(), description }
+    }
+
+    fn effect(&self, impact: Impact, cause: &str) -> ClientEffect {
+        let name = &self.old.name;
+        let description = match self.addresses.as_slice() {
+            [] => format!("VIP group {name} {cause}"),
+            addresses => format!("VIP group {name} ({}) {cause}", list(addresses)),
+        };
+        ClientEffect { impact, addresses: self.addresses.clone(), description }
+    }
+
+    fn filter(&self, is_wanted: impl Fn(IpAddr) -> bool) -> Option<Self> {
+        let addresses: Vec<IpAddr> =
+            self.addresses.iter().copied().filter(|it| is_wanted(*it)).collect();
+        (!addresses.is_empty()).then_some(Self { old: self.old, addresses })
+    }
+}
+
+fn list(addresses: &[IpAddr]) -> String {
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// Where a failover set is held after the change.
+struct Placement {
+    /// The directors that may hold the set and have answered, the most preferred first.
+    candidates: Vec<NodeId>,
+    /// The director that holds the set right after the change.
+    first_holder: Option<NodeId>,
+    /// Why that director does not keep the set.
+    reason_to_move: Option<String>,
+}
+
+struct Outlook<'a> {
+    directors: &'a LiveDirectors,
+    placements: BTreeMap<&'a SetName, Placement>,
+}
+
+impl<'a> Outlook<'a> {
+    fn new(old: &State, new: &'a State, directors: &'a LiveDirectors) -> Self {
+        let old_sets = old.document().failover_sets();
+        let mut outlook = Self { directors, placements: BTreeMap::new() };
+        for set in new.document().failover_sets() {
+            let allowed = set_directors(new, set).into_iter().map(|member| member.id);
+            let candidates: Vec<NodeId> =
+                allowed.filter(|id| directors.interfaces.contains_key(id)).collect();
+            let first_holder = match set.is_default() || old_sets.contains(set) {
+                true => directors.holders.get(set).copied(),
+                false => candidates.first().copied(),
+            };
+            let reason_to_move = first_holder
+                .and_then(|holder| outlook.reason_to_move([old, new], set, holder, &candidates));
+            outlook.placements.insert(set, Placement { candidates, first_holder, reason_to_move });
+        }
+        outlook
+    }
+
+    fn lacks_interface(&self, director: NodeId, vip: &Vip) -> bool {
+        let reported = self.directors.interfaces.get(&director).and_then(Option::as_ref);
+        reported.is_some_and(|names| !names.contains(&vip.interface))
+    }
+
+    fn reason_to_move(
+        &self,
+        [old, new]: [&State; 2],
+        set: &SetName,
+        holder: NodeId,
+        candidates: &[NodeId],
+    ) -> Option<String> {
+        let name = &new.member(holder)?.name;
+        if !candidates.contains(&holder) {
+            return Some(format!("`directors` excludes {name}"));
+        }
+        let unclaimable = |director: NodeId| -> Vec<&Vip> {
+            new.document()
+                .groups_in(set)
+                .filter(|vip| self.lacks_interface(director, vip))
+                .collect()
+        };
+        let on_holder = unclaimable(holder);
+        if candidates.iter().any(|other| unclaimable(*other).len() < on_holder.len()) {
+            return Some(format!("{name} has no interface `{}`", on_holder.first()?.interface));
+        }
+        let failback_targets = |state: &State| -> BTreeSet<NodeId> {
+            let has_failback = state.document().fleet.failback != Failback::Never;
+            let preferred = preferred_directors_in(state, set, holder).into_iter().map(|it| it.id);
+            preferred.filter(|id| has_failback && candidates.contains(id)).collect()
+        };
+        let target = *failback_targets(new).difference(&failback_targets(old)).next()?;
+        Some(format!("`failback` prefers {} to {name}", new.member(target)?.name))
+    }
+
+    /// Returns the effects on addresses that are in the group `new` after the change.
+    fn effects_on(&self, subject: &Subject<'_>, new: &Vip) -> Vec<ClientEffect> {
+        let old = subject.old;
+        if let Some(cause) = self.reason_to_be_down(new) {
+            return vec![subject.effect(Impact::Outage, &format!("is down: {cause}"))];
+        }
+        let mut effects = Vec::new();
+        if let Some(cause) = self.cause_of_gap(old, new) {
+            effects.push(subject.effect(Impact::Gap, &cause));
+        } else if let Some(relabelled) = subject.filter(|it| old.label(it) != new.label(it)) {
+            effects.push(
+                relabelled.effect(Impact::Gap, "is removed and added again, to change the label"),
+            );
+        }
+        let unpredictable = |cause: &str| subject.effect(Impact::Unpredictable, cause);
+        if new.is_routed() && !old.is_routed() {
+            effects.push(unpredictable(
+                "is reachable only if the routers accept the directors' routes",
+            ));
+        } else if old.interface != new.interface {
+            let interface = &new.interface;
+            effects.push(unpredictable(&format!(
+                "is reachable only if its clients' traffic arrives on {interface}"
+            )));
+        }
+        if let Some(resized) = subject.filter(|it| old.prefixes.get(&it) != new.prefixes.get(&it)) {
+            let cause = "gets another prefix length, which changes the holder's routes";
+            effects.push(resized.effect(Impact::Unpredictable, cause));
+        }
+        effects
+    }
+
+    fn reason_to_be_down(&self, vip: &Vip) -> Option<String> {
+        let Placement { candidates, .. } =
+            self.placements.get(&vip.failover_set).filter(|_| !vip.is_routed())?;
+        if candidates.is_empty() {
+            let has_answers = !self.directors.interfaces.is_empty();
+            return has_answers.then(|| "none of its `directors` is running".to_owned());
+        }
+        candidates.iter().all(|id| self.lacks_interface(*id, vip)).then(|| {
+            Reason::Unclaimed(format!("no director has an interface `{}`", vip.interface))
+                .to_string()
+        })
+    }
+
+    fn cause_of_gap(&self, old: &Vip, new: &Vip) -> Option<String> {
+        if old.name != new.name {
+            return Some(format!(
+                "is released, and claimed anew as part of VIP group {}",
+                new.name
+            ));
+        }
+        if old.attach != new.attach {
+            return Some(format!("is configured anew, with `attach: {}`", new.attach.name()));
+        }
+        let placement = self.placements.get(&new.failover_set).filter(|_| !new.is_routed())?;
+        if let Some(reason) = &placement.reason_to_move {
+            return Some(format!("moves to another director, because {reason}"));
+        }
+        let holder = self.directors.holders.get(&old.failover_set).copied();
+        if old.failover_set != new.failover_set
+            && (holder.is_none() || holder != placement.first_holder)
+        {
+            return Some(format!("moves to the holder of failover set {}", new.failover_set));
+        }
+        // An address that is on the interface stays there during the probes.
+        let is_noticed =
+            |it: &Interruption| *it != Interruption::Probing || new.attach != Attach::Address;
+        let cause = match interruption(old, new).filter(is_noticed) {
+            Some(Interruption::HandBack) => {
+                "is left to another VRRP router, and is claimed again if none takes it within three advert intervals"
+            }
+            Some(Interruption::Probing) => {
+                "becomes another virtual router, and is claimed anew after probes"
+            }
+            Some(Interruption::Listening) => {
+                "becomes another virtual router, and is claimed anew after three advert intervals"
+            }
+            None if old.virtual_mac() != new.virtual_mac() || old.interface != new.interface => {
+                "gets another MAC address, which clients learn from the announcements"
+            }
+            None => return None,
+        };
+        Some(cause.to_owned())
+    }
+}

@@ -1,0 +1,133 @@
+//! Predicts what clients will notice of a change: outages, gaps, and effects that cannot be foreseen.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::{ProjectedState, addresses, keys, services};
+use crate::document::changed_keys::{self, ChangedKeys};
+use crate::model::internal::SetName;
+use crate::model::{Document, NodeId, Vip};
+use crate::state::State;
+
+/// What clients notice of a change, from the least to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impact {
+    Harmless,
+    /// An address or a service is not served for a short time.
+    Gap,
+    /// The effect depends on something that the fleet does not know.
+    Unpredictable,
+    /// An address, a port, a VIP group or a service that works now does not work afterwards.
+    Outage,
+}
+
+/// One effect of a change on clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientEffect {
+    pub impact: Impact,
+    /// The VIPs that are affected as a whole. Empty if the effect concerns only a service or a key.
+    pub addresses: Vec<IpAddr>,
+    /// One line for the operator.
+    pub description: String,
+}
+
+impl ClientEffect {
+    pub(super) const fn new(impact: Impact, description: String) -> Self {
+        Self { impact, addresses: Vec::new(), description }
+    }
+}
+
+/// What the directors report at the time of the preview.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LiveDirectors {
+    /// The voting directors that have answered, each with the names of its interfaces if it reports them.
+    pub interfaces: BTreeMap<NodeId, Option<BTreeSet<String>>>,
+    /// The holder of each failover set that has one.
+    pub holders: BTreeMap<SetName, NodeId>,
+    /// The VIP groups that the fleet is known not to serve, for example because another VRRP router does.
+    pub unserved_groups: BTreeSet<String>,
+}
+
+/// Returns the effects on clients of the change from `state` to `projected`, the worst first. Groups on trial and their
+/// services have none.
+#[must_use]
+pub fn client_effects(
+    state: &State,
+    projected: &ProjectedState,
+    directors: &LiveDirectors,
+) -> Vec<ClientEffect> {
+    let mut effects = addresses::effects(state, &projected.next, directors);
+    effects.extend(services::effects(state, projected, directors));
+    effects.extend(unpredictable_keys(state.declared_document(), projected.next.document()));
+    effects.sort_by_key(|effect| std::cmp::Reverse(effect.impact));
+    effects
+}
+
+/// Reports the changed keys whose effect cannot be foreseen. `new` has no groups on trial.
+fn unpredictable_keys(old: &Document, new: &Document) -> Vec<ClientEffect> {
+    let mut effects = describe_keys("fleet", &changed_keys::of_fleet(&old.fleet, &new.fleet));
+
+    let old_groups = by_name(&old.vips, |vip| &vip.name);
+    for vip in &new.vips {
+        // These keys of a new group can affect the clients of the others.
+        let bare =
+            || Vip { routes: Vec::new(), rules: Vec::new(), arbiters: Vec::new(), ..vip.clone() };
+        let changed = match old_groups.get(&vip.name) {
+            Some(old) if old.is_routed() == vip.is_routed() || old.trial => {
+                changed_keys::of_group(old, vip)
+            }
+            Some(_) | None => changed_keys::of_group(&bare(), vip),
+        };
+        effects.extend(describe_keys(&format!("vips/{}", vip.name), &changed));
+    }
+
+    let old_pools = by_name(&old.pools, |pool| &pool.name);
+    let new_pools = by_name(&new.pools, |pool| &pool.name);
+    let mut used_pools: BTreeSet<&String> = BTreeSet::new();
+    for service in &new.services {
+        let mut name = Some(&service.pool);
+        while let Some(pool) =
+            name.filter(|it| used_pools.insert(*it)).and_then(|it| new_pools.get(it))
+        {
+            name = pool.sorry.as_ref().and_then(|sorry| sorry.pool.as_ref());
+        }
+    }
+    for name in used_pools {
+        if let Some((old, new)) = old_pools.get(name).zip(new_pools.get(name)) {
+            effects
+                .extend(describe_keys(&format!("pools/{name}"), &changed_keys::of_pool(old, new)));
+        }
+    }
+
+    let old_services = by_name(&old.services, |service| &service.name);
+    for service in &new.services {
+        if let Some(old) = old_services.get(&service.name) {
+            let changed = changed_keys::of_service(old, service);
+            effects.extend(describe_keys(&format!("services/{}", service.name), &changed));
+        }
+    }
+    effects
+}
+
+pub(super) fn by_name<T>(objects: &[T], name: fn(&T) -> &String) -> BTreeMap<&String, &T> {
+    objects.iter().map(|object| (name(object), object)).collect()
+}
+
+/// Returns one effect for each reason. It names a map that is added or removed, but not that map's keys.
+fn describe_keys(object: &str, changed: &ChangedKeys) -> Vec<ClientEffect> {
+    let mut paths_by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut last_named = String::new();
+    for (path, (map, key)) in changed {
+        let Some(reason) = keys::unpredictable_reason(map, key) else { continue };
+        if last_named.is_empty() || !path.starts_with(&last_named) {
+            paths_by_reason.entry(reason).or_default().push(path);
+            last_named = format!("{path}.");
+        }
+    }
+    let describe = |(reason, paths): (&str, Vec<&str>)| {
+        let verb = if paths.len() == 1 { "changes" } else { "change" };
+        let description = format!("{object}: `{}` {verb}, and {reason}", paths.join("`, `"));
+        ClientEffect::new(Impact::Unpredictable, description)
+    };
+    paths_by_reason.into_iter().map(describe).collect()
+}

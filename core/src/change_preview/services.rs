@@ -1,0 +1,182 @@
+//! Predicts which working services go down after a change, and which of their ports are no longer served.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use super::ProjectedState;
+use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
+use crate::kernel_planner::{ServiceView, explain};
+use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
+use crate::service_health::Facts;
+use crate::state::State;
+
+pub(super) fn effects(
+    state: &State,
+    projected: &ProjectedState,
+    directors: &LiveDirectors,
+) -> Vec<ClientEffect> {
+    let facts = Facts::held(true);
+    let mut working = views_by_name(state);
+    working.retain(|_, view| {
+        !directors.unserved_groups.contains(&view.vip) && facts.verdict(view).failure().is_none()
+    });
+    let mut effects = unserved_ports(state.document(), projected.next.document(), &working);
+
+    let immediate = views_by_name(&projected.next);
+    for view in explain(&projected.settled) {
+        let Some(before) = working.get(&view.name) else { continue };
+        let name = &view.name;
+        if let Some(failure) = facts.verdict(&view).failure() {
+            effects.push(ClientEffect::new(Impact::Outage, failure.describe_for_service(name)));
+            continue;
+        }
+        if immediate.get(name).is_some_and(|it| facts.verdict(it).failure().is_some()) {
+            let description = format!(
+                "service {name} waits until its real servers' agents have applied the change"
+            );
+            effects.push(ClientEffect::new(Impact::Gap, description));
+        }
+        if ready_servers(before).is_disjoint(&ready_servers(&view)) {
+            let description =
+                format!("service {name} gets only real servers that do not serve it now");
+            effects.push(ClientEffect::new(Impact::Unpredictable, description));
+        }
+    }
+    effects
+}
+
+fn views_by_name(state: &State) -> BTreeMap<String, ServiceView> {
+    explain(state).into_iter().map(|view| (view.name.clone(), view)).collect()
+}
+
+fn ready_servers(view: &ServiceView) -> BTreeSet<SocketAddr> {
+    view.real_servers.iter().filter(|it| it.is_ready()).map(|it| it.address).collect()
+}
+
+/// Reports the ports of the `working` services that no service has afterwards. An address that goes away altogether is
+/// reported for its VIP group.
+fn unserved_ports(
+    old: &Document,
+    new: &Document,
+    working: &BTreeMap<String, ServiceView>,
+) -> Vec<ClientEffect> {
+    if old.services == new.services && old.vips == new.vips {
+        return Vec::new();
+    }
+    let listeners = Listeners::new(new);
+    let old_groups = by_name(&old.vips, |vip| &vip.name);
+    let mut effects = Vec::new();
+    for service in old.services.iter().filter(|it| working.contains_key(&it.name)) {
+        let Some(vip) = old_groups.get(&service.vip) else { continue };
+        effects.extend(listeners.effect_on(service, vip));
+    }
+    effects
+}
+
+/// Returns the protocol and ports of a service, unless the operator's own rules mark its packets.
+fn ports(service: &Service) -> Option<(Protocol, Vec<PortRange>)> {
+    match &service.listen {
+        Listen::Port { protocol, port: 0 } => {
+            Some((*protocol, vec![PortRange { first: 1, last: u16::MAX }]))
+        }
+        Listen::Port { protocol, port } => {
+            Some((*protocol, vec![PortRange { first: *port, last: *port }]))
+        }
+        Listen::Mark { marking, .. } => marking.as_ref().map(|it| (it.protocol, it.ports.clone())),
+    }
+}
+
+/// What the services of a document listen on.
+#[derive(Default)]
+struct Listeners {
+    vips: BTreeSet<IpAddr>,
+    /// Sorted ranges, which neither overlap nor touch.
+    ports: BTreeMap<(IpAddr, Protocol), Vec<PortRange>>,
+    /// The marks that the operator's own rules set. They may cover any port.
+    foreign_marks: BTreeMap<IpAddr, BTreeSet<u32>>,
+}
+
+impl Listeners {
+    fn new(document: &Document) -> Self {
+        let mut listeners = Self::default();
+        for vip in &document.vips {
+            listeners.vips.extend(vip.served());
+        }
+        let groups = by_name(&document.vips, |vip| &vip.name);
+        for service in &document.services {
+            let Some(vip) = groups.get(&service.vip) else { continue };
+            let ports = ports(service);
+            for address in service.served(vip) {
+                if let Some((protocol, ranges)) = &ports {
+                    listeners.ports.entry((address, *protocol)).or_default().extend(ranges);
+                } else if let Listen::Mark { mark, .. } = service.listen {
+                    listeners.foreign_marks.entry(address).or_default().insert(mark);
+                }
+            }
+        }
+        for ranges in listeners.ports.values_mut() {
+            ranges.sort_unstable();
+            ranges.dedup_by(|next, merged| {
+                let touches = next.first <= merged.last.saturating_add(1);
+                if touches {
+                    merged.last = merged.last.max(next.last);
+                }
+                touches
+            });
+        }
+        listeners
+    }
+
+    /// Returns the parts of `wanted` on which nothing listens.
+    fn missing(&self, address: IpAddr, protocol: Protocol, wanted: PortRange) -> Vec<PortRange> {
+        let ranges = self.ports.get(&(address, protocol)).map_or(&[][..], Vec::as_slice);
+        let relevant = &ranges[ranges.partition_point(|it| it.last < wanted.first)..];
+        let mut missing = Vec::new();
+        let mut first = wanted.first;
+        for range in relevant.iter().take_while(|it| it.first <= wanted.last) {
+            if range.first > first {
+                missing.push(PortRange { first, last: range.first - 1 });
+            }
+            if range.last >= wanted.last {
+                return missing;
+            }
+            first = range.last + 1;
+        }
+        missing.push(PortRange { first, last: wanted.last });
+        missing
+    }
+
+    fn effect_on(&self, service: &Service, vip: &Vip) -> Option<ClientEffect> {
+        let ports = ports(service);
+        let mut lost: Vec<String> = Vec::new();
+        let mut may_be_marked = true;
+        for address in service.served(vip).filter(|it| self.vips.contains(it)) {
+            let marks = self.foreign_marks.get(&address);
+            let count_before = lost.len();
+            if let Some((protocol, ranges)) = &ports {
+                let missing = ranges.iter().flat_map(|it| self.missing(address, *protocol, *it));
+                lost.extend(
+                    missing.map(|range| format!("{} {address} port {range}", protocol.name())),
+                );
+            } else if let Listen::Mark { mark, .. } = service.listen
+                && !marks.is_some_and(|it| it.contains(&mark))
+            {
+                lost.push(format!("fwmark {mark} of {address}"));
+            }
+            may_be_marked &= marks.is_some() || lost.len() == count_before;
+        }
+        if lost.is_empty() {
+            return None;
+        }
+        let description = format!("service {} no longer serves {}", service.name, lost.join(", "));
+        Some(match may_be_marked {
+            true => ClientEffect::new(
+                Impact::Unpredictable,
+                format!(
+                    "{description}, unless your firewall marks that traffic for another service"
+                ),
+            ),
+            false => ClientEffect::new(Impact::Outage, description),
+        })
+    }
+}

@@ -1,0 +1,248 @@
+//! What a preview says about clients. The simulator compares the effects on addresses with the VIP engine's behaviour.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::*;
+use crate::command::{Apply, Candidate};
+use crate::model::internal::SetName;
+use crate::model::{
+    Check, CheckKind, Document, Fleet, Forwarding, Listen, Marking, Pool, PoolSource, PortRange,
+    RealServer, Role, Scheduler, Service, Vip, VipRoute,
+};
+
+fn ip(last: u8) -> IpAddr {
+    [192, 0, 2, last].into()
+}
+
+fn servers(hosts: &[u8]) -> Vec<RealServer> {
+    hosts.iter().map(|host| RealServer::new(ip(*host), 80, 1)).collect()
+}
+
+fn document() -> Document {
+    Document {
+        fleet: Fleet { name: "blue".to_owned(), ..Fleet::default() },
+        vips: vec![Vip::new("web", "eth0", 51, vec![ip(100), ip(101)])],
+        pools: vec![Pool::new("web", servers(&[3, 4])), Pool::new("unused", servers(&[5]))],
+        services: vec![Service {
+            forwarding: Forwarding::Nat,
+            ..Service::new("http", "web", 80, "web")
+        }],
+    }
+}
+
+fn apply(document: Document) -> Command {
+    let author = String::new();
+    Command::Apply(Apply {
+        document,
+        expected_revision: None,
+        author,
+        message: String::new(),
+        unix_ms: 0,
+    })
+}
+
+/// Two running directors, of which the first holds. Only the second has `eth2`.
+fn directors() -> LiveDirectors {
+    let names = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect());
+    LiveDirectors {
+        interfaces: [
+            (NodeId(1), names(&["eth0", "eth1"])),
+            (NodeId(2), names(&["eth0", "eth1", "eth2"])),
+        ]
+        .into(),
+        holders: [(SetName::DEFAULT, NodeId(1))].into(),
+        ..LiveDirectors::default()
+    }
+}
+
+fn effects_of(
+    before: &Document,
+    directors: &LiveDirectors,
+    change: impl Fn(&mut Document),
+) -> Vec<String> {
+    let candidate = |host: u8| Candidate {
+        name: format!("lvs-{host}"),
+        roles: [Role::Director].into(),
+        addresses: vec![ip(host)],
+        grpc: (ip(host), 7400).into(),
+        lease: (ip(host), 7401).into(),
+    };
+    let mut state = State::init("blue", candidate(1));
+    state.apply(state.applied() + 1, Command::Admit(candidate(2)));
+    state.apply(state.applied() + 1, apply(before.clone()));
+    let mut after = before.clone();
+    change(&mut after);
+    let projected = ProjectedState::new(&state, Some(apply(after))).unwrap();
+    let effects = client_effects(&state, &projected, directors);
+    effects.iter().map(|it| format!("{:?}: {}", it.impact, it.description)).collect()
+}
+
+#[track_caller]
+fn check(change: impl Fn(&mut Document), expected: &[&str]) {
+    assert_eq!(effects_of(&document(), &directors(), change), expected);
+}
+
+fn marked(first: u16, last: u16) -> Listen {
+    let marking = Marking { protocol: Protocol::Tcp, ports: vec![PortRange { first, last }] };
+    Listen::Mark { mark: 1, marking: Some(marking) }
+}
+
+#[test]
+fn harmless_changes_have_no_effects() {
+    check(|it| it.services[0].scheduler = Scheduler::Rr, &[]);
+    check(|it| it.services[0].name = "renamed".to_owned(), &[]);
+    check(|it| it.vips[0].addresses.push(ip(102)), &[]);
+    check(|it| it.vips[0].garp.refresh = Duration::from_secs(5), &[]);
+    check(|it| it.vips.push(Vip::new("mail", "eth1", 52, vec![ip(110)])), &[]);
+    check(|it| it.pools[0].source = PoolSource::Listed(servers(&[6, 4])), &[]);
+    check(|it| it.fleet.ipvs.connections = crate::model::Connections::Keep, &[]);
+}
+
+#[test]
+fn address_that_goes_away_is_an_outage() {
+    check(
+        |it| it.vips[0].addresses[0] = ip(110),
+        &["Outage: VIP group web no longer serves 192.0.2.100"],
+    );
+    check(
+        |it| (it.vips, it.services) = Default::default(),
+        &["Outage: VIP group web no longer serves 192.0.2.100, 192.0.2.101"],
+    );
+    check(
+        |it| it.vips[0].interface = "eth9".to_owned(),
+        &[
+            "Outage: VIP group web (192.0.2.100, 192.0.2.101) is down: the holder cannot claim the VIP: no director has \
+           an interface `eth9`",
+        ],
+    );
+}
+
+#[test]
+fn restriction_to_a_dead_director_is_an_outage() {
+    let mut survivor = directors();
+    survivor.interfaces.remove(&NodeId(2));
+    assert_eq!(
+        effects_of(&document(), &survivor, |it| it.vips[0].directors = vec!["lvs-2".to_owned()]),
+        [
+            "Outage: VIP group web (192.0.2.100, 192.0.2.101) is down: none of its `directors` is running"
+        ]
+    );
+}
+
+#[test]
+fn new_group_that_only_a_standby_can_claim_moves_the_others() {
+    check(
+        |it| it.vips.push(Vip::new("mail", "eth2", 52, vec![ip(110)])),
+        &[
+            "Gap: VIP group web (192.0.2.100, 192.0.2.101) moves to another director, because lvs-1 has no interface \
+           `eth2`",
+        ],
+    );
+}
+
+#[test]
+fn what_the_fleet_does_not_serve_cannot_have_an_outage() {
+    let remove_all = |it: &mut Document| (it.vips, it.services) = Default::default();
+    let yielding = LiveDirectors { unserved_groups: ["web".to_owned()].into(), ..directors() };
+    assert_eq!(effects_of(&document(), &yielding, remove_all), [""; 0]);
+
+    let mut on_trial = document();
+    on_trial.vips[0].trial = true;
+    assert_eq!(effects_of(&on_trial, &directors(), remove_all), [""; 0]);
+    assert_eq!(effects_of(&on_trial, &directors(), |it| it.vips[0].vrrp.priority = 9), [""; 0]);
+    assert_eq!(
+        effects_of(&on_trial, &directors(), |it| it.vips[0].trial = false),
+        [
+            "Unpredictable: vips/web: `trial` changes, and the effect depends on the program that serves the group now"
+        ]
+    );
+
+    let mut empty = document();
+    empty.pools[0].source = PoolSource::Listed(Vec::new());
+    assert_eq!(effects_of(&empty, &directors(), |it| it.services.clear()), [""; 0]);
+}
+
+#[test]
+fn port_that_goes_away_is_an_outage() {
+    let both =
+        "Outage: service http no longer serves tcp 192.0.2.100 port 80, tcp 192.0.2.101 port 80";
+    check(|it| it.services.clear(), &[both]);
+    check(
+        |it| it.services[0].listen = Listen::Port { protocol: Protocol::Tcp, port: 8080 },
+        &[both],
+    );
+    check(|it| it.services[0].listen = Listen::Port { protocol: Protocol::Udp, port: 80 }, &[both]);
+    check(
+        |it| it.services[0].addresses = vec![ip(100)],
+        &["Outage: service http no longer serves tcp 192.0.2.101 port 80"],
+    );
+    check(|it| it.services[0].listen = Listen::Port { protocol: Protocol::Tcp, port: 0 }, &[]);
+
+    let mut range = document();
+    range.vips[0].addresses.truncate(1);
+    range.services[0].listen = marked(80, 90);
+    assert_eq!(
+        effects_of(&range, &directors(), |it| it.services[0].listen = marked(82, 89)),
+        [
+            "Outage: service http no longer serves tcp 192.0.2.100 port 80-81, tcp 192.0.2.100 port 90"
+        ]
+    );
+    assert_eq!(
+        effects_of(&range, &directors(), |it| it.services[0].listen =
+            Listen::Mark { mark: 1, marking: None }),
+        [
+            "Unpredictable: service http no longer serves tcp 192.0.2.100 port 80-90, unless your firewall marks that \
+          traffic for another service"
+        ]
+    );
+}
+
+#[test]
+fn service_without_its_real_servers_is_down_or_in_doubt() {
+    check(
+        |it| it.pools[0].source = PoolSource::Listed(Vec::new()),
+        &["Outage: service http has no real server that gets traffic"],
+    );
+    check(
+        |it| it.services[0].pool = "unused".to_owned(),
+        &["Unpredictable: service http gets only real servers that do not serve it now"],
+    );
+}
+
+#[test]
+fn unpredictable_keys_are_named_with_the_reason() {
+    let route = || VipRoute::new("10.1.0.0/16".parse().unwrap());
+    let routes = "`routes` changes, and the effect depends on the directors' other routes and on the network";
+    check(|it| it.vips[0].routes.push(route()), &[&format!("Unpredictable: vips/web: {routes}")]);
+    check(
+        |it| {
+            it.vips
+                .push(Vip { routes: vec![route()], ..Vip::new("mail", "eth1", 52, vec![ip(110)]) });
+        },
+        &[&format!("Unpredictable: vips/mail: {routes}")],
+    );
+    check(
+        |it| it.services[0].forwarding = Forwarding::Dr,
+        &[
+            "Unpredictable: services/http: `forwarding` changes, and the real servers may not accept the packets, or \
+           reply on another path",
+        ],
+    );
+    check(
+        |it| {
+            let limited = RealServer { upper_threshold: 9, ..servers(&[4]).remove(0) };
+            it.pools[0].source = PoolSource::Listed(vec![limited]);
+        },
+        &[
+            "Unpredictable: pools/web: `real_servers.upper_threshold` changes, and the effect depends on the clients' \
+           traffic",
+        ],
+    );
+    check(
+        |it| it.pools.iter_mut().for_each(|pool| pool.checks = vec![Check::new(CheckKind::Tcp)]),
+        &[
+            "Unpredictable: pools/web: `check` changes, and the health checks decide which real servers get traffic",
+        ],
+    );
+}

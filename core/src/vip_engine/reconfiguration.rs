@@ -1,0 +1,45 @@
+//! The rules by which a holder keeps or interrupts its claim when a group's configuration changes. The engine acts on
+//! them, and `lvsctl plan` predicts from them.
+
+use crate::model::{Coexist, Vip};
+
+/// The highest priority that `lvsctl vip yield` sets by default. A script may set it in another way.
+const MAX_YIELD_PRIORITY: u8 = 2;
+
+/// Why a holder stops answering for a changed group, although it keeps the group's failover set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Interruption {
+    /// It gives a VRRP backup outside the fleet the time to take over.
+    HandBack,
+    /// It probes the addresses, as for a first claim.
+    Probing,
+    /// It listens for another master's adverts, because the group cannot be probed.
+    Listening,
+}
+
+/// Whether what was observed about the other routers of `old` also holds for `new`.
+pub(super) fn is_same_virtual_router(old: &Vip, new: &Vip) -> bool {
+    old.interface == new.interface
+        && old.vrrp.vrid == new.vrrp.vrid
+        && old.is_ipv6_only() == new.is_ipv6_only()
+}
+
+/// Whether the change returns the group to a foreign router. Any other change to `coexist: yield` leaves the VIPs where
+/// they are.
+pub(super) fn yields_to_foreign_router(old: &Vip, new: &Vip) -> bool {
+    (old.vrrp.coexist, new.vrrp.coexist) == (Coexist::Contest, Coexist::Yield)
+        && new.vrrp.priority <= MAX_YIELD_PRIORITY
+}
+
+/// Returns how a holder that serves `old` is interrupted by the change to `new`, if it is.
+pub(crate) fn interruption(old: &Vip, new: &Vip) -> Option<Interruption> {
+    if yields_to_foreign_router(old, new) {
+        return Some(Interruption::HandBack);
+    }
+    // Only a claim under the lease rests on observations of the virtual router.
+    let is_leased = old.failover_set.is_default() && new.failover_set.is_default();
+    if !is_leased || is_same_virtual_router(old, new) {
+        return None;
+    }
+    Some(if new.probed().is_empty() { Interruption::Listening } else { Interruption::Probing })
+}
