@@ -1,28 +1,91 @@
 //! Interactive confirmation prompts.
 
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::error::{Exit, Failure};
 
+/// Seconds after which [`ask_or_continue`] stops waiting for an answer.
+const UNATTENDED_SECONDS: i64 = 60;
+
+/// The result of [`ask_or_continue`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    Yes,
+    No,
+    /// Nobody has answered, so the command continues as it would without a terminal.
+    Unattended,
+}
+
 /// Whether standard input and standard error are both terminals.
 pub(super) fn is_interactive() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Like [`is_interactive`], but `false` for a background job, which would be stopped if it read the terminal.
+pub(super) fn is_in_foreground() -> bool {
+    let owner = rustix::termios::tcgetpgrp(io::stdin()).ok();
+    is_interactive() && owner.is_none_or(|group| group == rustix::process::getpgrp())
 }
 
 /// Prompts on standard error. Returns `true` only for `y`, `Y` or `yes`.
 pub(super) fn ask_yes_no(question: &str) -> Result<bool, Failure> {
-    let mut stderr = std::io::stderr().lock();
-    let written = stderr.write_all(question.as_bytes()).and_then(|()| stderr.flush());
-    let mut input = String::new();
-    written.and_then(|()| std::io::stdin().lock().read_line(&mut input)).map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot prompt for confirmation: {error}"))
+    let input = write_prompt(question).and_then(|()| read_line()).map_err(prompt_failure)?;
+    Ok(is_yes(&input))
+}
+
+/// Shows `warning` and asks whether to continue. Scripts may run in a terminal, as under `ssh -t`, and those that were
+/// written before this prompt existed do not answer it. It therefore gives up after a time, or at the end of the input.
+pub(super) fn ask_or_continue(warning: &str) -> Result<Answer, Failure> {
+    let question = format!(
+        "{warning}\nContinue? Without input, the command continues after {UNATTENDED_SECONDS} s. [y/N] "
+    );
+    let ask = || {
+        write_prompt(&question)?;
+        let input = if wait_for_input()? { read_line()? } else { String::new() };
+        if input.is_empty() {
+            write_prompt("\nno answer; continuing\n")?;
+            return Ok(Answer::Unattended);
+        }
+        Ok(if is_yes(&input) { Answer::Yes } else { Answer::No })
+    };
+    ask().map_err(prompt_failure)
+}
+
+fn wait_for_input() -> io::Result<bool> {
+    let stdin = io::stdin();
+    let timeout = Timespec { tv_sec: UNATTENDED_SECONDS, tv_nsec: 0 };
+    let ready = rustix::io::retry_on_intr(|| {
+        poll(&mut [PollFd::new(&stdin, PollFlags::IN)], Some(&timeout))
     })?;
-    Ok(matches!(input.trim(), "y" | "Y" | "yes"))
+    Ok(ready > 0)
+}
+
+fn write_prompt(text: &str) -> io::Result<()> {
+    let mut stderr = io::stderr().lock();
+    stderr.write_all(text.as_bytes())?;
+    stderr.flush()
+}
+
+/// Returns an empty string at the end of the input.
+fn read_line() -> io::Result<String> {
+    let mut input = String::new();
+    io::stdin().lock().read_line(&mut input)?;
+    Ok(input)
+}
+
+fn is_yes(input: &str) -> bool {
+    matches!(input.trim(), "y" | "Y" | "yes")
+}
+
+fn prompt_failure(error: io::Error) -> Failure {
+    Failure::new(Exit::Failed, format!("cannot prompt for confirmation: {error}"))
 }
 
 /// Prompts for confirmation. Without a terminal, fails with `usage_error` and a hint to add `--yes`.
 pub(super) fn confirm(usage_error: &str, question: &str) -> Result<bool, Failure> {
-    if !std::io::stdin().is_terminal() {
+    if !io::stdin().is_terminal() {
         return Err(Failure::usage(usage_error).with_hint("if that is intended, add --yes"));
     }
     ask_yes_no(question)

@@ -54,6 +54,7 @@ async fn restore(
     mut change_options: ChangeOptions,
 ) -> Result<Outcome, Failure> {
     let document = fetch_revision(client, target).await?.document;
+    change_options.is_rollback = true;
     if change_options.message.is_empty() {
         change_options.message = format!("rollback to revision {target}");
     }

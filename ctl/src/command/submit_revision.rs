@@ -1,18 +1,16 @@
-//! Shared flow of commands that create a revision: confirm removals, send the document, and wait for the rollout.
+//! Shared flow of commands that create a revision: confirm removals and outages, send the document, and wait for the rollout.
 
 mod apply_request;
+mod confirmation;
 mod drain_before_removal;
 mod own_edit;
 mod removals;
 mod wait;
 
-use lvsmesh_core::document::{self};
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::get::fetch_latest_revision;
-use super::prompt;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::output::{Format, Outcome, format_output};
@@ -23,7 +21,6 @@ pub(super) use apply_request::{
 };
 pub(super) use drain_before_removal::is_drain_revision;
 use own_edit::{Edit, OwnEdit};
-use removals::{DEFAULT_MAX_DELETE, RemovalCounts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunMode {
@@ -33,7 +30,7 @@ pub(super) enum RunMode {
 
 impl ChangeRequest {
     /// Submits the change and renders the result. On a terminal, first prompts for confirmation if objects would be
-    /// removed.
+    /// removed, or clients would have an outage.
     pub(super) async fn submit(self, client: &Client, format: Format) -> Result<Outcome, Failure> {
         self.submit_as(None, client, format).await
     }
@@ -59,29 +56,7 @@ impl ChangeRequest {
         format: Format,
     ) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
-        // Warnings that already apply to the current document are not repeated.
-        let mut known_warnings = Vec::new();
-        let change_options = &self.change_options;
-        let should_prompt =
-            !change_options.dry_run && !change_options.yes && prompt::is_interactive();
-        if should_prompt || change_options.max_delete.is_some() {
-            let before = fetch_latest_revision(client).await?;
-            let removals = RemovalCounts::between(&before.document, &self.document);
-            removals.check_limit(change_options.max_delete.unwrap_or(DEFAULT_MAX_DELETE))?;
-            if should_prompt {
-                known_warnings = document::advice(&before.document);
-            }
-            if should_prompt && !removals.is_empty() {
-                let lines = document::changes(&before.document, &self.document);
-                if !prompt::ask_yes_no(&removals.confirmation_prompt(&lines))? {
-                    return Err(Failure::new(Exit::Failed, "nothing was changed"));
-                }
-            }
-            if !removals.is_empty() {
-                // Pin the revision, so that only the removals that were shown or counted are applied.
-                self.expected_revision.get_or_insert(before.revision);
-            }
-        }
+        let known_warnings = self.confirm(client).await?;
         let (dry_run, wait) = (self.change_options.dry_run, self.change_options.wait);
         let drained = match self.change_options.drain.filter(|_| !dry_run) {
             Some(timeout) => {

@@ -27,9 +27,17 @@ pub(in crate::command) struct ChangeOptions {
     #[arg(long)]
     pub(in crate::command) dry_run: bool,
 
-    /// Do not prompt before removing objects. There is no prompt without a terminal.
+    /// Do not prompt before a removal or an outage. There is no prompt without a terminal.
     #[arg(short, long)]
     pub(in crate::command) yes: bool,
+
+    /// Fail with exit code 1, and change nothing, if `lvsctl plan` would show an outage or the agent is too old to tell.
+    #[arg(long)]
+    pub(in crate::command) refuse_outage: bool,
+
+    /// Set for `lvsctl rollback`, which is the remedy for an outage and so does not prompt about one.
+    #[arg(skip)]
+    pub(in crate::command) is_rollback: bool,
 
     /// Roll back unless `lvsctl confirm` is run within this time, such as 5m. Rolls back early if a service or VIP goes down.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_days)]

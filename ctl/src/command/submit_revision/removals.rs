@@ -58,9 +58,9 @@ impl RemovalCounts {
         }
     }
 
-    pub(super) fn confirmation_prompt(&self, changes: &[String]) -> String {
+    pub(super) fn confirmation_prompt(&self, fleet: &str, changes: &[String]) -> String {
         let lines: String = changes.iter().map(|line| format!("  {line}\n")).collect();
-        format!("{lines}This removes {}. Continue? [y/N] ", self.describe())
+        format!("{lines}This removes {} from fleet `{fleet}`. Continue? [y/N] ", self.describe())
     }
 }
 
@@ -109,8 +109,8 @@ mod tests {
         let all =
             RemovalCounts([("VIP group", 1), ("service", 2), ("pool", 1), ("real server", 0)]);
         assert_eq!(
-            all.confirmation_prompt(&["services/b: removed".to_owned()]),
-            "  services/b: removed\nThis removes 1 VIP group, 2 services and 1 pool. Continue? [y/N] "
+            all.confirmation_prompt("blue", &["services/b: removed".to_owned()]),
+            "  services/b: removed\nThis removes 1 VIP group, 2 services and 1 pool from fleet `blue`. Continue? [y/N] "
         );
     }
 }

@@ -1,0 +1,124 @@
+//! The checks before a change is sent: `--max-delete`, `--refuse-outage`, and the prompts about removals and outages.
+
+use lvsmesh_core::document;
+use lvsmesh_core::model::text;
+use lvsmesh_proto::v1;
+use tonic::{Code, Response};
+
+use super::ChangeRequest;
+use super::removals::{DEFAULT_MAX_DELETE, RemovalCounts};
+use crate::client::{Client, RequiredLevel, RetryPolicy};
+use crate::command::get::fetch_latest_revision;
+use crate::command::prompt::{self, Answer};
+use crate::error::{Exit, Failure};
+
+/// Maximum number of outages that a prompt or an error lists.
+const MAX_SHOWN_OUTAGES: usize = 20;
+
+impl ChangeRequest {
+    /// Fails unless the change may be sent. If the user has approved something, or an option has checked it, the change
+    /// is pinned to the revision that was compared. Returns the warnings that need not be repeated.
+    pub(super) async fn confirm(&mut self, client: &Client) -> Result<Vec<String>, Failure> {
+        let options = self.change_options.clone();
+        let may_prompt = !options.dry_run && !options.yes && prompt::is_interactive();
+        let mut known_warnings = Vec::new();
+        let mut removal_question = None;
+        if may_prompt || options.max_delete.is_some() {
+            let before = fetch_latest_revision(client).await?;
+            let removals = RemovalCounts::between(&before.document, &self.document);
+            removals.check_limit(options.max_delete.unwrap_or(DEFAULT_MAX_DELETE))?;
+            if may_prompt {
+                known_warnings = document::advice(&before.document);
+            }
+            if !removals.is_empty() {
+                self.expected_revision.get_or_insert(before.revision);
+                let question = || {
+                    let changes = document::changes(&before.document, &self.document);
+                    removals.confirmation_prompt(&self.document.fleet.name, &changes)
+                };
+                removal_question = may_prompt.then(question);
+            }
+        }
+
+        let asks_about_outages = may_prompt && !options.is_rollback && prompt::is_in_foreground();
+        let plan = match asks_about_outages || options.refuse_outage {
+            true => self.predict_outages(client).await?,
+            false => v1::PlanResponse::default(),
+        };
+        if options.refuse_outage {
+            refuse_outages(&plan)?;
+            self.expected_revision.get_or_insert(plan.revision);
+        }
+
+        let outages: String =
+            shown_outages(&plan).iter().map(|it| format!("OUTAGE: {it}\n")).collect();
+        let answer = match removal_question {
+            Some(question) if prompt::ask_yes_no(&format!("{outages}{question}"))? => Answer::Yes,
+            Some(_) => Answer::No,
+            None if outages.is_empty() => return Ok(known_warnings),
+            None => {
+                let fleet = &self.document.fleet.name;
+                prompt::ask_or_continue(&format!(
+                    "{outages}This change causes an outage in fleet `{fleet}`."
+                ))?
+            }
+        };
+        match answer {
+            Answer::No => return Err(Failure::new(Exit::Failed, "nothing was changed")),
+            Answer::Yes => _ = self.expected_revision.get_or_insert(plan.revision),
+            Answer::Unattended => {}
+        }
+        Ok(known_warnings)
+    }
+
+    /// Returns an empty plan if the agent is too old to make one.
+    async fn predict_outages(&self, client: &Client) -> Result<v1::PlanResponse, Failure> {
+        let request = v1::PlanRequest {
+            document: Some(v1::Document::from(&self.document)),
+            expected_revision: self.expected_revision,
+            clients_only: true,
+            ..v1::PlanRequest::default()
+        };
+        super::check_request_len(&request)?;
+        let required_level = RequiredLevel::for_document(&self.document);
+        client
+            .call(RetryPolicy::Idempotent, request, async |control, request| {
+                required_level.check_agent_support(control).await?;
+                match control.plan(request).await {
+                    Err(status) if status.code() == Code::Unimplemented => {
+                        Ok(Response::new(Default::default()))
+                    }
+                    result => result,
+                }
+            })
+            .await
+    }
+}
+
+fn refuse_outages(plan: &v1::PlanResponse) -> Result<(), Failure> {
+    if !plan.outages.is_empty() {
+        let failure =
+            Failure::new(Exit::Failed, "this change would cause an outage; nothing was changed");
+        return Err(Failure { details: shown_outages(plan), ..failure }
+            .with_hint("if that is intended, leave out --refuse-outage"));
+    }
+    if !plan.covers_all_keys {
+        let message = "an agent is too old to judge whether this change causes an outage; nothing was changed";
+        return Err(Failure::new(Exit::Failed, message).with_hint(
+            "--refuse-outage needs version 0.8.0 on the agent that lvsctl calls, and on the leader",
+        ));
+    }
+    Ok(())
+}
+
+fn shown_outages(plan: &v1::PlanResponse) -> Vec<String> {
+    let shown = plan.outages.iter().take(MAX_SHOWN_OUTAGES);
+    let mut lines: Vec<String> = shown.map(|line| text::printable(line, &[])).collect();
+    if plan.outages.len() > lines.len() {
+        lines.push(format!(
+            "and {} more; `lvsctl plan` lists all",
+            plan.outages.len() - lines.len()
+        ));
+    }
+    lines
+}
