@@ -2,11 +2,14 @@
 
 mod renewal;
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 
+use super::prompt::{self, Answer};
+use super::status::fetch_status;
 use crate::client::{Client, RetryPolicy};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -33,6 +36,10 @@ pub(crate) struct Rotate {
     #[arg(long, value_name = "NODE", add = Names::Nodes)]
     without: Vec<String>,
 
+    /// Do not prompt for confirmation. There is no prompt without a terminal.
+    #[arg(short, long)]
+    yes: bool,
+
     /// Wait until the rotation is complete.
     #[arg(long)]
     wait: bool,
@@ -55,7 +62,10 @@ impl Ca {
                 let table = || render::certificates::status_report(&response);
                 format_output(format, &response, table).map(Outcome::success)
             }
-            Self::Rotate(Rotate { without, wait, deadline }) => {
+            Self::Rotate(Rotate { without, yes, wait, deadline }) => {
+                if !yes && prompt::is_in_foreground() {
+                    confirm_rotation(&client).await?;
+                }
                 let renewal = renewal::LoginRenewal::new()?;
                 let request = v1::RotateAuthorityRequest { without, renewal: renewal.csr.clone() };
                 let mut rotation = client
@@ -84,6 +94,35 @@ impl Ca {
                 format_output(format, &rotation, table).map(Outcome::success)
             }
         }
+    }
+}
+
+/// Asks before a rotation begins, and names the logins that it will end.
+async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
+    if list_certificates(client).await?.rotation.is_some() {
+        return Ok(());
+    }
+    let fleet = fetch_status(client).await?.fleet;
+    let listed = client
+        .call(RetryPolicy::Idempotent, v1::ListOperatorsRequest {}, async |control, request| {
+            control.list_operators(request).await
+        })
+        .await?;
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let valid = listed.operators.iter().filter(|it| u128::from(it.end_unix_ms) > now_ms);
+    let names: BTreeSet<&str> = valid.map(|it| it.name.as_str()).collect();
+    let logins = match Vec::from_iter(names).as_slice() {
+        [] => "No operator has a login.".to_owned(),
+        names => format!(
+            "The logins of {} will stop working, unless this command renews yours.",
+            names.join(", ")
+        ),
+    };
+    match prompt::ask_or_continue(&format!(
+        "This replaces the CA of fleet `{fleet}`, and ends its join tokens.\n{logins}"
+    ))? {
+        Answer::No => Err(Failure::new(Exit::Failed, "the CA was not rotated")),
+        Answer::Yes | Answer::Unattended => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::prompt;
+use super::status::fetch_status;
 use super::vip::is_left_to_external_master;
 use super::watch::WatchOption;
 use crate::client::{Client, RetryPolicy};
@@ -129,10 +130,11 @@ async fn remove_node(
     force: bool,
 ) -> Result<Outcome, Failure> {
     if !yes {
-        find_node(&fetch_status(client).await?, &name)?;
-    }
-    if !yes && !confirm_removal(&name)? {
-        return Err(Failure::new(Exit::Failed, format!("node `{name}` was not removed")));
+        let status = fetch_status(client).await?;
+        find_node(&status, &name)?;
+        if !confirm_removal(&name, &status.fleet)? {
+            return Err(Failure::new(Exit::Failed, format!("node `{name}` was not removed")));
+        }
     }
     let request = v1::RemoveNodeRequest { name: name.clone() };
     let response = client
@@ -171,15 +173,6 @@ async fn remove_node(
     Ok(Outcome::success(text))
 }
 
-async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
-    let request = v1::StatusRequest::default();
-    client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await
-}
-
 fn find_node<'a>(
     status: &'a v1::StatusResponse,
     name: &str,
@@ -192,11 +185,11 @@ fn find_node<'a>(
         .with_hint(format!("the fleet has {}", names.join(", "))))
 }
 
-fn confirm_removal(name: &str) -> Result<bool, Failure> {
+fn confirm_removal(name: &str, fleet: &str) -> Result<bool, Failure> {
     prompt::confirm(
         &format!("removing node `{name}` is permanent: it will no longer vote or get traffic"),
         &format!(
-            "This permanently removes node `{name}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
+            "This permanently removes node `{name}` from fleet `{fleet}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
         ),
     )
 }

@@ -65,6 +65,15 @@ fn exit_code_and_reasons(status: &v1::StatusResponse, shows_causes: bool) -> (Ex
     (exit_code, degraded.iter().map(|line| format!("degraded: {line}\n")).collect())
 }
 
+pub(super) async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
+    let request = v1::StatusRequest::default();
+    client
+        .call(RetryPolicy::Idempotent, request, async |control, request| {
+            control.status(request).await
+        })
+        .await
+}
+
 fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {
     let table = || render::status::render_status(status, format.is_wide());
     format_output(format, &render::status::with_missing_fields_filled(status), table)

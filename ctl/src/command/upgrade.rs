@@ -4,6 +4,7 @@ use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
 use super::prompt;
+use super::status::fetch_status;
 use super::submit_revision::local_author;
 use crate::client::{Client, RetryPolicy};
 use crate::error::{Exit, Failure};
@@ -34,15 +35,18 @@ impl Upgrade {
             return Ok(Outcome::success(text).with_warnings(&status.warnings));
         };
         let (from, to) = (status.cluster_version, status.latest);
-        let warnings: String =
-            status.warnings.iter().map(|line| format!("warning: {line}\n")).collect();
-        let question = format!(
-            "{warnings}This raises the cluster version from {from} to {to}. \
-             Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
-        );
         let asks = from < to && !yes && prompt::is_interactive();
-        if asks && !prompt::ask_yes_no(&question)? {
-            return Err(Failure::new(Exit::Failed, "nothing was changed"));
+        if asks {
+            let fleet = fetch_status(&client).await?.fleet;
+            let warnings: String =
+                status.warnings.iter().map(|line| format!("warning: {line}\n")).collect();
+            let question = format!(
+                "{warnings}This raises the cluster version of fleet `{fleet}` from {from} to {to}. \
+                 Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
+            );
+            if !prompt::ask_yes_no(&question)? {
+                return Err(Failure::new(Exit::Failed, "nothing was changed"));
+            }
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
         let v1::FinalizeUpgradeResponse { from, to } = client

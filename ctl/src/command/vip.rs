@@ -10,10 +10,11 @@ use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Remove, Set, VIP};
 use super::get::{DesiredState, fetch_latest_revision};
+use super::status::fetch_status;
 use super::status::no_quorum_message;
 use super::submit_revision::{local_author, new_request_id};
 use super::watch::WatchOption;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -147,15 +148,6 @@ fn format_result(
     let adverts = describe_adverts(&vip.name, priority, !vip.failover_set.is_default());
     format_output(format, response, || render_result(response, &adverts, coexist))
         .map(Outcome::success)
-}
-
-async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
-    let request = v1::StatusRequest::default();
-    client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await
 }
 
 async fn show_status(
