@@ -80,7 +80,7 @@ pub enum Kind {
     OnTrial,
     /// An operator confirmed a change.
     Confirmed,
-    /// A change was rolled back because it was not confirmed or harmed the fleet's health.
+    /// A pending change was rolled back: by an operator, or because it was not confirmed or harmed the fleet's health.
     TakenBack,
     /// A director's health check results differ from the leader's.
     DirectorsDisagree,
@@ -128,6 +128,12 @@ pub enum Kind {
     AddressConflict,
     /// No other host uses the group's addresses any more.
     AddressConflictEnded,
+    /// A director was drained on request.
+    #[doc(hidden)]
+    DirectorDrained,
+    /// A director's drain has ended.
+    #[doc(hidden)]
+    DirectorUndrained,
 }
 
 impl Kind {
@@ -141,6 +147,9 @@ impl Kind {
         Self::RealServerSuspect,
         Self::RealServerCleared,
     ];
+
+    /// The kinds of feature level 9.
+    pub(crate) const LEVEL_9: [Self; 2] = [Self::DirectorDrained, Self::DirectorUndrained];
 
     /// The kinds up to feature level 5. The length is part of the released interface.
     pub const ALL: [Self; 34] = [
@@ -223,6 +232,8 @@ impl Kind {
             Self::RealServerCleared => "real-server-cleared",
             Self::AddressConflict => "address-conflict",
             Self::AddressConflictEnded => "address-conflict-ended",
+            Self::DirectorDrained => "director-drained",
+            Self::DirectorUndrained => "director-undrained",
         }
     }
 
@@ -233,6 +244,7 @@ impl Kind {
             .into_iter()
             .chain(Self::LEVEL_6)
             .chain(Self::LEVEL_7)
+            .chain(Self::LEVEL_9)
             .find(|kind| kind.name() == name)
     }
 
@@ -307,6 +319,8 @@ impl Event {
             Kind::Undrained => {
                 format!("real server {real_server}{service_suffix} is no longer drained")
             }
+            Kind::DirectorDrained => format!("director {node} is {reason}"),
+            Kind::DirectorUndrained => format!("director {node} is no longer drained"),
             Kind::PoolShort => format!("pool {pool} is below its quorum{reason_suffix}"),
             Kind::PoolBack => format!("pool {pool} has recovered"),
             Kind::DriftRepaired => {

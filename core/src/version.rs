@@ -100,6 +100,9 @@ pub enum Feature {
     /// VIP groups on trial.
     #[doc(hidden)]
     Trials,
+    /// Events for a director's drain, and for a pending change that an operator rolls back.
+    #[doc(hidden)]
+    OperatorEvents,
 }
 
 impl Feature {
@@ -164,7 +167,7 @@ impl Feature {
             | Self::ConflictEvents
             | Self::SharedTokens => 7,
             Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
-            Self::Trials => 9,
+            Self::Trials | Self::OperatorEvents => 9,
         }
     }
 
@@ -213,6 +216,9 @@ impl Feature {
             }
             Self::OlderEvents => "health events no longer push failovers out of lvsctl events",
             Self::Trials => "VIP groups that the fleet only watches (trial)",
+            Self::OperatorEvents => {
+                "events for drained directors, and for `lvsctl rollback` of a pending change"
+            }
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

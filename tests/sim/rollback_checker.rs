@@ -41,8 +41,8 @@ impl RollbackChecker {
         }
         let is_confirm_or_rollback =
             |kind: &Kind| matches!(kind, Kind::Confirmed | Kind::TakenBack);
-        let mut kinds = state.events().all().map(|event| event.kind);
-        if kinds.rfind(is_confirm_or_rollback) == Some(Kind::Confirmed) {
+        let ending = state.events().all().rfind(|event| is_confirm_or_rollback(&event.kind));
+        if ending.is_some_and(|event| event.kind == Kind::Confirmed) {
             self.confirmed += 1;
             return Ok(());
         }
@@ -50,9 +50,12 @@ impl RollbackChecker {
         let message = state.history().summaries().next_back().map(|last| last.message.as_str());
         let expected_prefix = format!("revision {unconfirmed_revision} was rolled back: ");
         let is_in_history = message.is_some_and(|message| message.starts_with(&expected_prefix));
+        // A client's change may restore the document too.
+        let by_client = format!("revision {unconfirmed_revision} was rolled back by ");
+        let is_by_client = ending.is_some_and(|event| event.reason.starts_with(&by_client));
         // No document is recorded for revision 0.
         let expected_document = self.documents.get(&back_to).filter(|_| back_to > 0);
-        if is_in_history
+        if (is_in_history || is_by_client)
             && revision == unconfirmed_revision + 1
             && expected_document.is_none_or(|it| it == state.document())
         {

@@ -13,7 +13,7 @@ use lvsmesh_core::kernel_planner::internal::{connection_expiry_warnings, missing
 use lvsmesh_core::model::{Document, DocumentDelta, Member, SysctlProfile};
 use lvsmesh_core::released_text::internal::rollback_target;
 use lvsmesh_core::routed_vips::directors;
-use lvsmesh_core::state::State;
+use lvsmesh_core::state::{PendingChange, State};
 use lvsmesh_core::version::{Feature, LEVEL, OLDEST, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -286,8 +286,11 @@ async fn commit_or_preview_apply(
         None => feature_needed_by_apply(&apply.document),
     };
     let state = changes.fleet.applied_state();
-    let confirms =
-        state.pending_change().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
+    let is_rollback = |pending: &PendingChange| {
+        *pending.before == apply.document && **state.declared_document() != apply.document
+    };
+    let confirmed = state.pending_change().filter(|it| within_ms.is_none() && !is_rollback(it));
+    let confirms = confirmed.map_or(0, |_| state.revision());
     if confirms > 0 && context.level <= UNDECLARED {
         // The level 3 `lvsctl` matches on the beginning of this message.
         warnings.push(format!(

@@ -43,6 +43,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::OlderEvents,
         Feature::OperatorLifetimes,
         Feature::Trials,
+        Feature::OperatorEvents,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

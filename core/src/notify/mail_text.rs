@@ -87,6 +87,10 @@ fn subject_items(
             Kind::Undrained => {
                 _ = other_headlines.insert(format!("{} back in service", event.real_server));
             }
+            Kind::DirectorDrained => _ = other_headlines.insert(format!("{} drained", event.node)),
+            Kind::DirectorUndrained => {
+                other_headlines.insert(format!("{} back in service", event.node));
+            }
             Kind::DriftRepaired => {
                 _ = other_headlines.insert(format!("drift reverted on {}", event.node));
             }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::State;
-use super::derive_events::holder_event;
+use super::derive_events::{director_drain_event, holder_event};
 use super::route_reports::route_event_kind;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::NodeId;
+use crate::version::Feature;
 
 impl State {
     /// Returns one event for each ongoing failure or drain. An event has a timestamp only while the event log contains
@@ -42,6 +43,11 @@ impl State {
             self.document().failover_sets().into_iter().filter(|set| reported.is_unheld(set));
         let mut alerts: Vec<Event> =
             unheld.map(|set| holder_event(Kind::VipsLost, set, self.document())).collect();
+        for (director, drain) in &self.routes().drains {
+            let has_event =
+                self.allows(Feature::OperatorEvents) && self.member_by_name(director).is_some();
+            alerts.extend(has_event.then(|| director_drain_event(director, Some(drain))));
+        }
         alerts.extend(reported.silent.iter().filter_map(|id| node_event(*id, Kind::NodeLost)));
         alerts.extend(
             reported.differing.iter().filter_map(|id| node_event(*id, Kind::DirectorsDisagree)),

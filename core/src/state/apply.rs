@@ -1,6 +1,7 @@
 //! Applies commands to the state.
 
 use super::State;
+use super::derive_events::director_drain_event;
 use super::event_log::AffectedPools;
 use crate::command::{AuditRecord, Command, Outcome, Rejection};
 use crate::model::Pool;
@@ -194,6 +195,11 @@ impl State {
                 Outcome::Rejected(Rejection::UnknownNode { name })
             }
             Command::DrainDirector { name, drain } => {
+                if self.allows(Feature::OperatorEvents)
+                    && self.routes.drains.get(&name) != drain.as_ref()
+                {
+                    self.events.emit(director_drain_event(&name, drain.as_ref()));
+                }
                 match drain {
                     Some(drain) => self.routes.drains.insert(name, drain),
                     None => self.routes.drains.remove(&name),

@@ -1,8 +1,8 @@
 //! Changes that await confirmation.
 //!
-//! Any later change confirms the pending one, because its author evidently found the fleet working. The exception is a
-//! change that itself awaits confirmation: it restarts the timer, and the rollback target remains the last confirmed
-//! document.
+//! Any later change confirms the pending one, because its author evidently found the fleet working. There are two
+//! exceptions. A change that restores the last confirmed document is a rollback. A change that itself awaits
+//! confirmation restarts the timer, and the rollback target remains the last confirmed document.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,10 @@ use super::pending_change::PendingChange;
 use crate::command::{Apply, ConfirmationUpdate, Outcome, Rejection, TentativeChange};
 use crate::events::{Event, Kind};
 use crate::model::text;
+use crate::version::Feature;
 
 impl State {
-    /// Applies a change and, if it succeeds, confirms any pending change.
+    /// Applies a change and, if it succeeds, confirms or rolls back any pending change.
     pub(super) fn apply_and_confirm_pending(
         &mut self,
         author: String,
@@ -22,7 +23,13 @@ impl State {
     ) -> Result<Outcome, Rejection> {
         let pending_revision = self.revision();
         let outcome = change(self)?;
-        if self.pending_change.take().is_some() {
+        let Some(pending) = self.pending_change.take() else { return Ok(outcome) };
+        let is_rollback =
+            self.revision() != pending_revision && pending.before == *self.declared_document();
+        if is_rollback && self.allows(Feature::OperatorEvents) {
+            let reason = format!("revision {pending_revision} was rolled back by {author}");
+            self.events.emit(Event { reason, ..Event::new(Kind::TakenBack) });
+        } else {
             self.emit_confirmed_event(pending_revision, &author);
         }
         Ok(outcome)

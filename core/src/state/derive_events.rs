@@ -20,6 +20,19 @@ pub(super) fn holder_event(kind: Kind, set: &SetName, document: &Document) -> Ev
     Event { failover_set, ..Event::new(kind) }
 }
 
+/// Returns the event for the start of a director's `drain`, or for its end if that is `None`.
+pub(super) fn director_drain_event(director: &str, drain: Option<&Drain>) -> Event {
+    let node = director.to_owned();
+    let Some(drain) = drain else { return Event { node, ..Event::new(Kind::DirectorUndrained) } };
+    Event {
+        node,
+        reason: drain.to_string(),
+        author: drain.author.clone(),
+        message: drain.message.clone(),
+        ..Event::new(Kind::DirectorDrained)
+    }
+}
+
 impl Events {
     /// Whether an observation by the leader would emit an event or change the reported state.
     pub(super) fn is_new_fact(&self, fact: &Fact, members: &Members, document: &Document) -> bool {

@@ -102,6 +102,9 @@ impl Events {
     /// Removes everything that a release at feature level `level` cannot read.
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
+        if level < Feature::OperatorEvents.level() {
+            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_9.contains(&event.kind));
+        }
         if level < Feature::OlderEvents.level() {
             let log = Arc::make_mut(&mut self.log);
             log.drain(..log.len().saturating_sub(MAX_EVENTS));

@@ -131,6 +131,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         Kind::RealServerUp => resolves(Kind::RealServerDown),
         Kind::RealServerSuspect | Kind::RealServerCleared => Vec::new(),
         Kind::Undrained => resolves(Kind::Drained),
+        Kind::DirectorUndrained => resolves(Kind::DirectorDrained),
         Kind::PoolBack => resolves(Kind::PoolShort),
         Kind::NodeBack => resolves(Kind::NodeLost),
         Kind::DirectorsAgree => resolves(Kind::DirectorsDisagree),
@@ -144,6 +145,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         Kind::VipsLost
         | Kind::RealServerDown
         | Kind::Drained
+        | Kind::DirectorDrained
         | Kind::PoolShort
         | Kind::NodeLost
         | Kind::DirectorsDisagree
@@ -167,7 +169,15 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
 fn severity(kind: Kind) -> &'static str {
     if [Kind::VipsLost, Kind::PoolShort, Kind::StateDiverged].contains(&kind) {
         "critical"
-    } else if [Kind::VipsMoved, Kind::Drained, Kind::OnTrial, Kind::Confirmed].contains(&kind) {
+    } else if [
+        Kind::VipsMoved,
+        Kind::Drained,
+        Kind::DirectorDrained,
+        Kind::OnTrial,
+        Kind::Confirmed,
+    ]
+    .contains(&kind)
+    {
         "info"
     } else {
         "warning"

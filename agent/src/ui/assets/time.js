@@ -28,6 +28,8 @@ const EVENT_STYLES = {
   "node-lost": ["✕", "bad", "Nodes"],
   "node-back": ["●", "good", "Nodes"],
   "node-replaced": ["■", "odd", "Nodes"],
+  "director-drained": ["◐", "odd", "Nodes"],
+  "director-undrained": ["●", "good", "Nodes"],
   "tracking-failed": ["✕", "bad", "Nodes"],
   "tracking-recovered": ["✓", "good", "Nodes"],
   change: ["■", "", "Changes"],
