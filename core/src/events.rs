@@ -6,12 +6,15 @@
 mod integration_failures;
 mod leader_observation;
 mod node_monitor;
+mod outage_starts;
 
 use std::fmt;
 
 pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
+#[doc(hidden)]
+pub use outage_starts::OutageStarts;
 
 use crate::model::internal::SetName;
 

@@ -15,6 +15,7 @@ use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::{
     ClusterSample, Fact, FailureTracker, Kind, Leadership, MonitoredComponent, NodeMonitor,
+    OutageStarts,
 };
 use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::health_probes::HealthView;
@@ -52,15 +53,33 @@ pub struct EventMonitor {
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
+    let outage_starts = watch::Sender::new(OutageStarts::default());
     tokio::select! {
         biased;
         () = shutdown.cancelled() => {}
         () = monitor.fleet.send_handover_notices() => {}
-        () = run_event_recorder(&monitor) => {}
+        () = watch_holders(&monitor, &outage_starts) => {}
+        () = run_event_recorder(&monitor, outage_starts.subscribe()) => {}
     }
 }
 
-async fn run_event_recorder(monitor: &EventMonitor) {
+/// Follows every change of the holders, because the recorder samples too rarely to see a short tenure.
+async fn watch_holders(monitor: &EventMonitor, outage_starts: &watch::Sender<OutageStarts>) {
+    let mut tenure = monitor.fleet.lease.tenure.clone();
+    let mut reports = monitor.observer.failover_state.clone();
+    loop {
+        let is_holder = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
+        let is_held = held_sets(monitor, is_holder);
+        outage_starts.send_modify(|starts| starts.record(unix_ms(), &is_held));
+        tokio::select! {
+            Ok(()) = tenure.changed() => {}
+            Ok(()) = reports.changed() => {}
+            else => return,
+        }
+    }
+}
+
+async fn run_event_recorder(monitor: &EventMonitor, outage_starts: watch::Receiver<OutageStarts>) {
     let mut node_monitor =
         NodeMonitor::new(monitor.fleet.identity.id, monitor.fleet.timeouts.leader);
     let mut tenure = monitor.fleet.lease.tenure.clone();
@@ -93,10 +112,10 @@ async fn run_event_recorder(monitor: &EventMonitor) {
             nodes: &status.voters.union(&status.learners).copied().collect(),
             heard: &status.heard,
         });
-        record_facts(&monitor.fleet, facts).await;
+        record_facts(&monitor.fleet, with_outage_starts(facts, &outage_starts)).await;
         let set_facts = named_sets::holder_facts(monitor, &mut node_monitor, leads);
         let holds_named_set = !set_facts.is_empty() && leads != Leadership::Own;
-        record_facts(&monitor.fleet, set_facts).await;
+        record_facts(&monitor.fleet, with_outage_starts(set_facts, &outage_starts)).await;
         let state = monitor.fleet.serving.state();
         if monitor.fleet.serving.is_leader_or_holder() && state.allows(Feature::FailureEvents) {
             let recorded = &state.events().reported_state().failing;
@@ -161,6 +180,34 @@ async fn run_event_recorder(monitor: &EventMonitor) {
     }
 }
 
+/// Returns for each failover set with VIP groups whether a director reports holding it. `is_holder` is newer than this
+/// node's report.
+fn held_sets(monitor: &EventMonitor, is_holder: bool) -> BTreeMap<SetName, bool> {
+    let state = monitor.fleet.serving.state();
+    let failover = monitor.observer.failover_state.borrow();
+    let is_held = |view: &FleetView| {
+        view.nodes.iter().any(|(id, node)| match *id == failover.own_id && view.set.is_default() {
+            true => is_holder,
+            false => node.hold != Hold::No,
+        })
+    };
+    let views =
+        failover.views.iter().filter(|(set, _)| state.document().groups_in(set).next().is_some());
+    views.map(|(set, view)| (set.clone(), is_held(view))).collect()
+}
+
+fn with_outage_starts(mut facts: Vec<Fact>, starts: &watch::Receiver<OutageStarts>) -> Vec<Fact> {
+    let starts = starts.borrow();
+    for fact in &mut facts {
+        if let Fact::Unheld { why } = fact {
+            *why = starts.describe(&SetName::DEFAULT);
+        } else if let Fact::SetUnheld { set, why } = fact {
+            *why = starts.describe(set);
+        }
+    }
+    facts
+}
+
 fn is_default_set_held(observer: &Observer) -> bool {
     observer.failover_state.borrow().reports().any(|(_, node)| node.hold != Hold::No)
 }
@@ -196,12 +243,12 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
 async fn with_reason(fleet: &FleetHandle, state: &State, mut fact: Fact) -> Fact {
     match &mut fact {
         Fact::Holds { why, .. } => *why = failover_reason(fleet, state).await,
-        Fact::Unheld { why } => *why = no_holder_reason(fleet, state).await,
+        Fact::Unheld { why } => prepend_reason(no_holder_reason(fleet, state).await, why),
         Fact::HoldsSet { set, node, why } => {
             *why = named_sets::move_reason(fleet, state, set, *node).await;
         }
         Fact::SetUnheld { set, why } => {
-            *why = named_sets::no_holder_reason(fleet, state, set).await;
+            prepend_reason(named_sets::no_holder_reason(fleet, state, set).await, why);
         }
         Fact::Yields { .. }
         | Fact::Silent(_)
@@ -217,6 +264,11 @@ async fn with_reason(fleet: &FleetHandle, state: &State, mut fact: Fact) -> Fact
         | Fact::Sent { .. } => {}
     }
     fact
+}
+
+fn prepend_reason(first: String, reason: &mut String) {
+    let separator = if first.is_empty() || reason.is_empty() { "" } else { "; " };
+    reason.insert_str(0, &(first + separator));
 }
 
 /// Logs the moves after event number `last`. Unlike the lease thread, an event knows why the previous holder lost its
