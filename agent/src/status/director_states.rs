@@ -91,17 +91,24 @@ pub(super) fn set_unreachable_times(nodes: &mut [v1::NodeStatus], state: &State)
 
 /// Publishes the time whenever this node gets its first failover set or loses its last. Never returns.
 pub(crate) async fn record_hold_changes(fleet: FleetHandle, changed_unix_ms: watch::Sender<u64>) {
-    let (mut lease, mut was_holding) = (fleet.lease.clone(), false);
+    let mut lease = fleet.lease.clone();
+    let mut lease_status = fleet.lease.outlook.clone();
+    let mut was_holding = false;
     loop {
         let has_groups = |set: &SetName| {
             !set.is_default() || !fleet.applied_state().document().has_only_named_sets()
         };
-        let is_holding = lease.held_epochs().keys().any(has_groups);
+        // A holder keeps its VIPs between two tenures, as when it gets its lease back.
+        let keeps_vips =
+            was_holding && lease_status.borrow_and_update().claimed_groups().next().is_some();
+        let is_holding = keeps_vips || lease.held_epochs().keys().any(has_groups);
         if std::mem::replace(&mut was_holding, is_holding) != is_holding {
             changed_unix_ms.send_replace(unix_ms());
         }
-        if !lease.tenure_changed().await {
-            std::future::pending::<()>().await;
+        tokio::select! {
+            true = lease.tenure_changed() => {}
+            Ok(()) = lease_status.changed(), if was_holding => {}
+            else => std::future::pending().await,
         }
     }
 }
