@@ -247,6 +247,9 @@ const METRICS: &[Measure] = &[
     }),
     gauge("paths.spares", "Other voters that this node can also reach at a spare address", |s| count_sample(s.survival.borrow().paths.spare_count)),
     gauge("paths.down", "Other voters to which one of two paths has stopped working", |s| count_sample(s.survival.borrow().paths.warnings().count())),
+    gauge("links.lossy", "Voters that have left at least a tenth of this node's heartbeats unanswered for half a minute",
+        |s| count_sample(s.lease.counters.lossy_link_warnings(&served_state(s)).len())),
+    gauge("links.loss_ratio", "Share of this node's heartbeats to that voter that stayed unanswered in the last half minute", link_loss_samples),
     gauge("takeover.obstacles", "Programs, files and kernel modules that this director lacks and would need as the holder", |s| { let found = s.survival.borrow(); count_sample(found.lacks.len() + found.missing_modules.len()) }),
     Measure { unit: "s", ..gauge("raft.fsync_max", "Slowest Raft log write, including fsync, in the last one to two minutes", |s| duration_sample(s.raft.slowest_write())) },
     Measure { unit: "s", ..gauge("lease.lag_max", "Longest scheduling delay of the lease thread in the last one to two minutes", |s| duration_sample(s.lease.counters.lag.get())) },
@@ -354,6 +357,16 @@ fn failover_samples(sources: &Sources) -> Vec<Sample> {
         samples
     };
     state.document().failover_sets().into_iter().filter(|_| is_director).flat_map(sample).collect()
+}
+
+fn link_loss_samples(sources: &Sources) -> Vec<Sample> {
+    let links = sources.lease.counters.link_loss_by_name(&served_state(sources));
+    links
+        .iter()
+        .flat_map(|(voter, loss)| {
+            labelled_sample(&[("voter", voter)], f64::from(loss.percent) / 100.0)
+        })
+        .collect()
 }
 
 fn tracked_item_samples(sources: &Sources) -> Vec<Sample> {

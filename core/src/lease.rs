@@ -18,6 +18,7 @@ mod adaptive_timing;
 mod campaign_timing;
 mod config;
 mod effects;
+mod heartbeat_loss;
 mod holder;
 mod requested_lease_durations;
 mod state;
@@ -35,6 +36,8 @@ use crate::time::Mono;
 pub(crate) use adaptive_timing::GrowthCause;
 pub use config::{Faults, LeaseConfig};
 pub use effects::Effects;
+#[doc(hidden)]
+pub use heartbeat_loss::{HeartbeatLoss, LinkLoss};
 pub use state::{Lease, Phase, Promise};
 pub use state_machine::Status;
 pub use timing::{Adaptive, Profile, RuleBroken, Span, Timing};

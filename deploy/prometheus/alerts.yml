@@ -148,6 +148,13 @@ groups:
         annotations:
           summary: "One of two paths between voters has stopped working"
           description: "`lvsctl status` names the voter and the address."
+      - alert: LvsmeshLossyLink
+        expr: lvsmesh_links_lossy > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} loses packets on the link to another voter, and its clients may too"
+          description: "`lvsctl status` names the voter and the loss."
       - alert: LvsmeshNotReadyToTakeOver
         expr: lvsmesh_takeover_obstacles > 0
         for: 10m

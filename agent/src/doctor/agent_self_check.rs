@@ -140,6 +140,11 @@ impl Doctor {
         findings.extend(self.strict_pair_warning(&state));
         findings.extend(self.readiness_findings());
         findings.extend(self.failover_readiness.borrow().paths.findings.clone());
+        for problem in self.fleet.lease.counters.lossy_link_warnings(&state) {
+            let remedy = "check the cables, switch ports and error counters (`ip -s link`) of both machines; if all of \
+                 this node's links are lossy, move the VIPs with `lvsctl failover`";
+            findings.push(Finding::warning(Check::Interface, problem, remedy));
+        }
         findings.extend(self.failover_findings(&lease_status));
         findings.extend(self.blocked_port_findings(&state).await);
         findings.extend(routes::bgp_route_findings(

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lvsmesh_core::lease::LinkLoss;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
 
@@ -67,12 +69,32 @@ pub struct Counters {
     pub lag: Peak,
     /// For each failover set: how often this node has taken it over from another director, and the latest timestamps.
     pub(crate) failovers: watch::Sender<BTreeMap<SetName, (u64, Takeover)>>,
+    /// The loss of heartbeats on the link to each voter that has answered this node in the last half minute.
+    pub(crate) link_loss: watch::Sender<BTreeMap<NodeId, LinkLoss>>,
     pub(crate) probe_senders: ProbeSenders,
     pub(crate) path_probes: super::probe_inbox::ProbeInbox,
     pub(crate) report_inbox: super::report_inbox::ReportInbox,
 }
 
 impl Counters {
+    /// Returns the measured loss on the link to each voter, with the voter's name.
+    pub(crate) fn link_loss_by_name(&self, state: &State) -> Vec<(String, LinkLoss)> {
+        let links = self.link_loss.borrow().clone().into_iter();
+        links.filter_map(|(id, loss)| Some((state.member(id)?.name.clone(), loss))).collect()
+    }
+
+    /// Returns a warning for each lossy link to a voter.
+    pub(crate) fn lossy_link_warnings(&self, state: &State) -> Vec<String> {
+        let lossy = self.link_loss_by_name(state).into_iter().filter(|(_, loss)| loss.is_lossy);
+        let warning = |(voter, loss): (String, LinkLoss)| {
+            format!(
+                "the link to {voter} loses packets: {} % of the heartbeats stay unanswered",
+                loss.percent
+            )
+        };
+        lossy.map(warning).collect()
+    }
+
     /// Returns the counter of received adverts that were invalid or mismatched for `reason`.
     #[must_use]
     pub fn odd_adverts(&self, reason: Reason) -> &Counter {

@@ -192,6 +192,7 @@ impl LocalStatus for LocalNode {
                 checks.warnings(),
                 readiness.warnings(&checks),
                 readiness.paths.warnings().collect(),
+                self.lease.counters.lossy_link_warnings(&applied),
                 readiness.firewall_drops.clone(),
                 Vec::from_iter(
                     readiness.is_conntrack_full.then(|| FULL_CONNTRACK_TABLE.to_owned()),

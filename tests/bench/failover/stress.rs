@@ -200,10 +200,18 @@ pub(crate) fn run_stress_test(
     match stress {
         Stress::Hogs(minutes) => {
             let load = CpuHogs::start();
+            let mut loss_warnings = 0;
             for minute in 1..=minutes {
-                std::thread::sleep(Duration::from_secs(60));
+                // A warning lasts at least five seconds.
+                for _ in 0..15 {
+                    std::thread::sleep(Duration::from_secs(4));
+                    let warns =
+                        |name: &&str| !fleet.metrics(name).contains("lvsmesh_links_lossy 0");
+                    loss_warnings += [LVS_1.0, LVS_2.0].into_iter().filter(warns).count();
+                }
                 print_progress("minute", minute);
             }
+            println!("  samples with a warning about a lossy link: {loss_warnings}");
             drop(load);
         }
         Stress::Stalls(count) => {

@@ -85,6 +85,10 @@ impl LeaseThread {
                     if had_promise && let Message::Relinquish { term, by, .. } = message {
                         self.record_relinquish(from, term, by);
                     }
+                    if let Message::Ack { seq, echo, .. } = message {
+                        let promise = self.engine.lease().span().promise;
+                        self.transport.heartbeat_loss.record_answer(from, seq, echo, promise);
+                    }
                     self.notice_restart(from, incarnation);
                 }
                 Err(DatagramError::Unauthenticated) => self.outputs.counters.auth_failures.add(),

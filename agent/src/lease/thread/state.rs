@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use lvsmesh_core::lease::HeartbeatLoss;
 use lvsmesh_core::lease::{LeaseConfig, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
@@ -83,6 +84,7 @@ pub(super) struct LeaseTransport {
     pub(super) member_lease_addresses: BTreeMap<NodeId, SocketAddr>,
     /// The incarnation in each voter's last lease message, and its time of arrival.
     pub(super) last_heard: BTreeMap<NodeId, (u64, Mono)>,
+    pub(super) heartbeat_loss: HeartbeatLoss,
 }
 
 /// Handles for changing kernel state, shared by all groups, and the guard that cleans up after a crash.
@@ -184,6 +186,7 @@ impl LeaseThread {
                     .map_err(system_error("socket for spare paths"))?,
                 member_lease_addresses: BTreeMap::new(),
                 last_heard: BTreeMap::new(),
+                heartbeat_loss: HeartbeatLoss::default(),
             },
             groups: BTreeMap::new(),
             segments: BTreeMap::new(),

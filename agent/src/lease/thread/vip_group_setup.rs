@@ -44,6 +44,9 @@ impl LeaseThread {
                 self.set_up_groups(self.vips());
             }
         }
+        if let Some(links) = self.transport.heartbeat_loss.poll(now) {
+            self.outputs.counters.link_loss.send_replace(links);
+        }
         self.outputs.counters.stopped.set(self.kernel.egress_filter.dropped_packets());
         self.outputs.is_status_outdated = true;
     }

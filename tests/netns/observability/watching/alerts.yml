@@ -55,6 +55,8 @@ tests:
       - { series: 'lvsmesh_service_verdict{fleet="ServiceUnknown",instance="n1",service="web",verdict="unknown"}', values: 1+0x20 }
       - { series: 'lvsmesh_single_points_of_failure{fleet="SinglePointOfFailure",instance="n1"}', values: 2+0x20 }
       - { series: 'lvsmesh_takeover_obstacles{fleet="NotReadyToTakeOver",instance="n1"}', values: 1+0x20 }
+      - { series: 'lvsmesh_links_lossy{fleet="a",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_links_lossy{fleet="LossyLink",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_paths_down{fleet="PathDown",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_pool_source_failed{fleet="DiscoveryFails",instance="n1",pool="web"}', values: 1+0x20 }
       - { series: 'lvsmesh_notifications_failing{fleet="NotificationsFail",instance="n1"}', values: 1+0x20 }
@@ -142,6 +144,7 @@ tests:
           - { labels: '{alertname="LvsmeshServiceUnknown",fleet="ServiceUnknown"}', value: 1 }
           - { labels: '{alertname="LvsmeshSinglePointOfFailure",fleet="SinglePointOfFailure"}', value: 1 }
           - { labels: '{alertname="LvsmeshNotReadyToTakeOver",fleet="NotReadyToTakeOver"}', value: 1 }
+          - { labels: '{alertname="LvsmeshLossyLink",fleet="LossyLink"}', value: 1 }
           - { labels: '{alertname="LvsmeshPathDown",fleet="PathDown"}', value: 1 }
           - { labels: '{alertname="LvsmeshFleetUnreachable",fleet="FleetUnreachable"}', value: 1 }
           - { labels: '{alertname="LvsmeshNodeDown",fleet="FleetUnreachable"}', value: 1 }
