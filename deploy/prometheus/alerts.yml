@@ -62,12 +62,28 @@ groups:
           summary: "More than one director holds the failover set {{ $labels.set }}"
           description: "Its segment is split, or no director can serve all its VIP groups. `lvsctl status` shows which."
       - alert: LvsmeshNoLeader
-        expr: max by (fleet) (lvsmesh_raft_leader) == 0
+        expr: max by (fleet) (lvsmesh_raft_leader or lvsmesh_vip_verdict{verdict=~"serving|degraded"}) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
           summary: The fleet has no leader
           description: A majority of the voters is unreachable, so nothing can be changed.
+      - alert: LvsmeshNoLeader
+        # As during the reboot of one machine of a pair.
+        expr: (max by (fleet) (lvsmesh_raft_leader) and on (fleet) lvsmesh_vip_verdict{verdict=~"serving|degraded"} == 1) == 0
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: The fleet has no leader, but a holder serves
+          description: A majority of the voters is unreachable, so nothing can be changed.
+      - alert: LvsmeshDegraded
+        # Only the leader and the holders export the series, so it has gaps while leadership moves.
+        expr: max by (fleet) (max_over_time(lvsmesh_status_faults[1m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The fleet stays degraded, and not because of a drain or a trial
+          description: "`lvsctl status` shows the cause."
       - alert: LvsmeshLogFailed
         expr: lvsmesh_raft_log_failed == 1
         labels: { severity: critical }
@@ -114,8 +130,10 @@ groups:
           summary: "Service {{ $labels.service }} may be down"
           description: "`lvsctl status` shows the cause."
       - alert: LvsmeshVipGroupNotServing
-        expr: max by (fleet, vip) (lvsmesh_vip_verdict{verdict=~"down|unknown"}) == 1
-        for: 1m
+        # Fires after 30 s if the group is down, or if a tracked item fails on the holder and no standby is better. Any
+        # other unknown state counts only once it has lasted 30 s, and so fires after a minute.
+        expr: max by (fleet, vip) (lvsmesh_vip_verdict{verdict="down"} or lvsmesh_vip_reason{reason="tracked-item-fails"} or (lvsmesh_vip_verdict{verdict="unknown"} unless on (fleet, instance, vip) max_over_time(lvsmesh_vip_verdict{verdict=~"serving|degraded"}[35s]) == 1)) == 1
+        for: 30s
         labels: { severity: critical }
         annotations:
           summary: "VIP group {{ $labels.vip }} is or may be down"

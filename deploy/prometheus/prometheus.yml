@@ -1,5 +1,7 @@
 # Finds all agents of a fleet and scrapes them over TLS. Paths are relative to this file.
 # Create the certificate with `lvsctl operator create prometheus --role viewer --for 366d --pem lvsmesh`.
+global:
+  evaluation_interval: 15s
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: lvsmesh

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1::StatusResponse;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::sample::{Sample, labelled_sample};
+use super::sample::{Sample, count_sample, labelled_sample};
 use crate::fleet::handle::FleetHandle;
 use crate::status::watch::current_status;
 
@@ -59,6 +60,13 @@ pub fn director_samples(status: &StatusResponse) -> Vec<Sample> {
     directors
         .flat_map(|it| labelled_sample(&[("director", &it.name), ("state", &it.state)], 1.0))
         .collect()
+}
+
+/// Counts the causes that call for action.
+pub(super) fn fault_samples(status: &StatusResponse) -> Vec<Sample> {
+    let Some(summary) = &status.summary else { return Vec::new() };
+    let faults = summary.causes.iter().filter(|it| !it.planned && it.severity() != Some(Severity::Note));
+    count_sample(faults.count())
 }
 
 /// A cause's text is no label, because it would make the number of series unbounded.

@@ -76,9 +76,11 @@ impl Evidence<'_> {
                 false => (self.severity(symptoms[0].0), Some(position)),
             };
             let weight = severity.name().to_owned();
+            let is_trial = symptoms.iter().all(|(warning, _)| warning.is_about_trial);
+            let planned = (is_trial || matches!(root, Root::Drained(_))) && severity != Severity::Outage;
             causes.push((
                 (severity, position),
-                v1::Cause { weight, ..self.describe(&root, &symptoms) },
+                v1::Cause { weight, planned, ..self.describe(&root, &symptoms) },
             ));
         }
         causes.sort_by_key(|(order, _)| *order);

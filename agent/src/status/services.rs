@@ -97,6 +97,7 @@ pub(super) fn add_service_warnings(
     facts: &Facts,
 ) {
     for view in services {
+        warnings.is_about_trial = facts.trials.contains_key(&view.vip);
         // VIP groups, real servers and health checks have their own warnings.
         let is_service_reason = |it: &&Reason| {
             !it.is_about_vip()
@@ -122,9 +123,11 @@ pub(super) fn add_service_warnings(
         warnings.add_real_server_warnings(&view.name, view.real_servers.iter());
     }
     for view in services {
+        warnings.is_about_trial = facts.trials.contains_key(&view.vip);
         warnings.add_real_server_warnings(
             &view.name,
             view.sorry.iter().flat_map(|sorry| &sorry.real_servers),
         );
     }
+    warnings.is_about_trial = false;
 }

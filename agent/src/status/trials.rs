@@ -36,6 +36,7 @@ pub(super) fn add_warnings(
     facts: &Facts,
     vips: &[v1::VipStatus],
 ) {
+    warnings.is_about_trial = true;
     for (name, trial) in vips.iter().filter_map(|vip| Some((&vip.name, vip.trial.as_ref()?))) {
         if let Some(reason) = facts.of_group(name) {
             match reason.level() {
@@ -68,4 +69,5 @@ pub(super) fn add_warnings(
             }
         }
     }
+    warnings.is_about_trial = false;
 }

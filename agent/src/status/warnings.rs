@@ -110,6 +110,8 @@ pub(super) struct Warning {
     pub(super) line: String,
     pub(super) command: String,
     pub(super) topic: Topic,
+    /// Whether the warning concerns a VIP group on trial, or one of its services.
+    pub(super) is_about_trial: bool,
 }
 
 /// Accumulates warnings. Each pushed line gets the severity and command of the last [`Self::set_context`] call.
@@ -122,6 +124,8 @@ pub(super) struct Warnings {
     warnings: Vec<Warning>,
     current_severity: Severity,
     suggested_command: String,
+    /// Whether the warnings that are pushed next concern a VIP group on trial.
+    pub(super) is_about_trial: bool,
 }
 
 impl Warnings {
@@ -147,7 +151,7 @@ impl Warnings {
     /// Adds a warning that appears among the causes, but not among the lines and the concerns.
     pub(super) fn push_cause_only(&mut self, topic: Topic, line: String) {
         let (severity, command) = (self.current_severity, self.suggested_command.clone());
-        self.warnings.push(Warning { severity, line, command, topic });
+        self.warnings.push(Warning { severity, line, command, topic, is_about_trial: self.is_about_trial });
     }
 
     pub(super) fn extend(&mut self, lines: impl IntoIterator<Item = String>) {
@@ -200,7 +204,7 @@ impl Warnings {
         let is_duplicate = self.concerns.iter().any(|other| {
             other.command == command && (other.line == message || includes_report(other))
         });
-        let warning = Warning { severity, line: message, command, topic };
+        let warning = Warning { severity, line: message, command, topic, is_about_trial: self.is_about_trial };
         if !is_duplicate {
             self.concerns.push(warning.clone());
         }

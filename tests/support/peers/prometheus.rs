@@ -37,8 +37,7 @@ impl Prometheus {
         }
         std::fs::write(directory.join("alerts.yml"), ALERTS)
             .expect("the lab's directory is writable");
-        let config = CONFIG.replace("15s", &format!("{}s", crate::timing::slowdown_factor()))
-            + "global: { evaluation_interval: 1s }\n";
+        let config = CONFIG.replace("15s", &format!("{}s", crate::timing::slowdown_factor()));
         let file = directory.join("prometheus.yml");
         std::fs::write(&file, config).expect("the lab's directory is writable");
         let mut command = Command::new("prometheus");

@@ -1,6 +1,6 @@
 # For `promtool test rules`. Fleets with lower-case names are healthy; each other has the fault that it is named after.
 rule_files: [../../../../deploy/prometheus/alerts.yml]
-evaluation_interval: 1m
+evaluation_interval: 15s
 tests:
   - interval: 1m
     promql_expr_test:
@@ -149,3 +149,71 @@ tests:
           - { labels: '{alertname="LvsmeshFleetUnreachable",fleet="FleetUnreachable"}', value: 1 }
           - { labels: '{alertname="LvsmeshNodeDown",fleet="FleetUnreachable"}', value: 1 }
           - { labels: '{alertname="LvsmeshNotifyScriptFails",fleet="NotifyScriptFails"}', value: 1 }
+  # One machine of a pair is drained and stopped after a minute. The other keeps the VIP without a lease.
+  - name: a planned reboot does not page
+    interval: 15s
+    input_series:
+      - { series: 'up{fleet="f",instance="n1",job="lvsmesh"}', values: 1+0x20 }
+      - { series: 'up{fleet="f",instance="n2",job="lvsmesh"}', values: 1+0x3 0+0x16 }
+      - { series: 'lvsmesh_holding{fleet="f",instance="n1"}', values: 1+0x20 }
+      - { series: 'lvsmesh_raft_leader{fleet="f",instance="n1"}', values: 1+0x3 0+0x16 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="web",verdict="serving"}', values: 1+0x3 0+0x16 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="web",verdict="degraded"}', values: 0+0x3 1+0x16 }
+      - { series: 'lvsmesh_status_faults{fleet="f",instance="n1"}', values: 0+0x3 1+0x16 }
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="LvsmeshNoLeader",severity="warning"}', value: 1 }
+          - { labels: '{alertname="LvsmeshNodeDown",severity="warning"}', value: 1 }
+      - expr: count_over_time(ALERTS{severity="critical"}[5m])
+        eval_time: 5m
+        exp_samples: []
+  - name: a lost quorum pages if no holder serves
+    interval: 15s
+    input_series:
+      - { series: 'up{fleet="f",instance="n1",job="lvsmesh"}', values: 1+0x8 }
+      - { series: 'lvsmesh_raft_leader{fleet="f",instance="n1"}', values: 1+0x3 0+0x4 }
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 90s
+        exp_samples: [{ labels: '{alertname="LvsmeshNoLeader",severity="critical"}', value: 1 }]
+  # After a minute, one group's application is dead on all directors, one group is down, and one may be down.
+  - name: a group that is known to fail pages after 30 s, and one that may fail after a minute
+    interval: 15s
+    input_series:
+      - { series: 'up{fleet="f",instance="n1",job="lvsmesh"}', values: 1+0x12 }
+      - { series: 'lvsmesh_raft_leader{fleet="f",instance="n1"}', values: 1+0x12 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="app",verdict="serving"}', values: 1+0x3 0+0x8 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="app",verdict="unknown"}', values: 0+0x3 1+0x8 }
+      - { series: 'lvsmesh_vip_reason{fleet="f",instance="n1",vip="app",reason="tracked-item-fails"}', values: _x4 1+0x8 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="down",verdict="serving"}', values: 1+0x3 0+0x8 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="down",verdict="down"}', values: 0+0x3 1+0x8 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="doubt",verdict="serving"}', values: 1+0x3 0+0x8 }
+      - { series: 'lvsmesh_vip_verdict{fleet="f",instance="n1",vip="doubt",verdict="unknown"}', values: 0+0x3 1+0x8 }
+      - { series: 'lvsmesh_vip_reason{fleet="f",instance="n1",vip="doubt",reason="disconnected"}', values: _x4 1+0x8 }
+    promql_expr_test:
+      - expr: count by (vip) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 75s
+        exp_samples: []
+      - expr: count by (vip) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 90s
+        exp_samples: &after-30-s [{ labels: '{vip="app"}', value: 1 }, { labels: '{vip="down"}', value: 1 }]
+      - expr: count by (vip) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 105s
+        exp_samples: *after-30-s
+      - expr: count(ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 120s
+        exp_samples: [{ labels: '{}', value: 3 }]
+  # Leadership flaps, which restarts `LvsmeshNoLeader`, and the status is exported by one node or the other, or by none.
+  - name: a closed lease port warns
+    interval: 15s
+    input_series:
+      - { series: 'up{fleet="f",instance="n1",job="lvsmesh"}', values: 1+0x23 }
+      - { series: 'lvsmesh_raft_leader{fleet="f",instance="n1"}', values: 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 }
+      - { series: 'lvsmesh_status_faults{fleet="f",instance="n1"}', values: 1 stale _x4 1 stale _x4 1 stale _x4 1 stale _x4 }
+      - { series: 'lvsmesh_status_faults{fleet="f",instance="n2"}', values: _x3 1 stale _x4 1 stale _x4 1 stale _x4 1 stale }
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 5m30s
+        exp_samples: [{ labels: '{alertname="LvsmeshDegraded",severity="warning"}', value: 1 }]
