@@ -81,7 +81,8 @@ async fn save_snapshot(
     let request = v1::SaveSnapshotRequest { stale };
     let mut stream = client
         .open_stream(request, async |control, request| control.save_snapshot(request).await)
-        .await?;
+        .await
+        .map_err(|failure| if failure.lacks_quorum { unconfirmed_snapshot() } else { failure })?;
     let mut bytes = Vec::new();
     while let Some(chunk) = client.next_message(&mut stream).await? {
         bytes.extend(chunk.piece);
@@ -101,6 +102,15 @@ async fn save_snapshot(
             .clone_into(&mut outcome.stderr);
     }
     Ok(outcome)
+}
+
+/// Replaces the general advice for a lost quorum, because a backup is no reason to remove a node.
+fn unconfirmed_snapshot() -> Failure {
+    Failure::new(
+        Exit::NoQuorum,
+        "no quorum can confirm that this agent has the newest state; nothing was saved",
+    )
+    .with_hint("add --stale to save the state that this agent has")
 }
 
 /// Verifies a snapshot file and prints a summary, without contacting an agent.
