@@ -116,14 +116,7 @@ impl Settings {
     pub(super) async fn apply_to_fleet(self, options: &Options) -> Result<Outcome, Failure> {
         let arguments: Vec<&str> =
             self.settings.iter().map(|setting| setting.argument.as_str()).collect();
-        let change = |document: &Document| {
-            let mut tree = document::encode(document);
-            self.settings
-                .iter()
-                .try_for_each(|setting| setting.apply_to(entry_mut(&mut tree, "fleet")))?;
-            document::decode(&tree)
-                .map_err(|faults| Failure::from_faults("the changed document", &faults))
-        };
+        let change = |document: &Document| set_fleet_fields(document, &self.settings);
         submit_edit(
             options,
             self.change_options,
@@ -226,6 +219,18 @@ pub(super) fn add_object(
         objects.push(object);
         Ok(())
     })
+}
+
+fn set_fleet_fields(document: &Document, settings: &[Setting]) -> Result<Document, Failure> {
+    let mut tree = document::encode(document);
+    let fleet = entry_mut(&mut tree, "fleet");
+    // The delay is valid only with `failback: delayed`, and is present even if the operator has never set it.
+    let ends_delay = |it: &Setting| it.is_for("failback") && it.value() != Some(&"delayed".into());
+    if settings.iter().any(ends_delay) {
+        Setting { value: None, ..Setting::new("failback_delay", Value::Null) }.apply_to(fleet)?;
+    }
+    settings.iter().try_for_each(|setting| setting.apply_to(fleet))?;
+    document::decode(&tree).map_err(|faults| Failure::from_faults("the changed document", &faults))
 }
 
 fn set_object_fields(
@@ -467,6 +472,18 @@ mod tests {
         );
         assert_eq!(set("wide", &["directors=[b]"]), "vips/wide: routed.directors [a] -> [b]");
         assert_eq!(set("wide", &["directors="]), "vips/wide: routed.directors [a] -> all");
+    }
+
+    #[test]
+    fn fleet_set_turns_a_delayed_failback_off() {
+        let set = |document: &Document, arguments: &[&str]| {
+            set_fleet_fields(document, &parse_settings(arguments))
+        };
+        let delayed = set(&sample_document(), &["failback=delayed", "failback_delay=5m"]).unwrap();
+        assert_eq!(set(&delayed, &["failback=never"]).unwrap(), sample_document());
+        assert_eq!(set(&delayed, &["failback="]).unwrap(), sample_document());
+        assert_eq!(set(&delayed, &["failback=delayed"]).unwrap(), delayed);
+        assert!(set(&delayed, &["failback=never", "failback_delay=5m"]).is_err());
     }
 
     #[test]
