@@ -60,6 +60,7 @@ mod get;
 mod history;
 mod import;
 mod ipvs;
+mod key_help;
 mod lint;
 mod login;
 mod node;

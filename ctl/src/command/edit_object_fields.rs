@@ -58,7 +58,7 @@ pub(crate) struct Remove {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Settings {
-    /// Document keys, such as scheduler=rr, persistence=50s or 'addresses=[192.0.2.1]'. An empty value restores the default.
+    /// Document keys with YAML values; `--help` lists the keys. An empty value restores the default.
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = parse_setting, add = Names::DocumentKeys)]
     settings: Vec<Setting>,
 

@@ -1,6 +1,7 @@
 //! `lvsctl fleet`.
 
 use super::edit_object_fields::Settings;
+use super::key_help::key_help;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::Outcome;
@@ -9,6 +10,7 @@ use crate::output::Outcome;
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Fleet {
     /// Change keys of `fleet` in the document: `lvsctl fleet set no_quorum=auto`.
+    #[command(after_long_help = key_help("Fleet", "lvsctl fleet set failback=delayed failback_delay=5m"))]
     Set(Settings),
 }
 

@@ -3,6 +3,7 @@
 mod list;
 
 use super::edit_object_fields::{Add, POOL, Remove, Set};
+use super::key_help::key_help;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::Outcome;
@@ -22,8 +23,10 @@ pub(crate) enum Pool {
     /// List the pools' real servers, with their source and state.
     List(list::List),
     /// Add a pool, with keys as in the document.
+    #[command(after_long_help = key_help("Pool", "lvsctl pool add api check.kind=tcp"))]
     Add(Add),
     /// Change keys of a pool.
+    #[command(after_long_help = key_help("Pool", "lvsctl pool set api slow_start=30s"))]
     Set(Set),
     /// Remove a pool that no service uses.
     Remove(Remove),

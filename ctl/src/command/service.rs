@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::edit_object_fields::{
     Add, Remove, SERVICE, Setting, merge_file, parse_setting, submit_settings,
 };
+use super::key_help::key_help;
 use super::submit_revision::ChangeOptions;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
@@ -23,8 +24,10 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) enum Service {
     /// Add a service.
+    #[command(after_long_help = key_help("Service", "lvsctl service add api vip=web port=8080 pool=api scheduler=rr"))]
     Add(Add),
     /// Change keys of a service, or apply a file with services and their VIP groups and pools. Nothing else is changed.
+    #[command(after_long_help = key_help("Service", "lvsctl service set api scheduler=rr persistence=50s"))]
     Set(Set),
     /// Remove a service. Its pool and VIP group are kept.
     Remove(Remove),

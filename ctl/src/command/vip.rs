@@ -10,6 +10,7 @@ use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Remove, Set, VIP};
 use super::get::{DesiredState, fetch_latest_revision};
+use super::key_help::key_help;
 use super::status::fetch_status;
 use super::status::no_quorum_message;
 use super::submit_revision::{local_author, new_request_id};
@@ -34,8 +35,10 @@ pub(crate) enum Vip {
         watch_option: WatchOption,
     },
     /// Add a VIP group: `lvsctl vip add mail 192.0.2.5 vrrp.vrid=52`.
+    #[command(after_long_help = key_help("Vip", "lvsctl vip add mail 192.0.2.5 vrrp.vrid=52"))]
     Add(add::Add),
     /// Change keys of a VIP group.
+    #[command(after_long_help = key_help("Vip", "lvsctl vip set mail 'preference=[lvs-2, lvs-1]'"))]
     Set(Set),
     /// Remove a VIP group that no service uses.
     Remove(Remove),
