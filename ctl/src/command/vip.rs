@@ -25,7 +25,7 @@ use crate::render;
 /// Inspect or change VIP groups, and take them over from keepalived.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Vip {
-    /// Show each VIP group's holder, remaining lease, and split brain protection.
+    /// Show each VIP group's holder and remaining lease; with `-o wide`, also its failover time and split brain protection.
     Status {
         /// Only this VIP group.
         #[arg(add = Names::Vips)]
@@ -166,7 +166,7 @@ async fn show_status(
     let groups = render::vip::select_groups(&document, &status, group);
     let json = render::vip::json(&document, &status, &groups);
     let text = format_output(format, &json, || {
-        render::vip::render_vip_status(&document, &status, &groups)
+        render::vip::render_vip_status(&document, &status, &groups, format.is_wide())
     })?;
     let outcome = Outcome::success(text);
     if status.quorum {

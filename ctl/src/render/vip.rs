@@ -36,10 +36,12 @@ fn arp_responder_label(attach: Attach) -> &'static str {
     }
 }
 
+/// Renders the groups' holders. With `is_wide`, it also explains how each group fails over and is fenced.
 pub(crate) fn render_vip_status(
     document: &Document,
     status: &StatusResponse,
     groups: &[GroupWithStatus<'_>],
+    is_wide: bool,
 ) -> String {
     if groups.is_empty() {
         return "the document has no VIP group\n".to_owned();
@@ -78,6 +80,9 @@ pub(crate) fn render_vip_status(
             text +=
                 &format!("\n{}\n  {}\n", vip.name, super::vip_holder::describe_trial(&vip.name));
             text.extend(observed.reasons.iter().map(|reason| format!("  {}\n", reason.message)));
+            continue;
+        }
+        if !is_wide {
             continue;
         }
         let split_brain = split_brain_lines(document, status, vip, observed);

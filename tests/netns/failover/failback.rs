@@ -75,7 +75,7 @@ fn policy_immediate_fails_back_without_losing_a_datagram() {
     kill_preferred_director(&mut fleet);
     let waiting = wait_for_pending_failback(&fleet, "fit");
     assert_eq!(waiting.to, LVS_1.0);
-    let output = fleet.ctl.run(&["vip", "status"]).expect_success();
+    let output = fleet.ctl.run(&["vip", "status", "-o", "wide"]).expect_success();
     assert!(output.contains("failback to lvs-1 when it is eligible"), "{output}");
     let prober = Prober::start(fleet.client(), VIP);
     eventually("the holder answers", Duration::from_secs(10), || {

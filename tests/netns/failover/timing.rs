@@ -38,7 +38,7 @@ fn vip_is_served_and_fails_over_when_promise_duration_is_60_ms() {
     let fleet = start_fleet("60");
     let (first, promise) = eventually("somebody holds", TIMEOUT, || holder_and_promise(&fleet));
     assert_eq!(promise, 60);
-    let output = fleet.ctl.run(&["vip", "status"]).expect_success();
+    let output = fleet.ctl.run(&["vip", "status", "-o", "wide"]).expect_success();
     assert!(output.contains("an unresponsive holder is replaced after 60 ms"), "{output}");
     let _echoes: Vec<Echo> =
         fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();

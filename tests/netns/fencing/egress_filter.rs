@@ -54,7 +54,7 @@ fn egress_filter_is_attached_only_where_vips_may_be_held() {
     for name in [LVS_1.0, LVS_2.0] {
         wait_for_filter_state(&fleet, name, FilterState::Attached, 20, "every director has one");
     }
-    let text = fleet.ctl.run(&["vip", "status"]).expect_success();
+    let text = fleet.ctl.run(&["vip", "status", "-o", "wide"]).expect_success();
     assert!(text.contains("the holder's kernel drops ARP and NDP replies"), "{text}");
 
     // Delete the qdisc to which the filter is attached.
@@ -227,7 +227,7 @@ fn disabled_egress_filter_is_reported_and_a_hung_holder_is_killed_sooner() {
     let holder = vip.holder.clone();
     assert!(!vip.gated);
     assert_eq!(vip.ungated_reason, "`beat.gate` is false");
-    let text = fleet.ctl.run(&["vip", "status"]).expect_success();
+    let text = fleet.ctl.run(&["vip", "status", "-o", "wide"]).expect_success();
     assert!(text.contains("the eBPF egress filter is not active: `beat.gate` is false"), "{text}");
     assert!(text.contains("hang: possible until the guard kills the agent"), "{text}");
     assert!(!has_egress_filter(&fleet, &holder));

@@ -48,7 +48,12 @@ fn status_with_holder(holder: &str) -> StatusResponse {
 #[test]
 fn vip_status_lists_fences_of_each_group() {
     let (document, status) = (document_with_attach("responder"), status_with_holder("lvs-1"));
-    insta::assert_snapshot!(render_vip_status(&document, &status, &select_groups(&document, &status, None)), @r"
+    let groups = select_groups(&document, &status, None);
+    assert_eq!(
+        render_vip_status(&document, &status, &groups, false).lines().count(),
+        1 + groups.len()
+    );
+    insta::assert_snapshot!(render_vip_status(&document, &status, &select_groups(&document, &status, None), true), @r"
     VIP  HOLDER  EPOCH   LEASE  ANSWERS  ALSO ON
     web  lvs-1       7  143 ms  agent    -
 
@@ -72,7 +77,8 @@ fn named_set_does_not_promise_the_guarantees_of_a_lease() {
         (document_with_attach("responder"), status_with_holder("lvs-1"));
     document.vips[0].failover_set = lvsmesh_core::model::internal::SetName::new("db");
     (status.vips[0].failover_set, status.vips[0].promise_ms) = ("db".into(), 0);
-    let text = render_vip_status(&document, &status, &select_groups(&document, &status, None));
+    let text =
+        render_vip_status(&document, &status, &select_groups(&document, &status, None), true);
     assert!(text.contains("web (attach: responder, failover_set: db)"), "{text}");
     assert!(text.contains("partition of the segment: possible"), "{text}");
     assert!(!text.contains("checks its lease") && !text.contains("the VIPs go down"), "{text}");
@@ -155,7 +161,8 @@ fn egress_filter_gives_same_guarantees_for_both_attach_modes() {
     status.vips[0].gated = true;
     for attach in ["responder", "address"] {
         let document = document_with_attach(attach);
-        let text = render_vip_status(&document, &status, &select_groups(&document, &status, None));
+        let text =
+            render_vip_status(&document, &status, &select_groups(&document, &status, None), true);
         for line in [
             "fencing         the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface once the lease expires",
             "agent crash, even if the guard process also crashes: not possible; agent hang: not possible on the VIP's interface\n",
@@ -167,7 +174,8 @@ fn egress_filter_gives_same_guarantees_for_both_attach_modes() {
     status.vips[0].gated = false;
     status.vips[0].ungated_reason = "`beat.gate` is false".into();
     let document = document_with_attach("address");
-    let text = render_vip_status(&document, &status, &select_groups(&document, &status, None));
+    let text =
+        render_vip_status(&document, &status, &select_groups(&document, &status, None), true);
     let line = "fencing         the eBPF egress filter is not active: `beat.gate` is false";
     assert!(text.contains(line), "{text}");
     assert!(text.contains("kills an agent that hangs for one lease duration\n"), "{text}");
@@ -176,8 +184,12 @@ fn egress_filter_gives_same_guarantees_for_both_attach_modes() {
 #[test]
 fn split_brain_is_shown_as_possible_when_attach_address_has_no_egress_filter() {
     let (document, status) = (document_with_attach("address"), status_with_holder(""));
-    let text =
-        render_vip_status(&document, &status, &select_groups(&document, &status, Some("web")));
+    let text = render_vip_status(
+        &document,
+        &status,
+        &select_groups(&document, &status, Some("web")),
+        true,
+    );
     assert!(text.contains("web  none        7      -  kernel"), "{text}");
     assert!(
         text.contains(
