@@ -124,8 +124,8 @@ impl std::fmt::Display for Standing {
                 f.write_str("is not eligible to hold the VIPs at the moment")
             }
             Self { rank: 0, .. } => f.write_str("is first in line for the VIPs"),
-            Self { rank: 1, .. } => f.write_str("is a standby behind 1 other director"),
-            Self { rank, .. } => write!(f, "is a standby behind {rank} other directors"),
+            // The rank is no count of directors, because a fault or a drain adds to it.
+            Self { .. } => f.write_str("is eligible for the VIPs, but not first in line"),
         }
     }
 }
@@ -233,8 +233,7 @@ mod tests {
     fn eligibility_and_rank_are_displayed_as_plain_text() {
         let display = |eligible, rank, witness| Standing { eligible, rank, witness }.to_string();
         assert_eq!(display(true, 0, false), "is first in line for the VIPs");
-        assert_eq!(display(true, 1, false), "is a standby behind 1 other director");
-        assert_eq!(display(true, 2, false), "is a standby behind 2 other directors");
+        assert_eq!(display(true, 6, false), "is eligible for the VIPs, but not first in line");
         assert_eq!(display(false, 0, false), "is not eligible to hold the VIPs at the moment");
         assert_eq!(display(false, 3, true), "is a witness: it votes but never holds the VIPs");
     }

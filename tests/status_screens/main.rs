@@ -42,7 +42,7 @@ fn pair_with_a_failed_tracked_item() {
     DEGRADED: lvs-2 serves www (192.0.2.100)
 
     WARNINGS
-      tracked process haproxy fails on lvs-1: 0 haproxy processes are running
+      tracked process haproxy fails on lvs-1: no haproxy process is running
         - a failure of lvs-2 would cause an outage
         - director lvs-1 ranks below lvs-2
         next: repair haproxy on lvs-1; the fleet then recovers by itself
@@ -145,7 +145,7 @@ fn item_that_fails_on_both_directors_is_one_cause() {
         screen.contains("outage: tracked process haproxy fails on lvs-1 and lvs-2"),
         "{screen}"
     );
-    assert_eq!(screen.matches("processes are running").count(), 1, "{screen}");
+    assert_eq!(screen.matches("process is running").count(), 1, "{screen}");
 }
 
 #[test]
@@ -174,10 +174,10 @@ fn node_description_has_the_state_the_tracked_items_and_the_causes() {
     if it fails  no outage
 
     TRACKED  KIND     WEIGHT  RESULT   SINCE
-    haproxy  process  -       failing  2026-03-01T13:00:00Z  0 haproxy processes are running
+    haproxy  process  -       failing  2026-03-01T13:00:00Z  no haproxy process is running
 
     WARNINGS
-      tracked process haproxy fails on lvs-1: 0 haproxy processes are running
+      tracked process haproxy fails on lvs-1: no haproxy process is running
         - a failure of lvs-2 would cause an outage
         - director lvs-1 ranks below lvs-2
         next: repair haproxy on lvs-1; the fleet then recovers by itself

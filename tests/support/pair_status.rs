@@ -203,13 +203,12 @@ fn holding(response: SelfResponse, since_unix_ms: u64) -> SelfResponse {
 }
 
 fn without_haproxy(mut response: SelfResponse) -> SelfResponse {
-    let warning =
-        "a tracked process fails: `haproxy`: 0 `haproxy` processes are running (2 probes in a row)";
+    let warning = "a tracked process fails: no `haproxy` process is running (2 probes in a row)";
     let node = response.status.get_or_insert_default();
     (node.warnings, node.unready) = (vec![warning.to_owned()], warning.to_owned());
     node.tracked[0] = TrackedItem {
         result: "failing".to_owned(),
-        reason: "0 haproxy processes are running".to_owned(),
+        reason: "no haproxy process is running".to_owned(),
         since_unix_ms: FAILED_AT,
         ..node.tracked[0].clone()
     };

@@ -282,7 +282,13 @@ impl ItemMonitor<'_> {
             return Ok(());
         }
         self.scan_failed_at.get_or_insert_with(Instant::now);
-        Err(format!("`{}`: {count} `{}` processes are running", self.name, wanted.name))
+        let process = &wanted.name;
+        let found = match count {
+            0 => format!("no `{process}` process is running"),
+            1 => format!("1 `{process}` process is running"),
+            _ => format!("{count} `{process}` processes are running"),
+        };
+        Err(if self.name == *process { found } else { format!("`{}`: {found}", self.name) })
     }
 
     async fn check_once(&mut self) -> Result<(), String> {

@@ -102,7 +102,11 @@ pub(super) fn vip_verdict_samples(
 /// Returns one sample for each of `groups` that is not fully healthy, with the kind of its worst reason.
 pub(super) fn vip_reason_samples(_: &State, facts: &Facts, groups: &BTreeSet<&str>) -> Vec<Sample> {
     let reasons = groups.iter().filter_map(|group| Some((*group, facts.of_group(group)?)));
-    reasons.flat_map(|(group, reason)| labelled_sample(&[("vip", group), ("reason", reason.kind())], 1.0)).collect()
+    reasons
+        .flat_map(|(group, reason)| {
+            labelled_sample(&[("vip", group), ("reason", reason.kind())], 1.0)
+        })
+        .collect()
 }
 
 fn verdict_level_samples(object: (&'static str, &str), current: Level) -> Vec<Sample> {

@@ -65,7 +65,8 @@ pub fn director_samples(status: &StatusResponse) -> Vec<Sample> {
 /// Counts the causes that call for action.
 pub(super) fn fault_samples(status: &StatusResponse) -> Vec<Sample> {
     let Some(summary) = &status.summary else { return Vec::new() };
-    let faults = summary.causes.iter().filter(|it| !it.planned && it.severity() != Some(Severity::Note));
+    let faults =
+        summary.causes.iter().filter(|it| !it.planned && it.severity() != Some(Severity::Note));
     count_sample(faults.count())
 }
 

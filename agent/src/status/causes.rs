@@ -77,7 +77,8 @@ impl Evidence<'_> {
             };
             let weight = severity.name().to_owned();
             let is_trial = symptoms.iter().all(|(warning, _)| warning.is_about_trial);
-            let planned = (is_trial || matches!(root, Root::Drained(_))) && severity != Severity::Outage;
+            let planned =
+                (is_trial || matches!(root, Root::Drained(_))) && severity != Severity::Outage;
             causes.push((
                 (severity, position),
                 v1::Cause { weight, planned, ..self.describe(&root, &symptoms) },

@@ -151,7 +151,13 @@ impl Warnings {
     /// Adds a warning that appears among the causes, but not among the lines and the concerns.
     pub(super) fn push_cause_only(&mut self, topic: Topic, line: String) {
         let (severity, command) = (self.current_severity, self.suggested_command.clone());
-        self.warnings.push(Warning { severity, line, command, topic, is_about_trial: self.is_about_trial });
+        self.warnings.push(Warning {
+            severity,
+            line,
+            command,
+            topic,
+            is_about_trial: self.is_about_trial,
+        });
     }
 
     pub(super) fn extend(&mut self, lines: impl IntoIterator<Item = String>) {
@@ -204,7 +210,13 @@ impl Warnings {
         let is_duplicate = self.concerns.iter().any(|other| {
             other.command == command && (other.line == message || includes_report(other))
         });
-        let warning = Warning { severity, line: message, command, topic, is_about_trial: self.is_about_trial };
+        let warning = Warning {
+            severity,
+            line: message,
+            command,
+            topic,
+            is_about_trial: self.is_about_trial,
+        };
         if !is_duplicate {
             self.concerns.push(warning.clone());
         }

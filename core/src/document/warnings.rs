@@ -114,12 +114,15 @@ fn no_quorum_warnings(document: &Document) -> Vec<String> {
     lines
 }
 
-/// Like [`advice`], but omits the warnings about a `no_quorum` policy that is already in effect.
+/// Like [`advice`], but omits the warnings about a policy for `no_quorum` or for connections that is already in effect.
 #[must_use]
 pub fn advice_on_change(before: &Document, document: &Document) -> Vec<String> {
     let policy_unchanged =
         before.fleet.no_quorum == document.fleet.no_quorum && before.held().next().is_some();
-    let suppressed = if policy_unchanged { no_quorum_warnings(document) } else { Vec::new() };
+    let mut suppressed = connection_loss_warnings(before);
+    if policy_unchanged {
+        suppressed.extend(no_quorum_warnings(document));
+    }
     advice(document).into_iter().filter(|line| !suppressed.contains(line)).collect()
 }
 

@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;
 use tokio_stream::StreamExt as _;
@@ -62,7 +63,9 @@ fn exit_code_and_reasons(status: &v1::StatusResponse, shows_causes: bool) -> (Ex
     }
     let degraded = render::status::degraded_reasons(status);
     let exit_code = if degraded.is_empty() { Exit::Success } else { Exit::Degraded };
-    (exit_code, degraded.iter().map(|line| format!("degraded: {line}\n")).collect())
+    let is_down = status.summary.as_ref().is_some_and(|it| it.state == Level::Down.name());
+    let label = if is_down { Level::Down } else { Level::Degraded }.name();
+    (exit_code, degraded.iter().map(|line| format!("{label}: {line}\n")).collect())
 }
 
 pub(super) async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {

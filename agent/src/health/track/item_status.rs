@@ -91,7 +91,7 @@ mod tests {
         let mut readings = TrackedResults::initial(&track);
         readings.0.insert("haproxy".into(), Reading::Fails("a tracked process fails".into()));
         readings.0.insert("uplink".into(), Reading::Adds(10, None));
-        let error = Some("`haproxy`: 0 `haproxy` processes are running".into());
+        let error = Some("no `haproxy` process is running".into());
         let details =
             ItemDetails::from([("haproxy".into(), ItemDetail { since_unix_ms: 7, error })]);
         let line = |it: v1::TrackedItem| {
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(
             item_statuses(&track, &readings, &details).into_iter().map(line).collect::<Vec<_>>(),
             [
-                "process haproxy failing 7 false 0 [0 haproxy processes are running]",
+                "process haproxy failing 7 false 0 [no haproxy process is running]",
                 "interface uplink passing 0 false 10 []",
                 "port web pending 0 true 0 []",
             ]
