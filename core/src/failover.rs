@@ -6,6 +6,7 @@
 //!
 //! A view and a controller cover one failover set: see [`FleetView::of_set`].
 
+mod claim_progress;
 mod controller;
 mod controllers;
 mod failback_target;
@@ -33,9 +34,13 @@ pub mod internal {
     pub use super::uplink::{MAX_OWN_PACKETS, Neighbours, PROBE_INTERVAL, Traffic, Uplink};
 }
 
+#[doc(hidden)]
+pub use claim_progress::{ClaimProgress, ClaimReport};
 pub use controller::{Controller, DISK_TEST_INTERVAL, Decision, Local, Rival, TICK};
 pub use handover::{Handover, Progress, Refusal, Step};
 pub use outage::{Loss, Outage};
 pub use posture::{Penalty, Posture};
 pub use reports::Reports;
+#[doc(hidden)]
+pub use sets::MoveStep;
 pub use view::{FleetView, Hold, Move, NodeView, Route, is_drained, policy};

@@ -3,12 +3,16 @@
 //! The inputs are a [`ServiceView`] and runtime [`Facts`] that the replicated state lacks. The output is a [`Verdict`]
 //! with its reasons.
 
+mod observed;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use observed::{OwnClaims, silent_groups};
 
 use crate::command::{Announcement, Export, Route};
 use crate::data_path::Fault;

@@ -20,6 +20,7 @@
 //! [`confirmations`] covers the faults that the successor confirms, and those that it must not.
 //! [`twins`] compares suspects and confirmations with waiting, and two paths between the voters with one.
 //! [`two_networks`] covers faults of both paths, and clones.
+//! [`operator`] compares "ready", "healthy", "moved" and a plan with what clients receive.
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
@@ -43,6 +44,7 @@ mod long;
 mod network;
 mod node;
 mod one_holder;
+mod operator;
 mod probes;
 mod rng;
 mod rollback_checker;

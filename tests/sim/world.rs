@@ -12,6 +12,7 @@ mod hosts;
 pub(crate) mod liveness;
 mod moves;
 mod operations_and_faults;
+pub(crate) mod operator_reports;
 pub(crate) mod pairs;
 pub(crate) mod restores;
 pub(crate) mod second_path;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lvsmesh_core::failover::FleetView;
+use lvsmesh_core::failover::{FleetView, MoveStep};
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
@@ -166,19 +166,17 @@ async fn wait_for_target(
         let view = set_view(&state, &voters, set, &responses);
         let target = choose_target(&state, &view, own_id, request)?;
         let has_timed_out = started_at.elapsed() >= CATCH_UP_TIMEOUT;
-        // A priority that stays lowered belongs to a fault that `choose_target` tolerates.
-        let awaits_priority = view.would_preempt_successor(own_id, target.id)
-            && !request.for_removal
-            && !has_timed_out;
-        if target.id == own_id || (view.can_hand_over(own_id, target.id) && !awaits_priority) {
-            return Ok(target.clone());
+        match view.next_move_step(own_id, target.id, request.for_removal, has_timed_out) {
+            MoveStep::Begin => return Ok(target.clone()),
+            MoveStep::Wait => sleep(POLL_INTERVAL).await,
+            MoveStep::Refuse => {
+                let reason = "it lacks the holder's revision, or exchanges no lease datagrams with the holder";
+                return Err(CallError::Unfit {
+                    name: target.name.clone(),
+                    reason: reason.to_owned(),
+                });
+            }
         }
-        if has_timed_out {
-            let reason =
-                "it lacks the holder's revision, or exchanges no lease datagrams with the holder";
-            return Err(CallError::Unfit { name: target.name.clone(), reason: reason.to_owned() });
-        }
-        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -8,17 +8,18 @@ use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::membership;
 use lvsmesh_core::model::{NodeId, Vip};
-use lvsmesh_core::service_health::{Announced, Facts, Holder, Holding};
+use lvsmesh_core::service_health::{Announced, Facts, Holder, Holding, silent_groups};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{PathFault, SelfResponse};
 
 use super::fleet_view;
-use super::local_service_health::unattached_groups;
 use super::node_status::{
     NodeResponses, holds_any_set, reported_holder, set_tracking_failure, successful_responses,
 };
 use super::route_announcement_status::{director_routes, forwarding_directors};
-use super::set_holders::{external_priority, group_holder, is_contested, lagging_holder};
+use super::set_holders::{
+    external_priority, group_holder, is_contested, lagging_holder, served_addresses,
+};
 use super::trial_groups::trial_problems;
 
 /// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
@@ -82,8 +83,12 @@ fn holder_problems(state: &State, view: &FleetView, id: NodeId, response: &SelfR
         let failed_repeat = response.failed_set_repeats.get(view.set.as_str());
         holder.failing = set_tracking_failure(response, &view.set).or(failed_repeat).cloned();
     }
-    holder.silent =
-        unattached_groups(state, &view.set, &response.vips_attached, &response.claimed_groups);
+    holder.silent = silent_groups(
+        state,
+        &view.set,
+        &served_addresses(response),
+        &response.claimed_groups.iter().cloned().collect(),
+    );
     holder.unconfirmed.extend(response.unconfirmed_groups.clone());
     holder.incomplete.extend(response.unserved_addresses.clone());
     holder.refused = response.refused.iter().cloned().collect();

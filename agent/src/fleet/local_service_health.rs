@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Instant;
 
 use lvsmesh_core::data_path::Fault;
@@ -11,7 +10,7 @@ use lvsmesh_core::health_probes::RoutedResults;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::service_health::{Facts, Holder, Holding, Reason};
+use lvsmesh_core::service_health::{Facts, OwnClaims};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::trial_observer::Observation;
@@ -223,132 +222,39 @@ impl Observer {
     /// Collects the inputs for rating each service's health. They are complete for the sets that this node holds. For
     /// the others it has the fitness reports and the recorded events.
     pub(crate) fn verdict_facts(&self, state: &State) -> Facts {
-        let mut facts = Facts {
+        let failover = self.failover_state.borrow().clone();
+        Facts {
             unchecked: self.check_progress.borrow().unchecked.clone(),
             paths: self.all_path_faults(),
-            ..Facts::recorded(state)
-        };
-        // A service that this kernel refuses is served while another director is ready.
-        for group in facts
-            .routed
-            .values_mut()
-            .filter(|it| matches!(it.reason, Some(Reason::DirectorsNotReady { ready: 0, .. })))
-        {
-            group.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
+            ..Facts::observed(state, &failover.views, &self.own_claims(state, failover.own_id))
         }
-        let failover = self.failover_state.borrow().clone();
-        for view in failover.named_views() {
-            facts.in_named_sets.extend(self.named_set_holdings(state, view, failover.own_id));
-        }
-        let view = failover.views.get(&SetName::DEFAULT).cloned().unwrap_or_default();
-        if matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
-            let unleased = self.lease_status.borrow().unleased.is_some();
-            facts.holding = Holding::By(Holder {
-                unleased,
-                ..self.own_problems(state, &view, failover.own_id)
-            });
-        } else if let Holding::By(recorded) = &mut facts.holding {
-            // The loss of a holder is recorded only after the time that a takeover may need.
-            recorded.unclaimable = unclaimable_by_all(&view);
-        }
-        facts
     }
 
-    /// Collects this node's problems as the holder of the set that `view` describes.
-    fn own_problems(&self, state: &State, view: &FleetView, own_id: NodeId) -> Holder {
-        let mut holder = reported_problems(view, own_id);
+    fn own_claims(&self, state: &State, id: NodeId) -> OwnClaims {
         let lease_status = self.lease_status.borrow().clone();
-        let attached: Vec<String> =
-            lease_status.attached.union(&lease_status.answering).map(ToString::to_string).collect();
-        let claimed = Vec::from_iter(lease_status.claimed_groups().cloned());
-        holder.silent = unattached_groups(state, &view.set, &attached, &claimed);
         let notify = self.notify_results.borrow().clone();
-        holder.failing = holder.failing.or_else(|| notify.rerun_error(state.document(), &view.set));
-        holder.unconfirmed = notify.awaiting_first_success;
-        holder.incomplete.extend(lease_status.unserved_addresses);
-        holder.unclaimable.clone_from(&self.report.borrow().unclaimable);
-        holder.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
-        holder
+        let document = state.document();
+        let script_failure =
+            |set: &SetName| Some((set.clone(), notify.rerun_error(document, set)?));
+        let report = self.report.borrow();
+        OwnClaims {
+            id,
+            holds_default_set: matches!(*self.tenure.borrow(), Tenure::Holding { .. }),
+            is_unleased: lease_status.unleased.is_some(),
+            served: lease_status.attached.union(&lease_status.answering).copied().collect(),
+            claimed: lease_status.claimed_groups().cloned().collect(),
+            foreign: lease_status.foreign.iter().map(|it| it.vip.clone()).collect(),
+            unserved_addresses: lease_status.unserved_addresses.clone(),
+            unclaimable: report.unclaimable.clone(),
+            refused: report.refused.iter().map(ToString::to_string).collect(),
+            script_failures: document
+                .named_sets()
+                .chain([&SetName::DEFAULT])
+                .filter_map(script_failure)
+                .collect(),
+            unconfirmed: notify.awaiting_first_success.clone(),
+        }
     }
-
-    /// Returns the holder of each group in a named set, according to the directors' fitness reports.
-    fn named_set_holdings(
-        &self,
-        state: &State,
-        view: &FleetView,
-        own_id: NodeId,
-    ) -> Vec<(String, Arc<Holding>)> {
-        let (claimed, mut foreign): (BTreeSet<String>, BTreeSet<String>) = {
-            let status = self.lease_status.borrow();
-            (
-                status.claimed_groups().cloned().collect(),
-                status.foreign.iter().map(|it| it.vip.clone()).collect(),
-            )
-        };
-        foreign.retain(|group| !claimed.contains(group));
-        // Reports do not list claims, but a holder that is not partial has every group that it can claim.
-        let has_group = |id: NodeId, group: &String| match view.nodes.get(&id) {
-            _ if id == own_id => claimed.contains(group),
-            Some(node) => !node.yielding && !node.fitness.unclaimable.contains_key(group),
-            None => false,
-        };
-        let holders: Vec<NodeId> = view
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.hold != Hold::No)
-            .map(|(id, _)| *id)
-            .collect();
-        let is_contested =
-            |group: &&String| holders.iter().filter(|id| has_group(**id, group)).count() > 1;
-        let holding_of = |id: NodeId| {
-            let holder = if id == own_id {
-                self.own_problems(state, view, id)
-            } else {
-                Holder { silent: foreign.clone(), ..reported_problems(view, id) }
-            };
-            let contested = view.groups.iter().filter(is_contested).cloned().collect();
-            Arc::new(Holding::By(Holder { contested, ..holder }))
-        };
-        let holdings: Vec<(NodeId, Arc<Holding>)> =
-            holders.iter().map(|id| (*id, holding_of(*id))).collect();
-        // Until the loss is recorded, the reports may only show the gap of a takeover.
-        let is_uncertain = view.directors.iter().any(|id| !view.nodes.contains_key(id))
-            || state.events().reported_state().current_holder(&view.set).is_some();
-        let group_holding = |group: &String| {
-            let best = holdings.iter().max_by_key(|(id, _)| {
-                let can_claim = view
-                    .nodes
-                    .get(id)
-                    .is_some_and(|it| !it.fitness.unclaimable.contains_key(group));
-                (has_group(*id, group), *id != own_id && can_claim)
-            });
-            let holding = match best {
-                Some((_, holding)) => Arc::clone(holding),
-                None if foreign.contains(group) => Arc::new(Holding::Foreign),
-                None if is_uncertain => Arc::new(Holding::Unknown),
-                None => Arc::new(Holding::Nobody),
-            };
-            (group.clone(), holding)
-        };
-        view.groups.iter().map(group_holding).collect()
-    }
-}
-
-/// Collects the problems of the holder `id` that its fitness report shows.
-fn reported_problems(view: &FleetView, id: NodeId) -> Holder {
-    Holder::of(view, id, view.nodes.get(&id).map(|node| node.fitness.clone()).unwrap_or_default())
-}
-
-/// Returns the VIP groups that every director reports as unclaimable, each with one of the reasons.
-fn unclaimable_by_all(view: &FleetView) -> BTreeMap<String, String> {
-    let with_reason = |group: &String| {
-        let reason_of = |id: &NodeId| view.nodes.get(id)?.fitness.unclaimable.get(group).cloned();
-        let reasons: Vec<String> = view.directors.iter().map(reason_of).collect::<Option<_>>()?;
-        // Only this node's own report has the text.
-        let reason = Some(reasons.into_iter().max()?).filter(|it| !it.is_empty());
-        Some((group.clone(), reason.unwrap_or_else(|| "no director is eligible".to_owned())))
-    };
-    view.groups.iter().filter_map(with_reason).collect()
 }
 
 /// An observer for a node that never holds the VIPs.
@@ -363,27 +269,12 @@ impl Default for Observer {
     }
 }
 
-/// Returns the VIP groups of `set` that a node does not serve: none of the group's addresses is attached, or the group
-/// has no addresses and is not claimed.
-pub(super) fn unattached_groups(
-    state: &State,
-    set: &SetName,
-    attached: &[String],
-    claimed: &[String],
-) -> BTreeSet<String> {
-    let attached: BTreeSet<&String> = attached.iter().collect();
-    let unattached = state.document().groups_in(set).filter(|vip| match vip.addresses.as_slice() {
-        [] => !claimed.contains(&vip.name),
-        addresses => !addresses.iter().any(|it| attached.contains(&it.to_string())),
-    });
-    unattached.map(|vip| vip.name.clone()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::Command;
     use lvsmesh_core::events::Fact;
     use lvsmesh_core::failover::internal::SetReport;
+    use lvsmesh_core::service_health::Reason;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document_with_named_set};

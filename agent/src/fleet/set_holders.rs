@@ -3,6 +3,8 @@
 //! The groups of a named failover set are elected one by one, so faults can leave them on different directors.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
@@ -16,6 +18,11 @@ pub(crate) fn has_group(response: &SelfResponse, vip: &Vip) -> bool {
         [] => response.claimed_groups.contains(&vip.name),
         addresses => addresses.iter().any(|it| response.vips_attached.contains(&it.to_string())),
     }
+}
+
+/// Returns the VIPs that the node has on an interface, or answers for.
+pub(crate) fn served_addresses(response: &SelfResponse) -> BTreeSet<IpAddr> {
+    response.vips_attached.iter().filter_map(|address| address.parse().ok()).collect()
 }
 
 /// Returns the holder of a group that is not routed. Of a named set's holders, it prefers one that has the group.

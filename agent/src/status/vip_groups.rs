@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failover::{ClaimProgress, ClaimReport};
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
@@ -17,7 +18,10 @@ use super::takeover::takeover_obstacle;
 use super::warnings::{Topic, Warnings};
 use crate::fleet::held_sets::sets_without_voter;
 use crate::fleet::node_status::{NodeResponses, successful_responses};
-use crate::fleet::set_holders::{external_priority, group_holder, has_group, lagging_holder};
+use crate::fleet::set_holders::{
+    external_priority, group_holder, has_external_daemon, has_group, is_left_to_other_router,
+    lagging_holder, served_addresses,
+};
 
 /// Returns the status of each VIP group, in the document's order, but with the groups on trial last.
 pub(super) fn statuses(
@@ -70,20 +74,24 @@ fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1:
     };
     let fitness = Fitness::from(response);
     status.holder = node_name(id).unwrap_or_default();
-    status.silent = !has_group(response, vip) || fitness.unclaimable.contains_key(&vip.name);
     status.disconnected = fitness.connected.get(&vip.name) == Some(&false);
-    // keepalived may advertise on another interface than that of its VIP.
-    let has_external_daemon = successful_responses(responses)
-        .any(|(_, it)| it.vrrp_daemon.is_some() && it.local_conflicts.contains(&vip.name));
-    let blocked = response.blocked_groups.get(&vip.name).filter(|_| !has_external_daemon);
+    let report = ClaimReport {
+        served: served_addresses(response),
+        has_claim: response.claimed_groups.contains(&vip.name),
+        is_unclaimable: fitness.unclaimable.contains_key(&vip.name),
+        has_address_fault: fitness.incomplete.contains_key(&vip.name)
+            || response.unserved_addresses.contains_key(&vip.name),
+    };
+    let progress = ClaimProgress::of(vip, &report, is_left_to_other_router(vip, responses));
+    status.silent = progress.is_silent();
+    let blocked =
+        response.blocked_groups.get(&vip.name).filter(|_| !has_external_daemon(vip, responses));
     let awaited = awaited_release(state, vip, responses).filter(|_| status.silent);
-    // An empty reason means that the holder yields, which `--wait ready` accepts.
-    let is_yielding = has_external_daemon || external_priority.is_some();
-    let is_pending = status.silent && !is_yielding && !fitness.unclaimable.contains_key(&vip.name);
+    // `--wait ready` waits until the reason is empty.
     status.unclaimed_reason = awaited
         .map(|(_, reason)| reason)
         .or_else(|| blocked.cloned())
-        .or_else(|| is_pending.then(|| "it has not claimed the group yet".to_owned()))
+        .or_else(|| progress.awaited().map(str::to_owned))
         .unwrap_or_default();
     status.gated = response.gated.contains(&vip.name);
     if !status.gated {

@@ -108,6 +108,16 @@ impl NodeView {
     }
 }
 
+/// What the holder of a named set does next about an operator's move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveStep {
+    Begin,
+    /// Ask the directors again shortly.
+    Wait,
+    /// The target lacks the holder's revision, or exchanges no lease datagrams with it.
+    Refuse,
+}
+
 impl FleetView {
     /// Builds the view of one failover set from the replicated `state` and the reports in `nodes`. It has only the
     /// set's groups and directors, and each node's state and fitness in that set.
@@ -173,6 +183,29 @@ impl FleetView {
     pub fn would_preempt_successor(&self, holder: NodeId, to: NodeId) -> bool {
         let is_lowered = |id: NodeId| self.nodes.get(&id).is_some_and(|node| node.lowered);
         is_lowered(to) && !is_lowered(holder)
+    }
+
+    /// Decides whether an operator's move from `holder` to `to` can begin, so that it stays once it is confirmed. With
+    /// `accepts_lowered`, the move does not wait for `to` to restore its priority.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_move_step(
+        &self,
+        holder: NodeId,
+        to: NodeId,
+        accepts_lowered: bool,
+        has_timed_out: bool,
+    ) -> MoveStep {
+        // A priority that stays lowered belongs to a fault that `objection` tolerates.
+        let awaits_priority =
+            self.would_preempt_successor(holder, to) && !accepts_lowered && !has_timed_out;
+        if to == holder || (self.can_hand_over(holder, to) && !awaits_priority) {
+            MoveStep::Begin
+        } else if has_timed_out {
+            MoveStep::Refuse
+        } else {
+            MoveStep::Wait
+        }
     }
 
     /// Returns the best other director. Among equally good ones, it prefers one that a handover can reach.

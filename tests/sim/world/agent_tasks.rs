@@ -136,6 +136,7 @@ impl World {
                 continue;
             }
             self.retry_write(node);
+            self.receive_reports(node);
             self.step_handover(node);
             self.step_evidence(node);
             if self.now >= self.tasks_mut(node).next_step_at {

@@ -126,7 +126,7 @@ impl World {
         }
     }
 
-    fn run_with(
+    pub(super) fn run_with(
         &mut self,
         site: &Site,
         accidents: impl IntoIterator<Item = Accident>,

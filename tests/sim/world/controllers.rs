@@ -40,6 +40,10 @@ type Report = (NodeId, u64, NodeView);
 pub(super) struct FailoverState {
     pub(super) controllers: Controllers,
     reports: Reports<Report>,
+    /// The reports on their way to this node, each with its time of arrival and whether another node has passed it on.
+    delayed_reports: Vec<(Time, bool, Report)>,
+    /// The views of the latest step.
+    pub(super) views: BTreeMap<SetName, FleetView>,
     /// The failover controllers' latest directives for the lease thread.
     postures: BTreeMap<SetName, Posture>,
     peer_senders: PeerSenders,
@@ -68,6 +72,8 @@ impl FailoverState {
         Self {
             controllers: Controllers::default(),
             reports: Reports::default(),
+            delayed_reports: Vec::new(),
+            views: BTreeMap::new(),
             postures: BTreeMap::new(),
             peer_senders: PeerSenders::new(),
             status: NodeView::default(),
@@ -256,6 +262,7 @@ impl World {
             .filter(|view| !view.set.is_default())
             .for_each(|view| self.step_failback(node, view));
         self.step_default_failback(node, &views[&SetName::DEFAULT]);
+        self.tasks_mut(node).failover.views = views;
     }
 
     fn step_default_failback(&mut self, node: usize, view: &FleetView) {
@@ -351,7 +358,6 @@ impl World {
             if is_urgent {
                 self.wake_failover_controller(node_index(to));
             }
-            let now = self.local_time(node_index(to));
             let reports: Vec<Report> = self
                 .tasks_mut(node)
                 .failover
@@ -360,15 +366,22 @@ impl World {
                 .chain([own_report])
                 .cloned()
                 .collect();
-            for report in reports {
-                self.tasks_mut(node_index(to)).failover.reports.insert(
-                    now,
-                    report.0,
-                    report.1,
-                    report.0 != own_report.0,
-                    report,
-                );
-            }
+            let arrives_at = match self.liveness_state().conditions.max_report_delay {
+                0 => self.now,
+                delay => self.now + self.rng.in_range(0..delay),
+            };
+            let delayed = reports.into_iter().map(|it| (arrives_at, it.0 != own_report.0, it));
+            self.tasks_mut(node_index(to)).failover.delayed_reports.extend(delayed);
+            self.receive_reports(node_index(to));
+        }
+    }
+
+    pub(super) fn receive_reports(&mut self, node: usize) {
+        let true_time = self.now;
+        let now = self.local_time(node);
+        let FailoverState { reports, delayed_reports, .. } = &mut self.tasks_mut(node).failover;
+        for (_, is_relayed, report) in delayed_reports.extract_if(.., |it| it.0 <= true_time) {
+            reports.insert(now, report.0, report.1, is_relayed, report);
         }
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Conditions {
     /// Whether a member that is no director is on the client networks.
     pub(super) has_witness: bool,
     pub(super) lost_reports_permille: u64,
+    /// The longest time that a fitness report takes. With 0, it arrives at once.
+    pub(super) max_report_delay: Time,
     /// For each node: the time that its port adds to a probe and its reply.
     pub(super) link_delays: [Time; NODE_COUNT],
     /// Time between two packets of the clients, if they send any.

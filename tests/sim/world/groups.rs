@@ -59,13 +59,18 @@ impl World {
             .for_each(|(group, vip)| randomize(vip, group, &mut self.rng));
     }
 
-    /// Changes a group of the default set. Each director applies the change at another time.
+    /// Changes a group of the default set.
     pub(super) fn change_random_group(&mut self) {
         let group = self.rng.index(NETWORK_COUNT);
         randomize(&mut self.segments.vips[group], group, &mut self.rng);
         self.trace_event(0, || {
             format!("group {group} changes to {:?}", self.segments.vips[group].addresses)
         });
+        self.install_groups_soon();
+    }
+
+    /// Has each director apply the changed groups, at another time.
+    pub(super) fn install_groups_soon(&mut self) {
         for node in 0..self.segments.directors {
             let (at, incarnation) =
                 (self.now + self.rng.in_range(0..300 * MS), self.machines[node].incarnation);

@@ -58,6 +58,8 @@ pub(super) struct NamedSets {
     /// Since when one of those has been unanswered.
     unanswered_since: Option<Time>,
     disturbance: Option<String>,
+    /// The result of the last move that an operator asked for.
+    pub(super) operator_move: Option<Result<(), MoveError>>,
 }
 
 /// One agent's tasks for one named set.
@@ -72,6 +74,7 @@ pub(super) struct SetTasks {
 pub(super) enum MoveCause {
     Controller,
     Failback,
+    Operator,
     Stop,
 }
 
@@ -281,6 +284,9 @@ impl World {
             }
             (Some(MoveCause::Failback), Ok(())) => tasks.failback.record_move(to, now),
             (Some(MoveCause::Failback), Err(_)) => tasks.failback.record_failure(to, now),
+            (Some(MoveCause::Operator), _) => {
+                self.named_sets.as_mut().expect("a set has moved").operator_move = Some(result);
+            }
             (Some(MoveCause::Stop) | None, _) => {}
         }
     }
@@ -312,7 +318,7 @@ impl World {
             || (layout.has_own_program && site.has_accident(Accident::SetProgram { node }))
     }
 
-    fn answering_nodes(&self, group: usize) -> Vec<usize> {
+    pub(super) fn answering_nodes(&self, group: usize) -> Vec<usize> {
         let site = &self.liveness_state().site;
         let answers = |node: &usize| {
             self.claims_group(*node, group) && site.reaches_clients(*node, network_of(group))
