@@ -20,7 +20,7 @@
 //! [`confirmations`] covers the faults that the successor confirms, and those that it must not.
 //! [`twins`] compares suspects and confirmations with waiting, and two paths between the voters with one.
 //! [`two_networks`] covers faults of both paths, and clones.
-//! [`operator`] compares "ready", "healthy", "moved" and a plan with what clients receive.
+//! [`operator`] compares "ready", "healthy" and "moved" with what clients receive, and [`plans`] does so for a plan.
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
@@ -45,6 +45,7 @@ mod network;
 mod node;
 mod one_holder;
 mod operator;
+mod plans;
 mod probes;
 mod rng;
 mod rollback_checker;

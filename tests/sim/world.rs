@@ -14,6 +14,7 @@ mod moves;
 mod operations_and_faults;
 pub(crate) mod operator_reports;
 pub(crate) mod pairs;
+pub(crate) mod plans;
 pub(crate) mod restores;
 pub(crate) mod second_path;
 mod segments;

@@ -48,7 +48,7 @@ struct Layout {
 #[derive(Default)]
 pub(super) struct NamedSets {
     layouts: Vec<Layout>,
-    /// The members and all VIP groups, which never change in a run.
+    /// The members and all VIP groups.
     state: Option<State>,
     /// The groups that the current fault must not disturb.
     watched_groups: Vec<usize>,
@@ -106,6 +106,17 @@ impl NamedSets {
         }
         self.state = Some(fleet::state_with_groups(state, vips.to_vec()));
         assert_eq!(self.state().document().named_sets().count(), 2, "the document was refused");
+    }
+
+    /// Follows a change of the document. The groups of each set must stay adjacent.
+    pub(super) fn reconfigure(&mut self, state: State) {
+        let vips = &state.document().vips;
+        for layout in &mut self.layouts {
+            let is_member = |vip: &Vip| vip.failover_set == layout.name;
+            layout.groups = vips.iter().position(is_member).unwrap()
+                ..vips.iter().rposition(is_member).unwrap() + 1;
+        }
+        self.state = Some(state);
     }
 
     pub(super) fn state(&self) -> &State {
