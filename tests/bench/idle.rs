@@ -19,13 +19,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use lvsmesh_tests::Lab;
 use lvsmesh_tests::cluster::RS_2;
 use lvsmesh_tests::cpu_usage::{CpuMeter, Usage};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::process::compared_releases;
-use lvsmesh_tests::{Lab, eventually};
 use nix::sys::socket::{setsockopt, sockopt::TcpRepair};
 use socket2::{Domain, Socket, Type};
 
@@ -110,9 +110,7 @@ fn start_fleet(
     let extra_fleet_keys = format!(", no_quorum: {policy}");
     fleet.apply(&Document { attach, extra_fleet_keys, extra_vip_groups, ..Document::vip_only() });
     fleet.wait_until_converged();
-    eventually("the first director holds", TIMEOUT, || {
-        (fleet.ctl.run(&["failover", "--to", LVS_1.0]).code == 0).then_some(())
-    });
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
     fleet
 }
 
@@ -132,9 +130,7 @@ fn start_fleets(setup: Setup, options: &Options) -> Vec<(&'static str, Fleet)> {
             format!("  - {{ name: db, addresses: [{SECOND_VIP}], {keys} }}\n"),
         )
     });
-    eventually("the second director holds the named set", TIMEOUT, || {
-        (named.ctl.run(&["failover", "--vip", "db", "--to", LVS_2.0]).code == 0).then_some(())
-    });
+    named.ctl.fail_over(&["--vip", "db", "--to", LVS_2.0]);
     vec![("lvsmesh with a named set", named), ("lvsmesh with one set", default)]
 }
 

@@ -391,8 +391,6 @@ fn rebuilt_mh_table_matches_holder_while_a_real_server_is_drained() {
     cluster.converge_on_first_director();
     let before = server_per_client(&cluster);
     assert!(before.iter().all(Option::is_some), "{before:?}");
-    eventually("the VIPs move", TIMEOUT, || {
-        (ctl.run(&["failover", "--to", LVS_2.0]).code == 0).then_some(())
-    });
+    ctl.fail_over(&["--to", LVS_2.0]);
     assert_eq!(server_per_client(&cluster), before);
 }

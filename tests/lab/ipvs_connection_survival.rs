@@ -73,12 +73,7 @@ fn fail_over_and_count_survivors(
 fn fail_back(fleet: &mut Fleet) {
     fleet.agent_mut(LVS_1.0).start();
     fleet.wait_until_converged();
-    // On a busy machine the move can outlast the command's timeout, or the lease can expire. Only the final holder
-    // matters here.
-    eventually("lvs-1 holds again", Duration::from_secs(60), || {
-        let moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).code == 0;
-        (moved || fleet.nodes_with_vip() == [LVS_1.0]).then_some(())
-    });
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
     fleet.wait_until_held_by(LVS_1.0);
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
-use lvsmesh_tests::{Fleet, Lab, eventually, scaled, timing};
+use lvsmesh_tests::{Fleet, Lab, scaled, timing};
 use socket2::{Domain, Socket, Type};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -179,11 +179,7 @@ impl Scene {
 
     /// Moves the VIP, and waits until the other director has no service for it.
     fn fail_over(&self, from: &str, to: &str) {
-        // The move can outlast the command's timeout on a busy machine.
-        eventually(&format!("{to} holds the VIP"), TIMEOUT, || {
-            let moved = self.fleet.ctl.run(&["failover", "--to", to]).code == 0;
-            (moved || self.fleet.nodes_with_vip() == [to]).then_some(())
-        });
+        self.fleet.ctl.fail_over(&["--to", to]);
         self.fleet.wait_until_held_by(to);
         self.wait_for_ipvs("list", from, |table| !table.contains(&VIP.to_string()));
     }

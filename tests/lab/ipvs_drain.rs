@@ -36,11 +36,8 @@ fn drain_moves_traffic_without_failed_requests_and_survives_failover() {
     let failed = client.requests().into_iter().filter(|request| request.result.is_err());
     assert_eq!(failed.count(), 0, "nobody lost a request");
 
-    // The drain also applies on the next holder. Retry the failover because it can outlast the command's timeout on a
-    // busy emulated machine.
-    eventually("the VIPs move", Duration::from_secs(30), || {
-        (deployment.fleet.ctl.run(&["failover", "--to", LVS_2.0]).code == 0).then_some(())
-    });
+    // The drain also applies on the next holder.
+    deployment.fleet.ctl.fail_over(&["--to", LVS_2.0]);
     deployment.fleet.wait_until_held_by(LVS_2.0);
     wait_until_served_by(&[LVS_2.0]);
     let status = deployment.fleet.ctl.run(&["status"]);

@@ -154,22 +154,11 @@ fn planned_failovers_with_dual_role_node_lose_few_requests_and_only_during_a_mov
     deployment.apply_responder_document("0s");
     let (client, prober) = (deployment.start_client(), deployment.start_prober());
     wait_for_ten_requests(&client);
-    let mut refused = 0;
     let mut windows = Vec::new();
     for _ in 0..ROUNDS {
         for to in [LVS_2.0, LVS_1.0] {
             let requested_at = Instant::now();
-            // On a busy emulated machine a move can outlast the command's timeout. The command then fails and is
-            // retried.
-            eventually(&format!("the VIPs move to {to}"), Duration::from_secs(30), || {
-                let run = deployment.fleet.ctl.run(&["failover", "--to", to]);
-                if run.code != 0 {
-                    refused += 1;
-                    timing::log_line(&format!("not moved to {to} at once: {}", run.err.trim()));
-                    deployment.fleet.print_diagnostics();
-                }
-                (run.code == 0).then_some(())
-            });
+            deployment.fleet.ctl.fail_over(&["--to", to]);
             windows.push(deployment.measure_failover(&prober, requested_at, to));
             deployment.fleet.wait_until_converged();
             deployment.wait_until_serving();
@@ -192,7 +181,6 @@ fn planned_failovers_with_dual_role_node_lose_few_requests_and_only_during_a_mov
     ));
     let lost = failures_outside_windows(&requests, &windows);
     assert!(lost.is_empty(), "requests were lost outside the moves: {lost:#?}");
-    assert!(refused <= ROUNDS, "{refused} of {} moves had to be asked for again", 2 * ROUNDS);
     // A table that is programmed too late or removed too early loses more than half a request per move.
     assert!(failed <= ROUNDS, "{failed} requests failed in {} moves", 2 * ROUNDS);
 }
@@ -210,10 +198,7 @@ fn clean_stop_of_dual_role_holder_loses_few_requests_and_none_afterwards() {
     let mut max_downtime = Duration::ZERO;
     for _ in 0..ROUNDS {
         let requested_at = Instant::now();
-        eventually("the VIPs move to the dual-role node", Duration::from_secs(30), || {
-            let run = deployment.fleet.ctl.run(&["failover", "--to", LVS_2.0]);
-            (run.code == 0).then_some(())
-        });
+        deployment.fleet.ctl.fail_over(&["--to", LVS_2.0]);
         windows.push(deployment.measure_failover(&prober, requested_at, LVS_2.0));
         deployment.fleet.wait_until_converged();
         deployment.wait_until_serving();

@@ -142,7 +142,7 @@ fn assert_move_loses_no_connection(fleet: &Fleet, group: &str, to: &str, holders
     let (interval, timeout) = (Duration::from_millis(100), scaled(REQUEST_TIMEOUT));
     let clients =
         VIPS.map(|vip| HttpClient::start(fleet.client(), (vip, MH_PORT).into(), interval, timeout));
-    retry_until_ok(fleet, A, &["failover", "--vip", group, "--to", to]);
+    fleet.ctl_via(A).fail_over(&["--vip", group, "--to", to]);
     assert_served_by(fleet, holders);
     for (vip, client) in VIPS.into_iter().zip(&clients) {
         // Include the connection that is open now, which the move may have stalled.
@@ -168,8 +168,8 @@ fn sets_move_without_a_loop_and_the_survivor_acts_on_checks_and_drains() {
     let [_on_a, _on_b, on_rs_1] =
         SERVERS.map(|(name, _)| WebServer::start(fleet.lab.node(name), RR_PORT));
     let _applied = fleet.ctl.apply(&document(&format!("{A}, {B}")), &[]).expect_success();
-    retry_until_ok(&fleet, A, &["failover", "--vip", "web", "--to", A]);
-    retry_until_ok(&fleet, A, &["failover", "--vip", "db", "--to", B]);
+    fleet.ctl_via(A).fail_over(&["--vip", "web", "--to", A]);
+    fleet.ctl_via(A).fail_over(&["--vip", "db", "--to", B]);
     assert_served_by(&fleet, [A, B]);
 
     assert_move_loses_no_connection(&fleet, "db", A, [A, A]);

@@ -149,7 +149,7 @@ fn replace_dead_director(site: &Site) {
     let output = site.machine(LVS_1.0).run_ok(token);
     let join = output.lines().find(|line| line.contains("lvs-agent join"));
     dead.run_ok(&format!("{} --start", join.expect("it prints the join command")));
-    wait_for_command_output(site, LVS_1.0, "lvsctl failover --to lvs-2", 0, "lvs-2");
+    assert!(site.machine(LVS_1.0).fail_over_to("lvs-2").contains("lvs-2"));
     wait_for_command_output(site, LVS_2.0, "lvsctl status", 0, "serving");
     eventually("the new director serves", TIMEOUT, || fetch_page(site).ok());
 }

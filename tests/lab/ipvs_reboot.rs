@@ -82,9 +82,7 @@ fn drain_and_reboot_lose_no_request_and_dead_server_is_removed_in_time() {
     let first_request = client.requests().len();
 
     let move_to = |fleet: &Fleet, name: &str| {
-        eventually("the VIPs move", Duration::from_secs(30), || {
-            (fleet.ctl.run(&["failover", "--to", name]).code == 0).then_some(())
-        });
+        fleet.ctl.fail_over(&["--to", name]);
         fleet.wait_until_held_by(name);
     };
     let drain = |fleet: &Fleet, extra_arguments: &[&str], to: &str| {

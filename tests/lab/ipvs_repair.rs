@@ -151,11 +151,8 @@ fn standby_adopts_the_holders_real_server_order() {
         .replace("scheduler: wlc, ", "scheduler: mh, flags: [mh-port], ");
     deployment.fleet.apply(&Document { pools_and_services, ..reference });
     deployment.wait_until_ready();
-    // Move the VIPs to lvs-2, because only a dedicated director keeps its table as a standby. Retry because the move
-    // can outlast the command's timeout on a busy emulated machine.
-    eventually("the VIPs move", Duration::from_secs(30), || {
-        (deployment.fleet.ctl.run(&["failover", "--to", LVS_2.0]).code == 0).then_some(())
-    });
+    // Move the VIPs to lvs-2, because only a dedicated director keeps its table as a standby.
+    deployment.fleet.ctl.fail_over(&["--to", LVS_2.0]);
     deployment.fleet.wait_until_held_by(LVS_2.0);
     let holder_order =
         eventually("the holder has both real servers", Duration::from_secs(20), || {

@@ -25,7 +25,7 @@ fn assert_directors_keep_serving(manager: Manager, addressing: Addressing, relea
         perform_on("the holder", &[holder]);
         // The manager has now seen the VIPs. It must neither keep them nor put them back.
         if fleet.holder_and_standby().0 == holder {
-            fleet.machine(holder).retry_until_ok(&format!("lvsctl failover --to {standby}"));
+            fleet.machine(holder).fail_over_to(standby);
         }
         let (holder, standby) = (standby, holder);
         eventually("the old holder has released everything", Duration::from_secs(20), || {

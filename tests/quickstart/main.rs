@@ -76,7 +76,7 @@ fn start_deployment() -> ReferenceDeployment {
         print_line(&format!("  {name:<7} {address:<15} {role}"));
     }
     deployment.apply_document("0s");
-    move_vip_to_first_director(&deployment);
+    deployment.fleet.ctl.fail_over(&["--to", LVS_1.0]);
     deployment.fleet.wait_until_held_by(LVS_1.0);
     // A director lists a real server only after its reconciler has added it.
     eventually("both real servers get requests", Duration::from_secs(60), || {
@@ -85,14 +85,6 @@ fn start_deployment() -> ReferenceDeployment {
     print_command("lvsctl status");
     print_line(deployment.fleet.ctl.run(&["status"]).out.trim_end());
     deployment
-}
-
-/// Retries `lvsctl failover` until the first director is ready to take the VIP, and returns its output.
-fn move_vip_to_first_director(deployment: &ReferenceDeployment) -> String {
-    eventually("the move is accepted", Duration::from_secs(30), || {
-        let run = deployment.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
-        (run.code == 0).then_some(run.out)
-    })
 }
 
 fn show_load_balancing(deployment: &ReferenceDeployment) {
@@ -173,7 +165,7 @@ fn show_failback(deployment: &mut ReferenceDeployment, prober: &Prober) -> Failo
     wait_for_more_requests(&client);
     print_command(&format!("lvsctl failover --to {}", LVS_1.0));
     let moved_at = Instant::now();
-    print_line(move_vip_to_first_director(deployment).trim_end());
+    print_line(deployment.fleet.ctl.fail_over(&["--to", LVS_1.0]).trim_end());
     let window = deployment.measure_failover(prober, moved_at, LVS_1.0);
     wait_for_more_requests(&client);
     print_failover_result(deployment, &window, &client.requests(), LVS_1.0);

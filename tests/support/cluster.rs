@@ -322,9 +322,7 @@ impl Cluster {
             voters == self.agents.len().min(3)
                 && status.nodes.iter().all(|node| node.reachable && node.converged)
         });
-        timing::eventually("the first director holds", Duration::from_secs(30), || {
-            (self.ctl(LVS_1.0).run(&["failover", "--to", LVS_1.0]).code == 0).then_some(())
-        });
+        self.ctl(LVS_1.0).fail_over(&["--to", LVS_1.0]);
     }
 
     /// Returns a document with two VIP groups, plus a service if load balancing is enabled.

@@ -36,9 +36,20 @@ pub struct CtlOutput {
     pub err: String,
 }
 
+impl From<Output> for CtlOutput {
+    fn from(Output { status, stdout, stderr }: Output) -> Self {
+        Self {
+            code: status.code().unwrap_or(-1),
+            out: String::from_utf8_lossy(&stdout).into_owned(),
+            err: String::from_utf8_lossy(&stderr).into_owned(),
+        }
+    }
+}
+
 impl CtlOutput {
     /// Asserts that the exit code is 0, and returns the standard output.
     #[must_use]
+    #[track_caller]
     pub fn expect_success(self) -> String {
         assert_eq!(self.code, 0, "lvsctl failed\n{}{}", self.out, self.err);
         self.out
@@ -50,13 +61,7 @@ impl Lvsctl {
     #[must_use]
     pub fn run(&self, arguments: &[&str]) -> CtlOutput {
         let mut command = self.command(arguments);
-        let Output { status, stdout, stderr } =
-            self.namespace.run_inside(|| command.output()).expect("lvsctl can be started");
-        CtlOutput {
-            code: status.code().unwrap_or(-1),
-            out: String::from_utf8_lossy(&stdout).into_owned(),
-            err: String::from_utf8_lossy(&stderr).into_owned(),
-        }
+        self.namespace.run_inside(|| command.output()).expect("lvsctl can be started").into()
     }
 
     /// Starts lvsctl in the background, for commands that do not exit by themselves.

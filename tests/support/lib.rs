@@ -30,6 +30,7 @@ pub mod ctl;
 pub mod differential;
 pub mod disk;
 pub mod document;
+mod failover;
 pub mod fleet;
 pub mod lab;
 pub mod link;

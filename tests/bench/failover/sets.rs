@@ -76,12 +76,11 @@ fn measure_keepalived(lab: &Lab, (event, interval, _): Case, delay: Duration) ->
 }
 
 fn measure_fleet(fleet: &Fleet, event: Event, delay: Duration) -> Measurement {
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
+    fleet.ctl.fail_over(&["--vip", "db", "--to", LVS_2.0]);
     let succeeds = |command: &[&str]| fleet.ctl.run(command).code == 0;
-    eventually("each director holds one set and can replace the other", WAIT_TIMEOUT, || {
-        let is_ready = succeeds(&["failover", "--to", LVS_1.0])
-            && succeeds(&["failover", "--vip", "db", "--to", LVS_2.0])
-            && succeeds(&["status"])
-            && succeeds(&["node", "can-stop", LVS_2.0]);
+    eventually("each director can replace the other", WAIT_TIMEOUT, || {
+        let is_ready = succeeds(&["status"]) && succeeds(&["node", "can-stop", LVS_2.0]);
         is_ready.then_some(())
     });
     // A standby takes over early only after the holder has answered two test probes.

@@ -11,7 +11,6 @@ use socket2::SockRef;
 
 use super::{
     TABLE, apply, both_families, connect, dual_stack_lab, pool, serve_tcp, shell, wait_for,
-    wait_for_success,
 };
 use crate::markdown::{fenced_blocks, section};
 
@@ -133,7 +132,7 @@ fn notrack_ends_connections_behind_ufw_and_firewalld_and_opens_no_port() {
 
     // A probe that the firewall cuts short could leave an entry that the later steps would count.
     apply(&fleet, "", services(false));
-    wait_for_success(&fleet, &["failover", "--to", LVS_1.0]);
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
     wait_for_finding(&fleet, Some("fleet.ipvs.notrack"));
 
     apply(&fleet, ", ipvs: { notrack: true }", services(true));

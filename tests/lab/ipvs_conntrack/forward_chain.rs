@@ -6,7 +6,7 @@ use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{CLIENT, LVS_1, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
 
-use super::{apply, connect, dual_stack_lab, pool, serve_tcp, wait_for, wait_for_success};
+use super::{apply, connect, dual_stack_lab, pool, serve_tcp, wait_for};
 
 const STATEFUL: &str = "ct state established,related accept";
 const WARNING: &str = "FORWARD chain drops NAT replies for http";
@@ -46,7 +46,7 @@ fn forward_chain_is_reported_exactly_when_nat_clients_fail() {
     );
     set_forward_rules(&fleet, STATEFUL);
     apply(&fleet, "", services.clone());
-    wait_for_success(&fleet, &["failover", "--to", LVS_1.0]);
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
     fleet.wait_for_status("it warns without a run of doctor", Duration::from_secs(60), |status| {
         status.all_warnings().contains(WARNING)
     });

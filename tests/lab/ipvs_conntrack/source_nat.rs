@@ -100,7 +100,7 @@ fn source_nat_serves_across_a_failover_and_a_flush_and_leaves_nothing_behind() {
     let before = kernel_state();
 
     apply(&fleet, "", services());
-    wait_for_success(&fleet, &["failover", "--to", LVS_1.0]);
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
     wait_until_served_through(&fleet, LVS_1.1);
     wait_for_success(&fleet, &["probe", "tcp"]);
     wait_for(&fleet, "the verdict is `serving`", || {
@@ -111,7 +111,7 @@ fn source_nat_serves_across_a_failover_and_a_flush_and_leaves_nothing_behind() {
     fleet.lab.run_on(LVS_1.0, "nft flush ruleset");
     wait_until_served_through(&fleet, LVS_1.1);
 
-    wait_for_success(&fleet, &["failover", "--to", LVS_2.0]);
+    fleet.ctl.fail_over(&["--to", LVS_2.0]);
     wait_until_served_through(&fleet, LVS_2.1);
 
     apply(&fleet, "", String::new());

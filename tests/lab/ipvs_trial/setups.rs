@@ -218,9 +218,7 @@ fn fleet_serves_beside_a_keepalived_for_other_vips_even_after_losing_its_record(
     wait_until_served(&fleet.lab);
 
     restart_without_record(&mut fleet);
-    eventually("the VIP moves", TIMEOUT, || {
-        (fleet.ctl.run(&["failover", "--to", LVS_1.0]).code == 0).then_some(())
-    });
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
     wait_for_weight(&fleet, LVS_1.0, 8);
     wait_until_served(&fleet.lab);
     withdraw(&fleet, LVS_1.0);

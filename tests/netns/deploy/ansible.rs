@@ -219,7 +219,8 @@ fn installed_collection_deploys_a_pair_by_hostname_and_fails_if_fleet_is_broken(
     site.machine(A).run_ok("lvsctl get | grep 'vrid: 52'; ! lvsctl status | grep confirm");
 
     // Remove the first director, through which the others normally join.
-    site.machine(B).retry_until_ok("lvsctl failover --to lvs-2; lvsctl node remove lvs-1 --yes");
+    site.machine(B).fail_over_to("lvs-2");
+    site.machine(B).retry_until_ok("lvsctl node remove lvs-1 --yes");
     assert_play(false, &[], &["lvs-1 is not a member, according to lvs-2"]);
     site.machine(A).run_ok("systemctl stop lvs-agent && lvs-agent leave");
     assert_play(true, &[], &[]);

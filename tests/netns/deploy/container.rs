@@ -59,7 +59,8 @@ fn assert_tracks_haproxy_and_survives_reboot(engine: &str, setup: &str, runtime:
     let _capture = site.lab.start_capture();
     let traffic = Traffic::start_client_only(&site, 80);
     let move_back = |site: &Site| {
-        site.machine(B).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+        site.machine(B).fail_over_to("lvs-1");
+        site.machine(B).retry_until_ok("lvsctl node can-stop lvs-1");
         traffic.wait_until_served_by(A);
     };
     move_back(&site);
@@ -154,7 +155,8 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
     let traffic = Traffic::start(&site);
     let _prober = ArpProber::start(site.lab.node(CLIENT.0), VIP, Duration::from_millis(20));
     let restore = || {
-        b.retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+        b.fail_over_to("lvs-1");
+        b.retry_until_ok("lvsctl node can-stop lvs-1");
         traffic.wait_until_served_by(A);
         a.retry_until_ok("ip route | grep 203.0.113");
     };

@@ -12,7 +12,8 @@ use crate::floating_ip::untracked_pair_commands;
 fn example_output_in_each_guide_matches_actual_command_output() {
     let site = Site::boot_nodes(&MACHINES[..2]);
     site.run_commands(&untracked_pair_commands().concat());
-    site.machine(A).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+    site.machine(A).fail_over_to("lvs-1");
+    site.machine(A).retry_until_ok("lvsctl node can-stop lvs-1");
     let letters = |text: &str| text.replace(|it: char| !it.is_alphabetic(), "");
     let mut mismatches = Vec::new();
     for guide in [

@@ -70,7 +70,8 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
     site.machine(A)
         .run_ok(&format!("echo '{document}' | sed '/^services/,$d' | lvsctl apply -f - --yes"));
 
-    site.machine(A).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+    site.machine(A).fail_over_to("lvs-1");
+    site.machine(A).retry_until_ok("lvsctl node can-stop lvs-1");
     cluster.kill();
     traffic.wait_until_served_by(B);
     assert_works_on_every_node();

@@ -51,9 +51,7 @@ impl Pair {
     fn apply(&self, document: Document) {
         self.fleet.apply(&Document { extra_fleet_keys: ", no_quorum: auto".into(), ..document });
         self.fleet.wait_until_converged();
-        eventually("the first director holds", TIMEOUT, || {
-            (self.fleet.ctl.run(&["failover", "--to", HOLDER]).code == 0).then_some(())
-        });
+        self.fleet.ctl.fail_over(&["--to", HOLDER]);
         assert_eq!(self.wait_until_settled(), HOLDER);
         self.wait_for_last_call(HOLDER, "MASTER");
         self.wait_for_last_call(STANDBY, "BACKUP");
@@ -252,9 +250,7 @@ fn standby_does_not_answer_arp_after_arp_ignore_is_reset() {
     // First a standby that has never held the VIP, then a former holder.
     for (holder, standby) in [(HOLDER, STANDBY), (STANDBY, HOLDER)] {
         fleet.wait_until_converged();
-        eventually(&format!("{holder} holds"), TIMEOUT, || {
-            (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
-        });
+        fleet.ctl.fail_over(&["--to", holder]);
         let namespace = &fleet.lab.node(standby).namespace;
         eventually("the standby has the VIP", TIMEOUT, || {
             link::has_address(namespace, "lo", VIP).then_some(())

@@ -143,9 +143,7 @@ fn apply_warns_above_256_addresses_without_the_egress_filter() {
 
     let addresses = ManyAddresses::ipv4(256);
     serve(&fleet, &addresses);
-    eventually("the standby takes over", TIMEOUT, || {
-        (fleet.ctl.run(&["failover", "--to", LVS_2.0]).code == 0).then_some(())
-    });
+    fleet.ctl.fail_over(&["--to", LVS_2.0]);
     assert_eq!(addresses.found_on(&fleet.lab, LVS_1.0).len(), 0, "the release precedes the claim");
     wait_until_served_by(&fleet, &addresses, LVS_2.0);
 }

@@ -45,9 +45,7 @@ fn groups_share_their_sockets_and_fail_over_together() {
     let with_one_group = DIRECTORS.map(|name| socket_count(&fleet, name));
     serve_groups(GROUP_COUNT);
 
-    eventually("the standby takes over", TIMEOUT, || {
-        (fleet.ctl.run(&["failover", "--to", LVS_2.0]).code == 0).then_some(())
-    });
+    fleet.ctl.fail_over(&["--to", LVS_2.0]);
     // The client has the old holder's MAC for every address.
     wait_until_groups_are_served_by(&fleet, GROUP_COUNT, LVS_2.0);
 

@@ -246,7 +246,7 @@ impl Scene {
         let current = self.wait_until_healthy();
         for (group, to) in GROUPS.into_iter().zip(holders) {
             if current[group.index] != to {
-                self.wait_for_exit_code(C, &format!("failover --vip {} --to {to}", group.name), 0);
+                self.fleet.ctl_via(C).fail_over(&["--vip", group.name, "--to", to]);
             }
         }
         self.wait_until_settled(holders);

@@ -19,7 +19,7 @@ fn rolling_upgrade_adding_sets_and_rolling_them_back_cost_only_planned_failovers
         .expect("it is small");
     let previous = Some(release_dir("previous"));
     let mut scene = Scene::start_with(build_lab(), PROFILE, previous, &document(FLEET_KEYS, &[]));
-    scene.wait_for_exit_code(A, &format!("failover --to {A}"), 0);
+    scene.fleet.ctl_via(A).fail_over(&["--to", A]);
     scene.wait_until_settled([A; 3]);
 
     for name in [C, B, A] {
@@ -36,7 +36,7 @@ fn rolling_upgrade_adding_sets_and_rolling_them_back_cost_only_planned_failovers
             scene.assert_loses_at_most(if name == A { max_loss } else { 0 }, &mark, group);
         }
     }
-    scene.wait_for_exit_code(A, &format!("failover --to {A}"), 0);
+    scene.fleet.ctl_via(A).fail_over(&["--to", A]);
     scene.wait_until_settled([A; 3]);
 
     let (mark, revision) = (scene.mark(), scene.fleet.wait_until_converged());

@@ -156,7 +156,7 @@ fn director_without_nft_warns_and_is_eligible_again_when_its_item_passes() {
     });
 
     cluster.set_tracked_app_health(B, true);
-    cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
+    cluster.ctl(A).fail_over(&["--to", "lvs-2"]);
     cluster.wait_for_status(A, "the warning ends", |status| {
         !status.all_warnings().contains("`nft` not found")
     });

@@ -67,7 +67,7 @@ fn a_haproxy_pair_fails_over_and_a_shutdown_refuses_no_connection() {
         client.requests().drain(before..).filter_map(|it| it.result.err()).collect();
     // The one in-flight request cannot follow the VIP.
     assert!(errors.len() <= 1 && !errors.concat().contains("refused"), "{errors:?}");
-    site.machine(A).retry_until_ok("lvsctl failover --to lvs-1");
+    site.machine(A).fail_over_to("lvs-1");
     wait_until_served_by(A);
 
     // Each section of the guide can be appended to what `init` wrote. The test's own profile would be a second `[beat]`.

@@ -70,7 +70,7 @@ fn status_of_a_pair_names_each_cause_once_on_one_screen() {
     }
     wait_for_screen(&cluster, 0, "SERVING: ", None);
 
-    cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
+    cluster.ctl(A).fail_over(&["--to", "lvs-2"]);
     wait_for_screen(&cluster, 0, "SERVING: lvs-2 serves web", None);
     cluster.block_spare_paths();
     cluster.lab.run_on_switch("ip link set eth1-lvs-2 down");

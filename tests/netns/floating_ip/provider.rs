@@ -99,7 +99,7 @@ fn floating_ip_is_reassigned_when_old_holders_late_api_call_misroutes_it() {
     let stray = eventually("a call hangs", Duration::from_secs(20), || {
         provider.delayed_caller.get().copied()
     });
-    cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
+    cluster.ctl(A).fail_over(&["--to", "lvs-2"]);
     clients.wait_until_served_by(B);
     eventually("the old holder's script is killed", Duration::from_secs(20), || {
         std::fs::read(format!("/proc/{0}/task/{0}/children", runner.pid()))

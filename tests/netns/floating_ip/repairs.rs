@@ -53,7 +53,7 @@ impl Pair {
 
     /// Asserts that the fleet is healthy, and that `name` can take the VIP.
     fn move_vip_to(&self, name: &str) {
-        self.site.machine(A).retry_until_ok(&format!("lvsctl failover --to {name}"));
+        self.site.machine(A).fail_over_to(name);
         self.wait_until_served_by(name);
         self.site.machine(A).retry_until_ok("lvsctl status | grep ^SERVING");
     }
@@ -121,7 +121,7 @@ fn node_is_renamed_and_the_dissolved_fleet_leaves_nothing_behind() {
     let pair = Pair::start(&[LVS_1, LVS_2]);
     let (site, first) = (&pair.site, pair.site.machine(A));
     site.run_commands(&maintenance_steps("## Rename a node"));
-    first.retry_until_ok("lvsctl failover --to lvs-b");
+    first.fail_over_to("lvs-b");
     // The web server responds with its machine's name.
     pair.wait_until_served_by(B);
     pair.move_vip_to(A);

@@ -140,9 +140,7 @@ fn a_virtual_mac_moves_with_the_holder_and_no_standby_sends_from_it() {
         &format!("ip neighbour replace {VIP} lladdr {mac} dev eth0 nud permanent"),
     );
     for [standby, holder] in [counters, [LVS_2.0, LVS_1.0]] {
-        eventually("the VIP moves", TIMEOUT, || {
-            (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
-        });
+        fleet.ctl.fail_over(&["--to", holder]);
         wait_until_answered_by(holder, VIP);
         let before = (packets_sent(standby), packets_sent(holder));
         // The standby must not send from the virtual MAC even if an operator brings the device up and uses it.
@@ -248,9 +246,7 @@ fn a_virtual_mac_works_over_ipv6() {
         ..Document::vip_only()
     });
     for holder in [LVS_1.0, LVS_2.0] {
-        eventually("the VIP moves", TIMEOUT, || {
-            (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
-        });
+        fleet.ctl.fail_over(&["--to", holder]);
         eventually(holder, TIMEOUT, || (probe_once(fleet.client(), vip)? == holder).then_some(()));
     }
     assert!(shell_output(&fleet, CLIENT.0, "ip neighbour").contains("00:00:5e:00:02:33"));

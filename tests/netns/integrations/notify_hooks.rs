@@ -197,6 +197,6 @@ fn notify_hook_sees_vip_and_routes_only_as_master_across_restarts_and_a_partitio
     cluster.lab.run_on_switch("nft delete table bridge split");
     wait_for_calls(3);
     cluster.lab.run_on_switch("ip link set br-eth1 up");
-    cluster.wait_for_output(LVS_1.0, "failover --to lvs-2", 0, "");
+    cluster.ctl(LVS_1.0).fail_over(&["--to", "lvs-2"]);
     wait_for_calls(4);
 }

@@ -9,7 +9,7 @@ use lvsmesh_tests::browser::{Browser, Key};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::process::Process;
-use lvsmesh_tests::{Lab, eventually, timing};
+use lvsmesh_tests::{Lab, timing};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -208,9 +208,7 @@ fn start_haproxy(lab: &Lab, name: &str) -> Process {
 /// Moves the VIP to [`A`], and waits until the page shows a healthy pair.
 #[track_caller]
 fn restore_healthy_pair(fleet: &Fleet, browser: &Browser) -> Page {
-    eventually("the first director takes the VIP", TIMEOUT, || {
-        (fleet.ctl.run(&["failover", "--to", A]).code == 0).then_some(())
-    });
+    fleet.ctl.fail_over(&["--to", A]);
     fleet.wait_until_held_by(A);
     wait_for_page(browser, "a healthy pair", |page| {
         page.state == "serving"

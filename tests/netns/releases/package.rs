@@ -177,7 +177,7 @@ fn removing_the_package_restores_the_kernel_state() {
     );
 
     apply(first, VIP_ONLY_DOCUMENT);
-    wait_for_success(first, "the director has the VIP", "lvsctl failover --to lvs-1");
+    first.fail_over_to("lvs-1");
     for (machine, before) in [first, real_server].into_iter().zip(before) {
         machine.run_ok("apt purge -y lvsmesh");
         assert_eq!(machine.run_ok(DUMP_KERNEL_STATE), before);

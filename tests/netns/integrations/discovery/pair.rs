@@ -95,8 +95,6 @@ fn peer_that_returns_as_the_leader_starts_from_the_holders_result() {
     fleet.lab.run_on(LVS_1.0, "nft delete table ip lab");
     fleet.agent_mut(LVS_1.0).start();
     wait_for_rows(&fleet, LVS_1.0, &["web etcd"]);
-    let _moved = eventually("the peer leads", TIMEOUT, || {
-        Some(fleet.ctl.run(&["failover", "--to", LVS_2.0])).filter(|it| it.code == 0)
-    });
+    fleet.ctl.fail_over(&["--to", LVS_2.0]);
     assert_old_server_stays_away(&fleet, LVS_2.0);
 }

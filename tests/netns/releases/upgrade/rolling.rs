@@ -311,9 +311,7 @@ fn a_mixed_pair_fails_over_in_both_directions() {
         fleet.agent_mut(name).restart();
     }
     for ((from, to, flag), crash) in directions.iter().flat_map(|it| [(it, false), (it, true)]) {
-        eventually("the planned move", Duration::from_secs(60), || {
-            (fleet.ctl.run(&["failover", "--to", from]).code == 0).then_some(())
-        });
+        fleet.ctl.fail_over(&["--to", from]);
         clients.wait_until_served_by(from);
         if crash {
             fleet.kill(from);
@@ -356,7 +354,5 @@ fn a_mixed_fleet_uses_spare_paths_only_once_it_is_upgraded_and_finalized() {
         NODES.iter().all(|name| has_spares(&fleet, name, 2)).then_some(())
     });
     fleet.lab.run_on_switch("ip link set br-mgmt0 down");
-    eventually("a planned move works", Duration::from_secs(30), || {
-        (fleet.ctl.run(&["failover"]).code == 0).then_some(())
-    });
+    fleet.ctl.fail_over(&[]);
 }
