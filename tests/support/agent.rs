@@ -349,7 +349,16 @@ impl Agent {
         strace
     }
 
-    /// Returns the agent's complete log.
+    /// Waits until the agent's log has `text`, and returns the log. A line is written some time after what it reports.
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str) -> String {
+        let log = timing::poll_until(Duration::from_secs(40), || {
+            Some(self.read_log()).filter(|it| it.contains(text))
+        });
+        log.unwrap_or_else(|| panic!("no `{text}` in:\n{}", self.read_log()))
+    }
+
+    /// Returns the agent's complete log. To expect a line in it, use [`Self::wait_for_log`].
     #[must_use]
     pub fn read_log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()

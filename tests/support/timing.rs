@@ -131,6 +131,23 @@ pub fn assert_no_fault_for(
     }
 }
 
+/// Like [`assert_no_fault_for`], for a question that may stay unanswered. Also panics if `ask` never has an answer,
+/// because nothing was observed then.
+pub fn assert_no_faulty_answer_for<T>(
+    description: &str,
+    duration: Duration,
+    mut ask: impl FnMut() -> Option<T>,
+    fault: impl Fn(T) -> Option<String>,
+) {
+    let mut has_answer = false;
+    assert_no_fault_for(description, duration, || {
+        let answer = ask()?;
+        has_answer = true;
+        fault(answer)
+    });
+    assert!(has_answer, "{description}: no answer within {duration:?}");
+}
+
 /// Prints a line, which the test harness shows if the test fails.
 #[expect(clippy::print_stdout, reason = "the test harness collects what is printed")]
 pub fn log_line(line: &str) {

@@ -10,6 +10,7 @@ mod release;
 mod rooms;
 mod runner;
 mod schedule;
+mod test_helpers;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -312,9 +312,7 @@ fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
         cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes", "--force"]).expect_success();
     cluster.power_on(LVS_2.0);
     cluster.start(LVS_2.0);
-    eventually("the old director learns that it is out", Duration::from_secs(30), || {
-        cluster.agents[LVS_2.0].read_log().contains("was removed").then_some(())
-    });
+    cluster.agents[LVS_2.0].wait_for_log("was removed");
     cluster.stop(LVS_2.0);
     cluster.agents[LVS_2.0].run_subcommand_ok(&["leave"]);
     cluster.join(LVS_2.0);
@@ -396,9 +394,7 @@ fn faulty_holder_keeps_the_vips_while_all_disks_are_frozen() {
         cluster.delay_disk_syncs(name, Duration::from_secs(600));
     }
     cluster.lab.run_on_switch("ip link set eth2-lvs-1 down");
-    eventually("the move is refused", Duration::from_secs(30), || {
-        cluster.agents[LVS_1.0].read_log().contains("it cannot win an election").then_some(())
-    });
+    cluster.agents[LVS_1.0].wait_for_log("it cannot win an election");
     clients.wait_until_served_by(LVS_1.0);
     cluster.clear_disk_delays();
     clients.wait_until_served_by(LVS_2.0);
@@ -465,7 +461,7 @@ fn an_unusable_telemetry_variable_does_not_stop_the_agent() {
     let mut cluster = Cluster::start_fleet("strict", Topology::Pair);
     cluster.restart_with_prelude(LVS_2.0, "export OTEL_METRICS_EXPORTER=prometheus");
     cluster.converge_on_first_director();
-    assert!(cluster.agents[LVS_2.0].read_log().contains("OTEL_METRICS_EXPORTER=prometheus"));
+    cluster.agents[LVS_2.0].wait_for_log("OTEL_METRICS_EXPORTER=prometheus");
 }
 
 #[test]
@@ -558,9 +554,7 @@ fn drain_queued_in_the_journal_is_reported_as_uncommitted() {
     cluster.delay_disk_syncs(LVS_1.0, Duration::from_secs(600));
     drop(listener);
     // The result reaches the journal after 500 ms, and the log counts as stalled after 4 s.
-    eventually("the health check fails", Duration::from_secs(30), || {
-        cluster.agents[LVS_1.0].read_log().contains("real server is down").then_some(())
-    });
+    cluster.agents[LVS_1.0].wait_for_log("real server is down");
     std::thread::sleep(Duration::from_secs(1));
     let drained = cluster.ctl(LVS_1.0).run(&["drain", BACKEND]);
     assert!(drained.code == 0 && drained.err.contains("applies only on the holder"), "{drained:?}");

@@ -63,10 +63,12 @@ fn policy_never_keeps_the_vip_on_the_new_holder() {
     let epoch = kill_preferred_director(&mut fleet);
     fleet.agent_mut(LVS_1.0).start();
     fleet.wait_until_converged();
-    timing::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
-        let current = holder_and_epoch(&fleet)?;
-        (current != (LVS_2.0.to_owned(), epoch)).then(|| format!("{current:?} holds"))
-    });
+    timing::assert_no_faulty_answer_for(
+        "the holder stays",
+        Duration::from_secs(5),
+        || holder_and_epoch(&fleet),
+        |current| (current != (LVS_2.0.to_owned(), epoch)).then(|| format!("{current:?} holds")),
+    );
 }
 
 #[test]
@@ -120,10 +122,12 @@ fn manual_failover_suspends_failback_until_preferred_director_was_down() {
     let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
     let epoch = wait_for_holder(&fleet, LVS_2.0);
     assert_eq!(wait_for_pending_failback(&fleet, "operator").to, LVS_1.0);
-    timing::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
-        let current = holder_and_epoch(&fleet)?;
-        (current != (LVS_2.0.to_owned(), epoch)).then(|| format!("{current:?} holds"))
-    });
+    timing::assert_no_faulty_answer_for(
+        "the holder stays",
+        Duration::from_secs(5),
+        || holder_and_epoch(&fleet),
+        |current| (current != (LVS_2.0.to_owned(), epoch)).then(|| format!("{current:?} holds")),
+    );
     fleet.kill(LVS_1.0);
     wait_for_pending_failback(&fleet, "fit");
     fleet.agent_mut(LVS_1.0).start();

@@ -120,10 +120,12 @@ fn assert_survives_one_way_loss(faulty: &str, lost: Direction) {
     assert_vip_stays_on(&clients, HOLDER);
     cluster.lab.cut_one_way(faulty, lost);
     assert_vip_stays_on(&clients, if faulty == HOLDER { STANDBY } else { HOLDER });
-    assert_eq!(
-        cluster.agents[STANDBY].read_log().contains("holding the VIPs without a quorum"),
-        faulty == HOLDER
-    );
+    let takeover = "holding the VIPs without a quorum";
+    if faulty == HOLDER {
+        cluster.agents[STANDBY].wait_for_log(takeover);
+    } else {
+        assert!(!cluster.agents[STANDBY].read_log().contains(takeover));
+    }
 }
 
 #[test]

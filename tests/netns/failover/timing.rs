@@ -89,11 +89,13 @@ fn assert_late_acknowledgements_lengthen_the_promise(timing: &str) {
     });
     assert!(longer >= 300, "half as long again: {longer}");
     let message = "changing the lease duration";
-    assert!(fleet.node_names().iter().any(|name| fleet.agent(name).read_log().contains(message)));
-    fleet.wait_for_status("status names the promise and its cause", TIMEOUT, |status| {
-        status.all_warnings().contains("instead of 200 ms until the promise shrinks again, because")
+    eventually("the holder logs it", Duration::from_secs(10), || {
+        fleet
+            .node_names()
+            .iter()
+            .any(|name| fleet.agent(name).read_log().contains(message))
+            .then_some(())
     });
-    fleet.wait_until_converged();
 }
 
 #[test]

@@ -264,11 +264,7 @@ fn control_plane_partition_does_not_create_two_holders() {
     site.wait_until_answered_by(LVS_2.0);
     site.assert_keeps_answering(LVS_2.0);
     site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
-    let logged = site.fleet.agent(LVS_1.0).read_log();
-    assert!(
-        logged.contains("holding the VIPs without a quorum"),
-        "it was sticky in between: {logged}"
-    );
+    site.fleet.agent(LVS_1.0).wait_for_log("holding the VIPs without a quorum");
 
     // The old holder receives the new holder's adverts, so it never takes over, however long it lacks a quorum.
     sleep(scaled(MIN_QUORUM_TIMEOUT));
@@ -289,13 +285,7 @@ fn isolated_holder_is_replaced_and_releases_the_vip() {
     site.wait_until_answered_by(LVS_2.0);
     site.wait_for_holder(LVS_2.0, "vrrp-fallback");
     site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
-    eventually("lvs-1 has released", Duration::from_secs(5), || {
-        site.fleet
-            .agent(LVS_1.0)
-            .read_log()
-            .contains("released the VIPs that were held")
-            .then_some(())
-    });
+    site.fleet.agent(LVS_1.0).wait_for_log("released the VIPs that were held");
     site.fleet.lab.reconnect(LVS_1.0);
     // lvs-1 may campaign before it receives an advert from lvs-2, and then gets the VIP back.
     let status =

@@ -237,5 +237,5 @@ fn disabled_egress_filter_is_reported_and_a_hung_holder_is_killed_sooner() {
     eventually("the guard has ended it", Duration::from_secs(20), || {
         fleet.agent_mut(&holder).restart_if_exited().then_some(())
     });
-    assert!(fleet.agent(&holder).read_log().contains("answers_without_it=true"));
+    fleet.agent(&holder).wait_for_log("answers_without_it=true");
 }

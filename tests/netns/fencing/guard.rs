@@ -64,7 +64,7 @@ fn guard_of_killed_holder_relinquishes_lease_and_sends_priority_0_advert() {
             was_released_by_guard(&probed, name).then_some(())
         });
     }
-    let logged = probed.fleet.agent(LVS_2.0).read_log();
+    let logged = probed.fleet.agent(LVS_2.0).wait_for_log("lease acquired");
     let (released, elected) = (logged.find(BY_GUARD_FIELD), logged.find("lease acquired"));
     assert!(released.is_some() && released < elected, "freed first, then elected:\n{logged}");
     eventually("the guard is done", Duration::from_secs(10), || {
@@ -86,7 +86,7 @@ fn hung_holder_is_killed_by_its_guard_and_replaced() {
     probed.fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);
     let guard_exited = || guard_pid(&probed.fleet, LVS_1.0).is_none().then_some(());
     eventually("the guard has done its work", Duration::from_secs(20), guard_exited);
-    let logged = probed.fleet.agent(LVS_1.0).read_log();
+    let logged = probed.fleet.agent(LVS_1.0).wait_for_log("released the lease of the crashed");
     let (killed, relinquished) =
         (logged.find("killing the agent"), logged.find("released the lease of the crashed"));
     assert!(

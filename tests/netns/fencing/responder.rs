@@ -132,8 +132,7 @@ fn paused_agent_stops_answering_and_is_killed_by_its_guard() {
     eventually("the guard has done its work", Duration::from_secs(20), || {
         guard_pid(&probed.fleet, LVS_1.0).is_none().then_some(())
     });
-    let logged = probed.fleet.agent(LVS_1.0).read_log();
-    assert!(logged.contains("killing the agent"), "{logged}");
+    probed.fleet.agent(LVS_1.0).wait_for_log("killing the agent");
     probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);
 }
 
@@ -184,8 +183,10 @@ fn pausing_the_whole_fleet_does_not_change_the_holder() {
     }
     assert_eq!(epoch(), before, "one tenure");
     probed.assert_answer_order(&[LVS_1.0]);
-    let logged = probed.fleet.agent(LVS_1.0).read_log();
-    assert!(logged.matches("the lease expired and was renewed").count() >= 5, "{logged}");
+    eventually("each renewal is logged", Duration::from_secs(10), || {
+        let logged = probed.fleet.agent(LVS_1.0).read_log();
+        (logged.matches("the lease expired and was renewed").count() >= 5).then_some(())
+    });
 }
 
 #[test]

@@ -160,6 +160,6 @@ fn director_without_nft_warns_and_is_eligible_again_when_its_item_passes() {
     cluster.wait_for_status(A, "the warning ends", |status| {
         !status.all_warnings().contains("`nft` not found")
     });
-    let log = cluster.agents[B].read_log();
+    let log = cluster.agents[B].wait_for_log("cannot update the nftables rules");
     assert_eq!(log.matches("cannot update the nftables rules").count(), 1, "{log}");
 }

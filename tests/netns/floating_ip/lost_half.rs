@@ -56,7 +56,7 @@ fn survivor_shows_the_failover_and_the_guides_steps_lose_no_request() {
         let json = survivor.run_ok("lvsctl events -o json");
         assert!(!json.contains(moved), "scripts must opt in: {json}");
         survivor.run_ok("lvsctl events -o json --uncommitted | grep '\"uncommitted\": *true'");
-        survivor.run_ok(&format!("journalctl -u lvs-agent | grep '{moved}.*www ({VIP})'"));
+        survivor.retry_until_ok(&format!("journalctl -u lvs-agent | grep '{moved}.*www ({VIP})'"));
 
         for transcript in &transcripts[..2] {
             assert_eq!(replay(site, transcript), *transcript);

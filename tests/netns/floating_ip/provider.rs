@@ -134,10 +134,13 @@ fn cloud_api_outage_is_reported_and_causes_only_one_handover() {
         cluster.wait_for_status(A, "the VIP moves", |status| status.vips[0].holder == B).vips[0]
             .epoch;
     cluster.wait_for_output(A, "status -o json", 3, "vip-unclaimed");
-    timing::assert_no_fault_for("it stays, and status fails", Duration::from_secs(15), || {
-        let (run, status) = (cluster.ctl(A).run(&["status"]), cluster.ctl(A).status()?);
-        (run.code != 3 || status.vips[0].epoch != epoch).then_some(run.out)
-    });
+    let ask = || Some((cluster.ctl(A).run(&["status"]), cluster.ctl(A).status()?));
+    timing::assert_no_faulty_answer_for(
+        "it stays, and status fails",
+        Duration::from_secs(15),
+        ask,
+        |(run, status)| (run.code != 3 || status.vips[0].epoch != epoch).then_some(run.out),
+    );
     cluster.wait_for_output(A, "events", 0, "the scripts of lvs-2 are failing");
     provider.is_failing.store(false, SeqCst);
     clients.wait_until_served_by(B);

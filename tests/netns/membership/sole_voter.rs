@@ -75,9 +75,12 @@ fn wait_until_serving(cluster: &Cluster, clients: &NewClients, name: &str) -> u6
 }
 
 fn assert_does_not_lead(cluster: &Cluster, name: &str) {
-    timing::assert_no_fault_for("it does not lead", Duration::from_secs(4), || {
-        cluster.ctl(name).status().map(|status| status.leader).filter(|leader| leader == name)
-    });
+    timing::assert_no_faulty_answer_for(
+        "it does not lead",
+        Duration::from_secs(4),
+        || cluster.ctl(name).status(),
+        |status| Some(status.leader).filter(|leader| leader == name),
+    );
 }
 
 fn force_removal(cluster: &Cluster, survivor: &str, removed_node: &str) {

@@ -106,8 +106,7 @@ fn package_install_keeps_a_manual_agent_running_and_reinstall_hands_over_the_vip
     first.run_ok("apt install --reinstall ./lvsmesh_*.deb");
     assert_ne!(first.run_ok(state), before, "the new version runs");
     wait_for_holder(LVS_2.0);
-    let log = first.run_ok("journalctl --no-pager --unit lvs-agent");
-    assert!(log.contains("lease lost: it was handed over"), "{log}");
+    first.retry_until_ok("journalctl --unit lvs-agent | grep 'lease lost: it was handed over'");
     let silence = prober.longest_outage(started_at).expect("there were answers");
     lvsmesh_tests::timing::log_line(&format!(
         "an upgrade: the VIP was silent for {:?}",

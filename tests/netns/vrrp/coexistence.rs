@@ -182,6 +182,5 @@ fn holder_yields_to_a_backup_that_took_over_while_the_fleet_was_paused() {
         (backup.state_history().last().map(String::as_str) != Some("MASTER"))
             .then(|| backup.output())
     });
-    let logged = fleet.agent(LVS_1.0).read_log();
-    assert!(logged.contains("the lease expired and was renewed"), "{logged}");
+    fleet.agent(LVS_1.0).wait_for_log("the lease expired and was renewed");
 }

@@ -133,10 +133,13 @@ fn dual_stack_group_advertises_over_ipv4_and_ipv6_only_group_over_ipv6() {
         fleet.nodes_with_vip().is_empty().then_some(())
     });
     // Standbys receive the holder's adverts from a link-local address, and must not report a foreign router.
-    timing::assert_no_fault_for("nobody is foreign", Duration::from_secs(3), || {
-        let complaints = fleet.ctl.status()?.all_warnings();
-        complaints.contains("VRRP").then_some(complaints)
-    });
+    let ask = || Some(fleet.ctl.status()?.all_warnings());
+    timing::assert_no_faulty_answer_for(
+        "nobody is foreign",
+        Duration::from_secs(3),
+        ask,
+        |complaints| complaints.contains("VRRP").then_some(complaints),
+    );
 }
 
 fn assert_keepalived_backs_up_fleet(addresses: &[Ipv6Addr]) {

@@ -55,9 +55,7 @@ fn assert_winner_adopts_the_good_results(vip_keys: &str) {
     source.publish(&[("10.0.0.2:80", 1)]);
     wait_for_rows(&fleet, LVS_2.0, &["found 10.0.0.2:80 1"]);
     source.crash();
-    eventually("the isolated director has the server down", TIMEOUT, || {
-        fleet.agent(LVS_1.0).read_log().contains("real server is down").then_some(())
-    });
+    fleet.agent(LVS_1.0).wait_for_log("real server is down");
     fleet.lab.reconnect(LVS_1.0);
 
     let new_events = eventually("both moves are committed", TIMEOUT, || {
