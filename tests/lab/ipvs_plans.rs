@@ -1,5 +1,5 @@
 //! For random pairs of documents, the plan predicts exactly each kernel's operations and the number of broken
-//! connections.
+//! connections. It also predicts whether a service stays up.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use lvsmesh_tests::connections::{Connections, start_tcp_echo};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
-use lvsmesh_tests::reference::http_timeout;
+use lvsmesh_tests::reference::{ReferenceDeployment, http_timeout};
 use lvsmesh_tests::{Fleet, Lab, timing};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -108,4 +108,34 @@ fn plan_predicts_kernel_operations_and_broken_connections() {
         ports = next_ports;
     }
     assert!(total_cut > 0, "no document took anything away");
+}
+
+#[test]
+fn service_stays_up_unless_its_plan_shows_an_outage() {
+    let deployment = ReferenceDeployment::start();
+    let ctl = &deployment.fleet.ctl;
+    let base = Document::reference("0s").to_yaml();
+    let changes = [
+        ("scheduler: wlc", "scheduler: rr", false),
+        ("192.168.3.102, port: 80, weight: 3", "192.168.3.102, port: 80, weight: 0", false),
+        ("weight: 3", "weight: 0", true),
+        ("protocol: tcp", "protocol: udp", true),
+    ];
+    for (old, new, is_outage) in changes {
+        let _restored = ctl.apply(&base, &["--wait", "ready"]).expect_success();
+        deployment.wait_until_serving();
+        let changed = base.replace(old, new);
+        let check = ctl.apply(&changed, &["--refuse-outage", "--dry-run"]);
+        assert_eq!(check.code, if is_outage { 1 } else { 3 }, "{new}: {check:?}");
+
+        let client = deployment.start_client();
+        let _applied = ctl.apply(&changed, &["--wait"]).expect_success();
+        // One request may have been under way.
+        let first_after = client.requests().len() + 1;
+        let requests = timing::eventually("three more requests", Duration::from_secs(60), || {
+            Some(client.requests()).filter(|it| it.len() >= first_after + 3)
+        });
+        let judged = if is_outage { &requests[first_after..] } else { &requests[..] };
+        assert!(judged.iter().all(|it| it.result.is_err() == is_outage), "{new}: {requests:#?}");
+    }
 }

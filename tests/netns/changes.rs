@@ -1,5 +1,6 @@
 //! Applying documents: validation, plans, rollback and drift.
 
+mod client_effects;
 mod documents;
 mod drift;
 mod file_encodings;
