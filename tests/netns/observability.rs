@@ -3,6 +3,7 @@
 mod bundle;
 mod doctor;
 mod failovers;
+mod record;
 mod stalls;
 mod trace;
 mod watching;
