@@ -19,7 +19,7 @@ mod value_parsers;
 mod web_ui;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -63,9 +63,18 @@ pub fn template() -> String {
 pub const PATH: &str = "/etc/lvsmesh/agent.toml";
 
 const DEFAULT_DATA_DIR: &str = "/var/lib/lvsmesh";
-const DEFAULT_GRPC_ADDRESS: &str = "0.0.0.0:7400";
-const DEFAULT_LEASE_ADDRESS: &str = "0.0.0.0:7401";
+const DEFAULT_GRPC_PORT: u16 = 7400;
+const DEFAULT_LEASE_PORT: u16 = 7401;
 const DEFAULT_METRICS_ADDRESS: &str = "127.0.0.1:7402";
+
+/// Returns the default listen address of a node that is reached at `registered`. Only an IPv6 node listens on `[::]`,
+/// because the firewall rules of an IPv4 site would not cover that.
+fn wildcard_for(registered: Option<IpAddr>, port: u16) -> SocketAddr {
+    match registered {
+        Some(IpAddr::V6(_)) => (Ipv6Addr::UNSPECIFIED, port).into(),
+        Some(IpAddr::V4(_)) | None => (Ipv4Addr::UNSPECIFIED, port).into(),
+    }
+}
 
 /// One agent's local configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -289,8 +298,8 @@ impl Config {
             root.read_or_default("certificate_lifetime", "720h", parse_certificate_lifetime);
 
         let mut section = root.section("listen");
-        let grpc = section.read_or_default("grpc", DEFAULT_GRPC_ADDRESS, parse_listen_address);
-        let lease = section.read_or_default("lease", DEFAULT_LEASE_ADDRESS, parse_listen_address);
+        let grpc = section.read_optional("grpc", parse_listen_address);
+        let lease = section.read_optional("lease", parse_listen_address);
         let metrics =
             section.read_or_default("metrics", DEFAULT_METRICS_ADDRESS, parse_listen_address);
         let listen_page = section.read_optional("page", parse_listen_address);
@@ -300,6 +309,13 @@ impl Config {
         let advertised_grpc = section.read_optional("grpc", parse_advertise_address);
         let advertised_lease = section.read_optional("lease", parse_advertise_address);
         section.reject_unknown_keys();
+
+        let first_address = addresses.as_ref().and_then(|addresses| addresses.first().copied());
+        let default_listener = |advertised: Option<SocketAddr>, port: u16| {
+            wildcard_for(advertised.map(|it| it.ip()).or(first_address), port)
+        };
+        let grpc = grpc.unwrap_or_else(|| default_listener(advertised_grpc, DEFAULT_GRPC_PORT));
+        let lease = lease.unwrap_or_else(|| default_listener(advertised_lease, DEFAULT_LEASE_PORT));
 
         let tls = root.optional_section("tls").and_then(|mut section| {
             let ca = section.read_required("ca", parse_absolute_path);
@@ -345,8 +361,7 @@ impl Config {
         root.reject_unknown_keys();
 
         let build_config = || {
-            let (addresses, grpc, lease): (Vec<IpAddr>, SocketAddr, SocketAddr) =
-                (addresses?, grpc?, lease?);
+            let addresses: Vec<IpAddr> = addresses?;
             let first = *addresses.first()?;
             Some(Self {
                 name: name?,

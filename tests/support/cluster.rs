@@ -384,7 +384,6 @@ pools:
         if self.has_ipv6_agents {
             config =
                 config.replace("\"10.0.0.", "\"fd00::").replace("\"192.168.3.", "\"2001:db8::");
-            config += "[listen]\ngrpc = '[::]:7400'\nlease = '[::]:7401'\n";
         }
         if let Some(interface) = self.renamed_interfaces.get(name) {
             config = format!("interfaces.eth0 = {interface:?}\n{config}");

@@ -289,3 +289,22 @@ fn keys_that_would_have_no_effect_are_refused() {
         assert_eq!(parse(&format!("{MINIMAL_CONFIG}{line}")).unwrap_err()[0].key, key);
     }
 }
+
+#[test]
+fn listeners_default_to_the_family_of_the_advertised_address() {
+    let listeners = |rest: &str| {
+        let config = parse(&format!("name = 'a'\nroles = ['director']\n{rest}")).unwrap();
+        format!("{} {}", config.listen.grpc, config.listen.lease)
+    };
+    let ipv6_first = "addresses = ['2001:db8::1', '192.0.2.1']";
+    assert_eq!(listeners("addresses = ['192.0.2.1', '2001:db8::1']"), "0.0.0.0:7400 0.0.0.0:7401");
+    assert_eq!(listeners(ipv6_first), "[::]:7400 [::]:7401");
+    assert_eq!(
+        listeners(&format!("{ipv6_first}\nlisten.grpc = '0.0.0.0:9'")),
+        "0.0.0.0:9 [::]:7401"
+    );
+    assert_eq!(
+        listeners(&format!("{ipv6_first}\nadvertise.lease = '192.0.2.1:7401'")),
+        "[::]:7400 0.0.0.0:7401"
+    );
+}

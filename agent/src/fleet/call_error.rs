@@ -434,7 +434,7 @@ impl CallError {
             ),
             Self::NoPage { .. } => Some(
                 "set `page = \"0.0.0.0:7403\"` under an uncommented `[listen]` in a node's agent.toml, \
-                 and restart its agent".to_owned(),
+                 and restart its agent. With IPv6, the address is [::]:7403".to_owned(),
             ),
             Self::NoOperators => Some(
                 "issue operator certificates with your own CA, with the URIs spiffe://FLEET/operator/NAME and lvsmesh:role/ROLE".to_owned(),
