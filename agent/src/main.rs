@@ -179,7 +179,12 @@ fn run_doctor(config: &Path, options: &MachineOptions) -> Result<(), Failure> {
     Ok(())
 }
 
-fn run_in_runtime(command: Command) -> Result<(), Failure> {
+fn run_in_runtime(mut command: Command) -> Result<(), Failure> {
+    if let Command::Join { address, .. } = &mut command {
+        // Choose once, because the request must go to the address from which this machine's own is derived.
+        let agent = bootstrap::resolve(address);
+        *address = agent.map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?.to_string();
+    }
     let (Command::Init { common, .. }
     | Command::Join { common, .. }
     | Command::Run { common }

@@ -96,7 +96,9 @@ async fn try_join(
     peer: &str,
     insecure: bool,
 ) -> Result<(), BootstrapError> {
-    let address = bootstrap::resolve(peer)?;
+    let name = peer.to_owned();
+    let resolved = tokio::task::spawn_blocking(move || bootstrap::resolve(&name)).await;
+    let address = resolved.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
     let mut machine = Machine::load(path, &MachineOptions::default(), Some(address))?;
     machine.joins_automatically = true;
     let token = join.token_file.as_deref().map(enrol::read_token).transpose()?;

@@ -1,5 +1,6 @@
 //! Checks addresses where they are given. An address may be translated, so these checks refuse nothing.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::doctor::internal::missing_addresses;
@@ -12,6 +13,22 @@ use crate::doctor::own_addresses::own_interfaces;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_LISTED_ALTERNATIVES: usize = 5;
+
+/// Returns the first of an agent's addresses that accepts a connection, or else the first of all.
+///
+/// IPv6 is tried first, so that a joining machine registers an address of the fleet's family: by default, an agent with
+/// an IPv6 address accepts both families, and one with an IPv4 address accepts only IPv4.
+pub(super) fn answering_address(mut addresses: Vec<SocketAddr>) -> Option<SocketAddr> {
+    let first = *addresses.first()?;
+    if addresses.len() == 1 {
+        return Some(first);
+    }
+    addresses.sort_by_key(SocketAddr::is_ipv4);
+    let accepts = |address: &SocketAddr| {
+        std::net::TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok()
+    };
+    Some(addresses.into_iter().find(accepts).unwrap_or(first))
+}
 
 /// Warns of each address in `agent.toml` that this machine does not have.
 pub(super) fn warn_of_missing_addresses(config: &Config) {
@@ -57,4 +74,21 @@ pub(super) fn alternative_addresses(config: &Config) -> Vec<String> {
     }
     labels.truncate(MAX_LISTED_ALTERNATIVES);
     labels
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn address_that_refuses_the_connection_is_skipped() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap();
+        let closed = SocketAddr::from(([127, 0, 0, 2], open.port()));
+        assert_eq!(answering_address(vec![closed, open]), Some(open));
+        drop(listener);
+        assert_eq!(answering_address(vec![closed, open]), Some(closed));
+    }
 }

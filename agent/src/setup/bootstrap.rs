@@ -12,7 +12,9 @@ use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
 
-use super::address_checks::{warn_of_missing_addresses, warn_of_unreachable_leader};
+use super::address_checks::{
+    answering_address, warn_of_missing_addresses, warn_of_unreachable_leader,
+};
 pub use super::error::BootstrapError;
 use super::error::DEFAULT_GRPC_PORT;
 use super::initial_ca::{self, Invitation};
@@ -274,7 +276,8 @@ pub fn differences(config: &Config, member: &Member) -> Vec<String> {
     lines
 }
 
-/// Resolves `HOST` or `HOST:PORT` to an agent address.
+/// Resolves `HOST` or `HOST:PORT` to an agent address. Of a name's several addresses, it returns one that accepts a
+/// connection, which may take some seconds.
 ///
 /// # Errors
 ///
@@ -283,14 +286,15 @@ pub fn resolve(text: &str) -> Result<SocketAddr, BootstrapError> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
     }
-    if let Ok(ip) = text.parse::<std::net::IpAddr>() {
+    let unbracketed = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
+    if let Ok(ip) = unbracketed.parse::<std::net::IpAddr>() {
         return Ok(SocketAddr::new(ip, DEFAULT_GRPC_PORT));
     }
     let address_error = |source| BootstrapError::Address { address: text.to_owned(), source };
     let target =
         if text.contains(':') { text.to_owned() } else { format!("{text}:{DEFAULT_GRPC_PORT}") };
-    let mut addresses = target.to_socket_addrs().map_err(|error| address_error(Some(error)))?;
-    addresses.next().ok_or_else(|| address_error(None))
+    let addresses = target.to_socket_addrs().map_err(|error| address_error(Some(error)))?;
+    answering_address(addresses.collect()).ok_or_else(|| address_error(None))
 }
 
 /// Sends a join request with a timeout, and converts a failure into an error with a hint.
