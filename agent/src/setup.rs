@@ -12,6 +12,7 @@ pub mod initial_ca;
 mod instructions;
 pub mod leave;
 pub mod machine_config;
+mod own_address;
 pub mod recover;
 pub(crate) mod rejoin;
 #[doc(hidden)]

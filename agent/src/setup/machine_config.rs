@@ -6,15 +6,14 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::chain;
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::InterfaceFlags;
 
 use super::config_file::{create_file, encode, read_text, replace_file};
+use super::own_address::{detect_own_address, source_address_for};
 use crate::config::{self, Config, ConfigError, Fault};
 use crate::node::private_file;
 
@@ -381,102 +380,11 @@ fn host_name() -> Result<String, MachineError> {
     Ok(name.split('.').next().unwrap_or_default().to_owned())
 }
 
-/// Returns the source address that the kernel would use to reach `agent`. No packet is sent.
-fn source_address_for(agent: SocketAddr) -> Result<IpAddr, MachineError> {
-    let unspecified: IpAddr = match agent {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((unspecified, 0)).and_then(|socket| {
-        socket.connect(agent)?;
-        socket.local_addr()
-    });
-    socket.map(|local| local.ip()).map_err(system_error(format!("find a route to {agent}")))
-}
-
-fn detect_own_address() -> Result<IpAddr, MachineError> {
-    let found = getifaddrs().map_err(|error| system_error("list the addresses")(error.into()))?;
-    let found: Vec<(String, IpAddr)> = found
-        .filter(|found| {
-            found.flags.contains(InterfaceFlags::IFF_UP)
-                && !found.flags.contains(InterfaceFlags::IFF_LOOPBACK)
-        })
-        .filter_map(|found| {
-            let address = found.address?;
-            let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
-            let address = v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))?;
-            Some((found.interface_name, address))
-        })
-        .collect();
-    let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
-    choose_address(&found, default_route_interface(&routes)).ok_or_else(|| {
-        let labels = found.iter().map(|(interface, address)| format!("{address} ({interface})"));
-        MachineError::Address(labels.collect())
-    })
-}
-
-/// Returns the default route's interface, given the contents of `/proc/net/route` (see proc_net(5)).
-fn default_route_interface(table: &str) -> Option<&str> {
-    let routes = table.lines().skip(1).map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let defaults = routes
-        .filter(|route| route.get(1) == Some(&"00000000") && route.get(7) == Some(&"00000000"));
-    let metric = |route: &Vec<&str>| route[6].parse::<u32>().unwrap_or(u32::MAX);
-    defaults.min_by_key(metric).map(|route| route[0])
-}
-
-/// Returns the first address of the default route's interface, or else of the only interface with addresses. Prefers
-/// IPv4.
-fn choose_address(
-    addresses: &[(String, IpAddr)],
-    default_interface: Option<&str>,
-) -> Option<IpAddr> {
-    let is_usable = |address: &IpAddr| match address {
-        IpAddr::V4(v4) => !v4.is_link_local(),
-        IpAddr::V6(v6) => !v6.is_unicast_link_local(),
-    };
-    let addresses: Vec<_> = addresses.iter().filter(|(_, address)| is_usable(address)).collect();
-    let interfaces: BTreeSet<&str> = addresses.iter().map(|(name, _)| name.as_str()).collect();
-    let sole_interface = if interfaces.len() == 1 { interfaces.first().copied() } else { None };
-    let interface =
-        default_interface.filter(|name| interfaces.contains(name)).or(sole_interface)?;
-    let candidates =
-        addresses.iter().filter(|(name, _)| name == interface).map(|(_, address)| *address);
-    candidates.min_by_key(IpAddr::is_ipv6)
-}
-
 pub use crate::released_paths::aliases::setup_machine_config::*;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn address_is_taken_from_the_default_route_interface() {
-        let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
-                     wlan0\t00000000\t0103A8C0\t0003\t0\t0\t600\t00000000\t0\t0\t0\n\
-                     eth0\t00000000\t0103A8C0\t0003\t0\t0\t100\t00000000\t0\t0\t0\n\
-                     eth0\t0003A8C0\t00000000\t0001\t0\t0\t100\t00FFFFFF\t0\t0\t0\n";
-        assert_eq!(default_route_interface(table), Some("eth0"));
-        assert_eq!(default_route_interface("Iface\n"), None);
-
-        let parse_addresses = |list: &[(&str, &str)]| -> Vec<(String, IpAddr)> {
-            let entries = list.iter();
-            entries.map(|(name, address)| ((*name).to_owned(), address.parse().unwrap())).collect()
-        };
-        let host = parse_addresses(&[
-            ("docker0", "172.17.0.1"),
-            ("eth0", "2001:db8::1"),
-            ("eth0", "fe80::1"),
-            ("eth0", "192.0.2.1"),
-            ("eth0", "192.0.2.100"),
-        ]);
-        let address = |text: &str| Some(text.parse::<IpAddr>().unwrap());
-        assert_eq!(choose_address(&host, Some("eth0")), address("192.0.2.1"));
-        assert_eq!(choose_address(&host, None), None, "somebody has to say it");
-        assert_eq!(choose_address(&host[1..], None), address("192.0.2.1"));
-        assert_eq!(choose_address(&host[1..3], None), address("2001:db8::1"));
-        assert_eq!(choose_address(&host[2..3], None), None);
-    }
 
     #[test]
     fn derived_config_is_written_with_the_roles_that_the_fleet_assigns() {
