@@ -1,15 +1,22 @@
 //! Finds the address that `init` and `join` register for this machine.
 
+mod ipv6;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use lvsmesh_kernel::interface::next_hop;
+use lvsmesh_kernel::socket_listing::vrrp_speakers;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
 use super::machine_config::{MachineError, system_error};
 
-/// Returns the source address that the kernel would use to reach `agent`. No packet is sent.
+/// A reserved address, which normally only a default route covers. Nothing is sent to it.
+const REMOTE_IPV6: Ipv6Addr = Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1);
+
+/// Returns this machine's address on the interface that leads to `agent`. No packet is sent.
 pub(super) fn source_address_for(agent: SocketAddr) -> Result<IpAddr, MachineError> {
     let unspecified: IpAddr = match agent {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -19,7 +26,8 @@ pub(super) fn source_address_for(agent: SocketAddr) -> Result<IpAddr, MachineErr
         socket.connect(agent)?;
         socket.local_addr()
     });
-    socket.map(|local| local.ip()).map_err(system_error(format!("find a route to {agent}")))
+    let local = socket.map_err(system_error(format!("find a route to {agent}")))?;
+    lasting_address(local.ip(), Some(agent.ip()))
 }
 
 pub(super) fn detect_own_address() -> Result<IpAddr, MachineError> {
@@ -37,10 +45,30 @@ pub(super) fn detect_own_address() -> Result<IpAddr, MachineError> {
         })
         .collect();
     let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
-    choose_address(&found, default_route_interface(&routes)).ok_or_else(|| {
+    let has_ipv4 = |name: &String| {
+        found.iter().any(|(interface, address)| interface == name && address.is_ipv4())
+    };
+    let ipv6_default =
+        next_hop(REMOTE_IPV6.into()).map(|hop| hop.interface).filter(|it| !has_ipv4(it));
+    let default_interface = default_route_interface(&routes).or(ipv6_default.as_deref());
+    let first = choose_address(&found, default_interface).ok_or_else(|| {
         let labels = found.iter().map(|(interface, address)| format!("{address} ({interface})"));
         MachineError::Address(labels.collect())
-    })
+    })?;
+    lasting_address(first, None)
+}
+
+/// Returns the address to register in place of `found`, on the same interface. An IPv4 address stays as it is.
+fn lasting_address(found: IpAddr, agent: Option<IpAddr>) -> Result<IpAddr, MachineError> {
+    let IpAddr::V6(found) = found else { return Ok(found) };
+    let listing = fs::read_to_string("/proc/thread-self/net/if_inet6")
+        .map_err(system_error("list the IPv6 addresses"))?;
+    if found.is_loopback() {
+        return Ok(found.into());
+    }
+    let has_vrrp_daemon = !vrrp_speakers().is_empty();
+    let chosen = ipv6::choose(&listing, found, agent, has_vrrp_daemon);
+    chosen.map(IpAddr::V6).map_err(MachineError::Address)
 }
 
 /// Returns the default route's interface, given the contents of `/proc/net/route` (see proc_net(5)).
