@@ -20,6 +20,7 @@ mod ipvs_table;
 mod left_behind;
 mod observed_kernel_state;
 pub mod restore_ipvs_table;
+mod router_advertisements;
 
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
 pub(crate) use addresses_and_sysctls::arp_sysctls;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::plan::internal::{IPV6_FORWARDING_SYSCTL, advertisement_sysctls};
 use lvsmesh_core::plan::{
-    Action, Globals, HostAction, MarksAction, Observed, ServiceKey, ServiceSpec, Table,
+    Action, Globals, HostAction, MarksAction, Observed, ServiceKey, ServiceSpec, Sysctl, Table,
 };
 
 use crate::address::Addresses;
@@ -107,6 +108,16 @@ impl Kernel for Linux {
         for name in &scope.sysctls_to_read(&observed.addresses) {
             if let Some(value) = sysctl::read(name)? {
                 observed.sysctls.insert(name.clone(), value);
+            }
+        }
+        if observed.sysctls.get(&Sysctl(IPV6_FORWARDING_SYSCTL.to_owned())) == Some(&0) {
+            for interface in sysctl::ipv6_interfaces()? {
+                let [accept_ra, forwarding] = advertisement_sysctls(&interface);
+                // Forwarding changes the meaning of no other value.
+                if sysctl::read(&accept_ra)? == Some(1) {
+                    observed.sysctls.insert(accept_ra, 1);
+                    observed.sysctls.extend(sysctl::read(&forwarding)?.map(|it| (forwarding, it)));
+                }
             }
         }
         Ok(observed)

@@ -66,6 +66,15 @@ pub fn read(name: &Sysctl) -> Result<Option<i64>, KernelError> {
     }
 }
 
+/// Lists the interfaces that have IPv6 sysctls, including `all`, `default` and those that are down.
+pub(crate) fn ipv6_interfaces() -> Result<Vec<String>, KernelError> {
+    const DIRECTORY: &str = "net/ipv6/conf";
+
+    let entries = fs::read_dir(format!("{ROOT}/{DIRECTORY}"))
+        .map_err(|error| KernelError::from_io("list sysctls", DIRECTORY, &error))?;
+    Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
+}
+
 /// Writes a sysctl.
 ///
 /// # Errors

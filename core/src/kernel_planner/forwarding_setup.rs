@@ -36,7 +36,7 @@ use crate::model::{
     TunnelChecksum, Vip,
 };
 use crate::plan::forwarding::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
-use crate::plan::internal::CONNTRACK_SYSCTL;
+use crate::plan::internal::{CONNTRACK_SYSCTL, IPV6_FORWARDING_SYSCTL};
 use crate::plan::{RealServerConfig, Sysctl, Want};
 use crate::state::State;
 
@@ -181,7 +181,7 @@ pub(super) fn nat_sysctls(
             }
         }
         if service.served(vip).any(|address| address.is_ipv6()) {
-            require("net/ipv6/conf/all/forwarding".into(), 1);
+            require(IPV6_FORWARDING_SYSCTL.into(), 1);
         }
     }
     sysctls

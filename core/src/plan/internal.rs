@@ -4,3 +4,4 @@ pub use super::conntrack::{
     CONNTRACK_SYSCTL, CONNTRACK_TABLE, ConntrackAction, ConntrackRules, ObservedConntrack,
     Selector, SourceNatRule,
 };
+pub use super::router_advertisements::{IPV6_FORWARDING_SYSCTL, advertisement_sysctls};

@@ -11,6 +11,7 @@ use crate::plan::addresses_and_sysctls::{
 use crate::plan::desired_kernel_state::{DirectorSettings, RealServerConfig};
 use crate::plan::forwarding::redirect_sysctls;
 use crate::plan::observed_kernel_state::{Found, Observed, Owned};
+use crate::plan::router_advertisements::{self, is_accept_ra};
 
 /// Operations and ownership changes for addresses and sysctls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,8 +64,10 @@ pub fn diff(
         .chain(director_sysctls.iter().map(|(name, want)| (name.clone(), *want)));
     // These sysctls depend on the machine's interfaces, so they are not part of the plan or its digest.
     let redirects = redirect_sysctls(&real_server.paths.ipv6_ends(), &observed.addresses);
-    let desired: BTreeMap<Sysctl, Want> =
+    let mut desired: BTreeMap<Sysctl, Want> =
         desired.chain(redirects.into_iter().map(|name| (name, Want::Exactly(0)))).collect();
+    let companions = router_advertisements::companions(&desired, observed, owned);
+    desired.extend(companions);
     diff_sysctls(&mut out, observed, &desired, owned, source);
     // If IPVS is unavailable, none of its sysctls exist. That is reported elsewhere.
     for name in director_sysctls.keys().filter(|name| !observed.sysctls.contains_key(name)) {
@@ -232,6 +235,13 @@ fn diff_sysctls(
     for ops in [&mut out.raises, &mut out.restores] {
         order_sync_sysctls(ops, observed);
     }
+    // Forwarding must never be on while `accept_ra` is 1.
+    out.raises.sort_by_key(|op| !sets_accept_ra(op));
+    out.restores.sort_by_key(sets_accept_ra);
+}
+
+fn sets_accept_ra(op: &Op) -> bool {
+    matches!(&op.action, Action::Host(HostAction::SetSysctl { name, .. }) if is_accept_ra(name))
 }
 
 /// Whether restoring the ARP sysctls could make the kernel answer for a VIP that stays on `lo`. The machine's own

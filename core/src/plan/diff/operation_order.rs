@@ -27,6 +27,7 @@ use crate::plan::addresses_and_sysctls::{LOOPBACK, is_arp_sysctl};
 use crate::plan::conntrack::ConntrackAction;
 use crate::plan::ipvs_table::{Destination, ServiceKey};
 use crate::plan::observed_kernel_state::Owned;
+use crate::plan::router_advertisements::{IPV6_FORWARDING_SYSCTL, is_accept_ra};
 
 /// The operations and ownership changes of one reconcile round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -245,6 +246,13 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
             GlobalsAction::SetTimeout { .. } | GlobalsAction::StartDaemon(_) => false,
         },
         Action::Host(failed) => match failed {
+            // Forwarding with `accept_ra` 1 drops the routes of router advertisements.
+            HostAction::SetSysctl { name, .. } if is_accept_ra(name) => {
+                matches!(next, Action::Host(HostAction::SetSysctl { name, .. }) if name.0 == IPV6_FORWARDING_SYSCTL)
+            }
+            HostAction::SetSysctl { name, .. } if name.0 == IPV6_FORWARDING_SYSCTL => {
+                matches!(next, Action::Host(HostAction::SetSysctl { name, .. }) if is_accept_ra(name))
+            }
             // A VIP on `lo` without the sysctls answers ARP.
             HostAction::SetSysctl { name, .. } => {
                 is_arp_sysctl(name)
