@@ -22,6 +22,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -275,7 +276,10 @@ fn handle_kernel_event<K: Kernel>(
     let is_relevant = match event {
         Event::AddressGone { interface, address } => {
             if interface != "lo" && lease.outlook.borrow().is_removal_drift(*address) {
-                runner.record_drift(format!("VIP {address} was removed from {interface}"));
+                // A link-local address may have been released on this interface, and be held on another.
+                if !matches!(address, IpAddr::V6(it) if it.is_unicast_link_local()) {
+                    runner.record_drift(format!("VIP {address} was removed from {interface}"));
+                }
                 lease.inputs.send_command(LeaseCommand::Refresh);
             }
             let is_vip = runner.is_planned_vip(*address);

@@ -103,6 +103,9 @@ pub enum Feature {
     /// Events for a director's drain, and for a pending change that an operator rolls back.
     #[doc(hidden)]
     OperatorEvents,
+    /// Link-local VIPs at any position of a group, and on several interfaces.
+    #[doc(hidden)]
+    LinkLocalGateways,
 }
 
 impl Feature {
@@ -167,7 +170,7 @@ impl Feature {
             | Self::ConflictEvents
             | Self::SharedTokens => 7,
             Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
-            Self::Trials | Self::OperatorEvents => 9,
+            Self::Trials | Self::OperatorEvents | Self::LinkLocalGateways => 9,
         }
     }
 
@@ -216,6 +219,9 @@ impl Feature {
             }
             Self::OlderEvents => "health events no longer push failovers out of lvsctl events",
             Self::Trials => "VIP groups that the fleet only watches (trial)",
+            Self::LinkLocalGateways => {
+                "link-local VIPs alone, beside IPv4, and on several interfaces"
+            }
             Self::OperatorEvents => {
                 "events for drained directors, and for `lvsctl rollback` of a pending change"
             }

@@ -44,6 +44,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::OperatorLifetimes,
         Feature::Trials,
         Feature::OperatorEvents,
+        Feature::LinkLocalGateways,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

@@ -14,10 +14,8 @@ use super::node_status::{NodeResponses, holds_set, reported_holder, successful_r
 
 /// Whether the node has one of the group's addresses, or has claimed a group without addresses.
 pub(crate) fn has_group(response: &SelfResponse, vip: &Vip) -> bool {
-    match vip.addresses.as_slice() {
-        [] => response.claimed_groups.contains(&vip.name),
-        addresses => addresses.iter().any(|it| response.vips_attached.contains(&it.to_string())),
-    }
+    let has_claim = response.claimed_groups.contains(&vip.name);
+    vip.is_served_by(has_claim, |it| response.vips_attached.contains(&it.to_string()))
 }
 
 /// Returns the VIPs that the node has on an interface, or answers for.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
+use crate::document::groups_by_scoped_address;
 use crate::kernel_planner::internal::{preferred_directors_in, set_directors};
 use crate::model::internal::SetName;
 use crate::model::{Attach, Failback, NodeId, Vip};
@@ -14,17 +15,14 @@ use crate::vip_engine::reconfiguration::{Interruption, interruption};
 pub(super) fn effects(old: &State, new: &State, directors: &LiveDirectors) -> Vec<ClientEffect> {
     let outlook = Outlook::new(old, new, directors);
     let new_groups = by_name(&new.document().vips, |vip| &vip.name);
-    let mut new_owners: BTreeMap<IpAddr, &Vip> = BTreeMap::new();
-    for vip in &new.document().vips {
-        new_owners.extend(vip.addresses.iter().map(|address| (*address, vip)));
-    }
+    let new_owners = groups_by_scoped_address(new.document().vips.iter());
 
     let mut effects = Vec::new();
     for vip in old.document().vips.iter().filter(|it| !directors.unserved_groups.contains(&it.name))
     {
         let mut addresses_by_owner: BTreeMap<Option<&String>, Vec<IpAddr>> = BTreeMap::new();
         for address in &vip.addresses {
-            let owner = new_owners.get(address).map(|it| &it.name);
+            let owner = new_owners.get(&vip.scoped(*address)).map(|it| &it.name);
             addresses_by_owner.entry(owner).or_default().push(*address);
         }
         if vip.addresses.is_empty() {

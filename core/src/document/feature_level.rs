@@ -42,6 +42,7 @@ pub fn needs(document: &Document) -> Vec<Need> {
     for (index, group) in vips.iter().enumerate() {
         needs.0.extend(vip::group_needs(&format!("vips[{index}]"), group));
     }
+    vip::collect_shared_address_levels(vips, &mut needs);
     for (index, pool) in pools.iter().enumerate() {
         pool::collect_pool_key_levels(index, pool, &mut needs);
     }

@@ -4,10 +4,9 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use super::grammar::{Fault, Faults, Findings};
-use super::vip::groups_by_address;
+use super::vip::{groups_by_address, groups_by_scoped_address};
 use crate::model::{Coexist, Document, Vip};
 use crate::version::Feature;
 
@@ -90,15 +89,14 @@ fn overlaps<'a>(with_trial: &'a Document, other: &'a Document) -> Vec<Overlap<'a
         return Vec::new();
     }
     let active_groups = || other.vips.iter().filter(|vip| !vip.trial);
-    let by_address: BTreeMap<&IpAddr, &Vip> = active_groups()
-        .flat_map(|vip| vip.addresses.iter().map(move |address| (address, vip)))
-        .collect();
+    let by_address = groups_by_scoped_address(active_groups());
     let by_name: BTreeMap<&String, &Vip> = active_groups().map(|vip| (&vip.name, vip)).collect();
     let overlap = |on_trial: &'a Vip| {
         let namesake = by_name
             .get(&on_trial.name)
             .filter(|active| active.addresses.is_empty() || on_trial.addresses.is_empty());
-        let active = on_trial.addresses.iter().find_map(|it| by_address.get(it)).or(namesake)?;
+        let mut scoped = on_trial.addresses.iter().map(|it| on_trial.scoped(*it));
+        let active = scoped.find_map(|it| by_address.get(&it)).or(namesake)?;
         Some(Overlap { on_trial, active })
     };
     with_trial.trial_groups().filter_map(overlap).collect()

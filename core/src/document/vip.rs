@@ -22,8 +22,8 @@ settings! {
     Key::new("addresses", Kind::List(&Kind::Text("address")),
         "IPv4 and IPv6 addresses: up to 20 (the most that keepalived reads from an advert), or 1 to 200 in a routed \
          group. With `[]`, the group only runs notify scripts and adds routes. A prefix length gives the holder a \
-         route to that network, and is not allowed in a routed group. If all addresses are IPv6, the first may be \
-         link-local: it appears in adverts, but no service listens on it").up_to(200).required();
+         route to that network, and is not allowed in a routed group. A link-local address such as `fe80::1` may be \
+         in one group on each interface, and no service listens on it. Programs can use it only with `attach: address`").up_to(200).required();
     Key::new("excluded", Kind::List(&Kind::Text("address")),
         "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`")
         .up_to(*EXCLUDED.end());
@@ -204,8 +204,9 @@ pub(super) fn write(vip: &Vip) -> Value {
 pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let vips = &document.vips;
     validate_unique_names("vips", vips.iter().map(|vip| vip.name.as_str()), findings);
-    let mut owners: BTreeMap<IpAddr, String> = BTreeMap::new();
+    let mut owners: AddressOwners<'_> = BTreeMap::new();
     let groups = groups_by_address(vips);
+    let scoped_groups = groups_by_scoped_address(vips.iter());
     // IPv4 and IPv6 have separate VRID spaces (RFC 9568 §1.4).
     let mut routers: BTreeMap<(&str, u8, bool), usize> = BTreeMap::new();
     for (index, vip) in vips.iter().enumerate() {
@@ -227,7 +228,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         vrrp::validate(&format!("{path}.vrrp"), &vip.vrrp, findings);
         vrrp::validate_unicast_peers(&path, vip, &groups, findings);
         vrrp::validate_sources(&path, vip, &groups, findings);
-        validate_arbiters(&path, vip, &groups, findings);
+        validate_arbiters(&path, vip, &scoped_groups, findings);
         address_labels::validate(&path, vip, findings);
         routes_and_rules::validate(&path, vip, findings);
         let policy = document.fleet.no_quorum;
@@ -282,10 +283,26 @@ pub(super) fn groups_by_address(vips: &[Vip]) -> BTreeMap<IpAddr, &str> {
     groups
 }
 
-fn validate_addresses(
+/// Returns the first group that has each [scoped](Vip::scoped) address.
+pub(crate) fn groups_by_scoped_address<'a>(
+    vips: impl Iterator<Item = &'a Vip>,
+) -> BTreeMap<(IpAddr, Option<&'a str>), &'a Vip> {
+    let mut groups = BTreeMap::new();
+    for vip in vips {
+        for address in &vip.addresses {
+            groups.entry(vip.scoped(*address)).or_insert(vip);
+        }
+    }
+    groups
+}
+
+/// The path at which each [scoped](Vip::scoped) address is first listed.
+type AddressOwners<'a> = BTreeMap<(IpAddr, Option<&'a str>), String>;
+
+fn validate_addresses<'a>(
     path: &str,
-    vip: &Vip,
-    owners: &mut BTreeMap<IpAddr, String>,
+    vip: &'a Vip,
+    owners: &mut AddressOwners<'a>,
     findings: &mut Findings,
 ) {
     let advertised_count = vip.advertised().len();
@@ -298,20 +315,18 @@ fn validate_addresses(
         if address.is_ipv4() && address.is_loopback() {
             findings.report_loopback(&path, address);
         }
-        let may_be_link_local =
-            index == 0 && vip.addresses.len() > 1 && vip.is_ipv6_only() && !vip.is_routed();
-        if is_link_local(address) && !may_be_link_local {
-            findings.report_link_local(&path, address).hint(
-                "use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise",
-            );
+        if is_link_local(address) && vip.is_routed() {
+            findings
+                .report_link_local(&path, address)
+                .hint("use a global or unique local address: routers do not forward to this one");
         }
-        if let Some(owner) = owners.get(&address) {
+        if let Some(owner) = owners.get(&vip.scoped(address)) {
             let owner = owner.clone();
             findings
                 .add(path, format!("{address} is already listed as {owner}"))
                 .depends_on([owner]);
         } else {
-            owners.insert(address, path);
+            owners.insert(vip.scoped(address), path);
         }
     }
 }
@@ -382,7 +397,7 @@ fn validate_garp(path: &str, garp: &Garp, findings: &mut Findings) {
 fn validate_arbiters(
     path: &str,
     vip: &Vip,
-    groups: &BTreeMap<IpAddr, &str>,
+    groups: &BTreeMap<(IpAddr, Option<&str>), &Vip>,
     findings: &mut Findings,
 ) {
     let path = format!("{path}.arbiters");
@@ -394,7 +409,7 @@ fn validate_arbiters(
         if !seen.insert(arbiter) {
             findings.add(path.clone(), format!("{arbiter} is listed twice"));
         }
-        if let Some(group) = groups.get(&arbiter) {
+        if let Some(Vip { name: group, .. }) = groups.get(&vip.scoped(arbiter)) {
             findings
                 .add(path, format!("{arbiter} is an address of VIP group `{group}`"))
                 .hint("use a router or another host outside the fleet");

@@ -36,10 +36,7 @@ pub enum ClaimProgress {
 impl ClaimProgress {
     #[must_use]
     pub fn of(vip: &Vip, holder: &ClaimReport, has_other_master: bool) -> Self {
-        let has_group = match vip.addresses.as_slice() {
-            [] => holder.has_claim,
-            addresses => addresses.iter().any(|address| holder.served.contains(address)),
-        };
+        let has_group = vip.is_served_by(holder.has_claim, |it| holder.served.contains(&it));
         if holder.is_unclaimable {
             Self::Unclaimable
         } else if !has_group && has_other_master {

@@ -16,8 +16,8 @@ pub struct Vip {
     /// 1 to 63 characters of `[a-z0-9-]`, unique among VIP groups.
     pub name: String,
     /// All addresses, starting with the advertised ones, of which there are at most 20 so that keepalived can read the
-    /// advert. No address is in two groups. IPv4 and IPv6 may be mixed. If only IPv6 addresses are advertised, the
-    /// first may be link-local. It is advertised as RFC 9568 §5.2.9 requires, but not [served](Self::served).
+    /// advert. IPv4 and IPv6 may be mixed. No address is in two groups, except a link-local one on different
+    /// interfaces. Link-local addresses are not [served](Self::served).
     pub addresses: Vec<IpAddr>,
     /// Number of trailing addresses that adverts omit, at most 200. This is the document's `excluded` and keepalived's
     /// `virtual_ipaddress_excluded`.
@@ -151,6 +151,30 @@ impl Vip {
             IpAddr::V4(_) => true,
             IpAddr::V6(address) => !address.is_unicast_link_local(),
         })
+    }
+
+    /// Returns what identifies one of the group's addresses in the document. For a link-local address, that includes
+    /// the interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scoped(&self, address: IpAddr) -> (IpAddr, Option<&str>) {
+        let is_link_local = matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+        (address, is_link_local.then_some(&self.interface))
+    }
+
+    /// Whether a node serves any part of the group. A link-local address proves nothing, because another group may have
+    /// it too. For a group without other addresses, the node's claim decides.
+    #[doc(hidden)]
+    pub fn is_served_by(
+        &self,
+        has_claim: bool,
+        mut has_address: impl FnMut(IpAddr) -> bool,
+    ) -> bool {
+        match (self.served().next(), self.addresses.as_slice()) {
+            (Some(_), _) => self.served().any(has_address),
+            (None, []) => has_claim,
+            (None, link_local) => has_claim && link_local.iter().any(|it| has_address(*it)),
+        }
     }
 
     /// Returns the addresses that adverts may list.

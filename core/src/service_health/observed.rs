@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::{Facts, Holder, Holding, Reason};
 use crate::failover::{FleetView, Hold};
-use crate::model::NodeId;
 use crate::model::internal::SetName;
+use crate::model::{NodeId, Vip};
 use crate::state::State;
 
 /// What a node knows at first hand about the VIP groups.
@@ -74,10 +74,9 @@ pub fn silent_groups(
     served: &BTreeSet<IpAddr>,
     claimed: &BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let silent = state.document().groups_in(set).filter(|vip| match vip.addresses.as_slice() {
-        [] => !claimed.contains(&vip.name),
-        addresses => !addresses.iter().any(|address| served.contains(address)),
-    });
+    let is_served =
+        |vip: &Vip| vip.is_served_by(claimed.contains(&vip.name), |it| served.contains(&it));
+    let silent = state.document().groups_in(set).filter(|vip| !is_served(vip));
     silent.map(|vip| vip.name.clone()).collect()
 }
 

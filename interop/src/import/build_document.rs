@@ -65,9 +65,10 @@ pub fn assemble(
     for vip in vips.iter_mut().filter(|vip| !vip.is_routed()) {
         vip.prefixes.retain(|address, _| vip.addresses.contains(address));
         // Without services, programs on a standby must reach the holder at the VIP. On a link without another address,
-        // the kernel needs the VIP for its own ARP requests.
+        // the kernel needs the VIP for its own ARP requests. A link-local address works only on its own interface.
         let has_services = services.iter().any(|service| service.vip == vip.name);
-        if (!has_services || vip.unnumbered) && !vip.vrrp.virtual_mac {
+        let has_link_local = vip.served().count() < vip.addresses.len();
+        if (!has_services || vip.unnumbered || has_link_local) && !vip.vrrp.virtual_mac {
             vip.attach = Attach::Address;
         }
     }
@@ -82,12 +83,14 @@ pub fn assemble(
 
 /// Keeps only the first listing of each address, which gets the address's services. Drops a group that has no other.
 fn drop_repeated_addresses(groups: &mut Vec<Group>, outcomes: &mut Outcomes) {
-    let mut owners: BTreeMap<IpAddr, String> = BTreeMap::new();
+    let mut owners: BTreeMap<(IpAddr, Option<String>), String> = BTreeMap::new();
     groups.retain_mut(|group| {
         let mut last_reason = None;
         group.addresses.retain(|&(address, id)| {
-            let Some(owner) = owners.get(&address) else {
-                owners.insert(address, group.name.clone());
+            let is_link_local = matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+            let scoped = (address, is_link_local.then(|| group.interface.clone()));
+            let Some(owner) = owners.get(&scoped) else {
+                owners.insert(scoped, group.name.clone());
                 return true;
             };
             let reason = format!("{address} is already listed in {owner}");

@@ -1,12 +1,16 @@
 //! Levels of the keys of VIP groups and their services.
 
+use std::collections::BTreeSet;
+
 use super::key_levels::{Need, Needs, as_old_as_its_parent};
+use crate::document::grammar::is_link_local;
 use crate::document::{service, vip, vrrp};
 use crate::model::{
     Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
     Peers, Persistence, PortRange, Protocol, Routed, Scheduler, SchedulerFlag, Service,
     TunnelChecksum, Unserved, Vip, VipRoute, VipRule, VrrpVersion,
 };
+use crate::version::Feature;
 
 pub(super) fn collect_service_key_levels(index: usize, service: &Service, needs: &mut Needs) {
     needs.add_settings(&format!("services[{index}]"), &service::SETTINGS, service);
@@ -30,8 +34,29 @@ pub(super) fn group_needs(path: &str, group: &Vip) -> Vec<Need> {
     if group.addresses.is_empty() {
         needs.add(5, format!("{path}.addresses"), "[]");
     }
+    // Older releases allow a link-local address only before the other addresses of an IPv6-only group.
+    let exempt_count = usize::from(group.is_ipv6_only() && group.addresses.len() > 1);
+    if let Some(address) = group.addresses.iter().skip(exempt_count).find(|it| is_link_local(**it))
+    {
+        needs.add(Feature::LinkLocalGateways.level(), format!("{path}.addresses"), address);
+    }
     needs.0.sort_by_key(|need| need.level);
     needs.0
+}
+
+/// Records each link-local address that an earlier group has too, on another interface.
+pub(super) fn collect_shared_address_levels(groups: &[Vip], needs: &mut Needs) {
+    let mut seen = BTreeSet::new();
+    for (index, group) in groups.iter().enumerate() {
+        let link_local = group.addresses.iter().filter(|it| is_link_local(**it));
+        for address in link_local.filter(|it| !seen.insert(**it)) {
+            needs.add(
+                Feature::LinkLocalGateways.level(),
+                format!("vips[{index}].addresses"),
+                address,
+            );
+        }
+    }
 }
 
 as_old_as_its_parent! {

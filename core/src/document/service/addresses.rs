@@ -29,7 +29,7 @@ pub(super) fn validate(
     let Some(group) = references.group(&service.vip) else { return };
     let Group { index, vip, .. } = group;
     let vip_path = format!("{path}.vip");
-    if vip.addresses.is_empty() && !vip.is_routed() {
+    if vip.served().next().is_none() && !vip.is_routed() {
         findings
             .add(vip_path.clone(), format!("VIP group `{}` has no address to listen on", vip.name))
             .depends_on([format!("vips[{index}].addresses")]);

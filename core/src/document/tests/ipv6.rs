@@ -12,6 +12,8 @@ fn ipv6_addresses_must_be_routable_unicast_and_use_vrrp_v3() {
         group(tree!(["192.0.2.100", "2001:db8::100"]), tree!({ vrid: 51 })),
         group(tree!(["2001:db8::100"]), v3()),
         group(tree!(["fe80::100", "2001:db8::100", "fd00::100"]), v3()),
+        group(tree!(["2001:db8::100", "fe80::100"]), v3()),
+        group(tree!(["fe80::100", "192.0.2.100"]), v3()),
         vec![("pools.0.real_servers.0.address", tree!("2001:db8::3"))],
     ];
     for overrides in valid {
@@ -21,8 +23,6 @@ fn ipv6_addresses_must_be_routable_unicast_and_use_vrrp_v3() {
     for overrides in [
         group(tree!(["::", "ff02::1", "::1", "::ffff:192.0.2.100"]), v3()),
         group(tree!(["fe80::100"]), v3()),
-        group(tree!(["2001:db8::100", "fe80::100"]), v3()),
-        group(tree!(["fe80::100", "192.0.2.100"]), v3()),
         group(tree!(["2001:db8::100"]), tree!({ vrid: 51 })),
         group(tree!(["2001:db8::100"]), tree!({ vrid: 51, version: 2, auth: { pass: "1111" } })),
         group(tree!(["2001:db8::100"]), tree!({ vrid: 51, version: 3, checksum: "plain" })),
@@ -37,9 +37,7 @@ fn ipv6_addresses_must_be_routable_unicast_and_use_vrrp_v3() {
     vips[0].addresses[1]: ff02::1 is not a unicast address
     vips[0].addresses[2]: ::1 is a loopback address, which other machines cannot reach
     vips[0].addresses[3]: ::ffff:192.0.2.100 is an IPv4-mapped IPv6 address; write `192.0.2.100`
-    vips[0].addresses[0]: fe80::100 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
-    vips[0].addresses[1]: fe80::100 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
-    vips[0].addresses[0]: fe80::100 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
+    services[0].vip: VIP group `web` has no address to listen on
     vips[0].vrrp.version: version 2 supports only IPv4; an IPv6-only group needs version 3 (RFC 9568); set `version: 3`
     vips[0].vrrp.version: version 2 supports only IPv4; an IPv6-only group needs version 3 (RFC 9568); set `version: 3`
     vips[0].vrrp.checksum: over IPv6 a checksum always covers the pseudo-header (RFC 9568 §5.2.8); remove it

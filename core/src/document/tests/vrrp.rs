@@ -72,7 +72,6 @@ fn invalid_excluded_addresses_and_garp_and_peer_settings_are_rejected() {
     vips[0].addresses: must not be empty if there are `excluded` addresses
     vips[0].excluded[0]: 192.0.2.100 is already listed as vips[0].addresses[0]
     vips[0].excluded[1]: ::1 is a loopback address, which other machines cannot reach
-    vips[0].excluded[2]: fe80::1 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
     vips[0].garp.repeat: 0 is outside 1 to 100
     vips[0].garp.refresh: 500ms is outside 1s to 24h
     vips[0].garp.interval: 2s is outside 0s to 1s

@@ -1,3 +1,5 @@
+use std::net::IpAddr;
+
 use super::*;
 use crate::document::faults;
 use crate::document::feature_level::{for_client, keep_hidden};

@@ -371,7 +371,15 @@ fn parse_virtual_address(
     {
         notes.extend(label.take().map(|label| format!("label {label} is ignored: {reason}")));
     }
-    if hidden_device.is_some() {
+    let is_only_gateway =
+        uses_virtual_mac && matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+    if is_only_gateway {
+        notes.push(format!(
+            "with a virtual MAC, {address} works only as a next hop: programs such as radvd cannot bind it, and \
+             connections to it fail. If they need it, set `vrrp.virtual_mac: false` and `attach: address`"
+        ));
+    }
+    if hidden_device.is_some() || is_only_gateway {
         outcomes.mark_behaviour_change(line.id, notes.join("; "));
     } else if !notes.is_empty() {
         outcomes.mark_changed(line.id, notes.join("; "));
