@@ -49,8 +49,12 @@ impl VrrpSocketV6 {
             socket.bind_device(Some(interface.as_bytes()))?;
             socket.bind(&SocketAddrV6::new(source, 0, 0, ifindex).into())?;
             socket.join_multicast_v6(&GROUP_V6, ifindex)?;
-            // Otherwise the groups of every other socket of this machine are delivered here too.
-            socket.set_multicast_all_v6(false)?;
+            // Otherwise the groups of every other socket of this machine are delivered here too. Before Linux 4.20, as
+            // on RHEL 8, the option is missing, and `receive` discards their packets.
+            match socket.set_multicast_all_v6(false) {
+                Err(error) if to_errno(&error) == Errno::ENOPROTOOPT => {}
+                outcome => outcome?,
+            }
             socket.set_multicast_hops_v6(TTL)?;
             socket.set_unicast_hops_v6(TTL)?;
             socket.set_multicast_loop_v6(false)?;
@@ -107,8 +111,8 @@ impl VrrpSocketV6 {
     ///
     /// `ENETDOWN` once after the interface goes down. The socket may be used again afterwards.
     pub fn receive<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Option<Received<'a>>, Errno> {
-        let (mut destination, mut hops, mut marked) = (None, None, false);
-        let (source, length) = loop {
+        let (source, destination, hops, marked, length) = loop {
+            let (mut destination, mut hops, mut marked) = (None, None, false);
             let mut parts = [IoSliceMut::new(buffer)];
             let descriptor = self.socket.as_raw_fd();
             let control = Some(self.ancillary_buffer.as_mut_slice());
@@ -123,7 +127,11 @@ impl VrrpSocketV6 {
                             destination = Some(Ipv6Addr::from(info.ipi6_addr.s6_addr));
                         }
                     }
-                    break (message.address.map(|address| address.ip()), message.bytes);
+                    if destination.is_some_and(|it| it.is_multicast() && it != GROUP_V6) {
+                        continue;
+                    }
+                    let source = message.address.map(|address| address.ip());
+                    break (source, destination, hops, marked, message.bytes);
                 }
                 Err(Errno::EAGAIN) => return Ok(None),
                 Err(Errno::EINTR) => {}
