@@ -12,6 +12,7 @@
 //! No message from the guard can make a node the holder (`docs/adr/0006-fences.md`). The guard never restarts the
 //! agent.
 
+mod agent_process;
 mod liveness_lock;
 mod process;
 mod protocol;

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::mem::ManuallyDrop;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,13 +19,13 @@ use lvsmesh_kernel::egress_filter::Program;
 use lvsmesh_kernel::internal::bind_with_priority;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{
-    ProcessHandle, VrrpSocket, VrrpSocketV6, lock_memory, set_highest_nice_priority,
-    set_real_time_priority,
+    VrrpSocket, VrrpSocketV6, lock_memory, set_highest_nice_priority, set_real_time_priority,
 };
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, chain};
 use nix::sys::signal::{SigSet, Signal};
 
+use super::agent_process::AgentProcess;
 use super::liveness_lock::{LOCK, acquire_guard_lock, wait_for_liveness_lock};
 use super::protocol::{Credentials, Goodbye};
 use super::shared_memory::{CHECKS_UNTIL_HUNG, HangDetector, SharedMemory};
@@ -117,8 +117,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     if let Some(agent) = agent_process {
         // The agent's sockets may still be closing. Wait for its exit, so that the next agent, which waits for this
         // guard, finds the ports free.
-        let mut exit_fds = [PollFd::new(agent.as_fd(), PollFlags::POLLIN)];
-        poll::until(&mut exit_fds, None).map_err(GuardFault::Wait)?;
+        agent.wait_for_exit().map_err(GuardFault::Wait)?;
     }
     if not_removed == 0 { Ok(()) } else { Err(GuardFault::Left(not_removed)) }
 }
@@ -153,7 +152,7 @@ impl RegisteredState {
 #[derive(Debug, Default)]
 struct AgentWatcher {
     registered: RegisteredState,
-    agent_process: Option<ProcessHandle>,
+    agent_process: Option<AgentProcess>,
     has_killed_agent: bool,
     hang_detector: HangDetector,
     /// The start of a line whose newline has not been read yet.
@@ -196,12 +195,7 @@ impl AgentWatcher {
                 if !pipe_closed {
                     fds.push(PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
                 }
-                if let Some(agent) = &self.agent_process {
-                    fds.push(PollFd::new(agent.as_fd(), PollFlags::POLLIN));
-                }
-                if let Some(liveness_stream) = &self.liveness_stream {
-                    fds.push(PollFd::new(liveness_stream.as_fd(), PollFlags::POLLIN));
-                }
+                fds.extend(self.death_fds().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
                 poll::until(&mut fds, next_check_at).map_err(GuardFault::Wait)?;
                 let ready = |fd: Option<&PollFd<'_>>| fd.is_some_and(|fd| fd.any() == Some(true));
                 let mut fds = fds.iter();
@@ -228,8 +222,8 @@ impl AgentWatcher {
                 }
                 return Ok(AgentExit::Died);
             }
-            if pipe_closed && self.agent_process.is_none() {
-                // The agent died before the guard had opened a handle to its process.
+            if pipe_closed && (self.agent_process.is_none() || self.death_fds().next().is_none()) {
+                // The agent died before the guard had another way to notice that.
                 return Ok(AgentExit::Died);
             }
             if next_check_at.is_some_and(|at| at <= raw_now()) {
@@ -239,6 +233,12 @@ impl AgentWatcher {
                 }
             }
         }
+    }
+
+    /// Returns the file descriptors that become readable when the agent dies.
+    fn death_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let exit_fd = self.agent_process.as_ref().and_then(AgentProcess::exit_fd);
+        exit_fd.into_iter().chain(self.liveness_stream.as_ref().map(AsFd::as_fd))
     }
 
     /// Returns how long the lease thread may stall before the agent is killed. If a VIP has no egress filter, the
@@ -299,7 +299,7 @@ impl AgentWatcher {
     fn apply_line(&mut self, line: Line) {
         let registered = &mut self.registered;
         match line {
-            Line::Agent(pid) => self.agent_process = open_parent(pid),
+            Line::Agent(pid) => self.agent_process = AgentProcess::open(pid),
             Line::Lease(credentials) => {
                 if credentials.realtime {
                     request_realtime_priority();
@@ -378,22 +378,6 @@ fn spawn_liveness_watcher(run_dir: PathBuf, realtime: bool) -> Option<UnixStream
         Ok(_) => Some(reader),
         Err(error) => {
             tracing::warn!(%error, "the guard process cannot watch the agent's lock file; it detects a crash only once the agent process has fully exited");
-            None
-        }
-    }
-}
-
-/// Opens a handle to `pid` if that is still this process's parent. This rules out PID reuse, because the guard is
-/// reparented when the agent exits.
-fn open_parent(pid: u32) -> Option<ProcessHandle> {
-    let handle = ProcessHandle::open(pid);
-    if u32::try_from(nix::unistd::getppid().as_raw()) != Ok(pid) {
-        return None;
-    }
-    match handle {
-        Ok(handle) => Some(handle),
-        Err(error) => {
-            tracing::error!(%error, "cannot monitor the agent process; it will not be killed if it hangs");
             None
         }
     }
@@ -645,12 +629,5 @@ mod tests {
             registered.vips,
             BTreeSet::from([vip_with_last_octet(1), vip_with_last_octet(2)])
         );
-    }
-
-    #[test]
-    fn only_the_parent_process_can_be_monitored() {
-        let parent = u32::try_from(nix::unistd::getppid().as_raw()).unwrap();
-        assert!(open_parent(parent).is_some());
-        assert!(open_parent(std::process::id()).is_none());
     }
 }
