@@ -546,6 +546,8 @@ mod tests {
             (docker("-d 192.0.2.11/32 -p tcp --dport 80"), false),
             (docker("-s 10.0.0.0/8 -p tcp --dport 80"), false),
             (native("fib daddr type local tcp dport 80 counter dnat ip to 172.17.0.2"), true),
+            (native("tcp dport 80 ct mark set ct mark | 0x00001000 dnat ip to 10.88.0.2:80"), true),
+            (native("meta mark set 0x1 tcp dport 81 dnat ip to 10.88.0.2:80"), false),
             (native("tcp dport 80 redirect to :8080"), true),
             (native("dnat ip to tcp dport map { 81 : 172.17.0.2 }"), false),
             (native("tcp dport 80 drop"), false),

@@ -147,14 +147,29 @@ fn parse_action(tokens: Tokens<'_>) -> Option<Action> {
     })
 }
 
-/// Skips a counter, a `log` statement or one of its options.
+/// Skips a counter, the assignment of a mark, a `log` statement or one of its options.
 fn skip_side_effect(tokens: Tokens<'_>) -> Option<Tokens<'_>> {
     match tokens {
         ["counter", "packets", _, "bytes", _, rest @ ..]
         | ["counter", "name", _, rest @ ..]
         | ["prefix" | "level" | "group", _, rest @ ..]
         | ["counter" | "log", rest @ ..] => Some(rest),
+        ["ct" | "meta", "mark", "set", value @ ..] => skip_mark_value(value),
         _ => None,
+    }
+}
+
+/// Skips a value such as `ct mark | 0x2000`. Returns `None` for other forms, such as a map.
+fn skip_mark_value(tokens: Tokens<'_>) -> Option<Tokens<'_>> {
+    let rest = match tokens {
+        ["ct" | "meta", "mark", rest @ ..] => rest,
+        [number, rest @ ..] if number.starts_with(|it: char| it.is_ascii_digit()) => rest,
+        _ => return None,
+    };
+    match rest {
+        ["|" | "&" | "^" | "<<" | ">>", operand @ ..] => skip_mark_value(operand),
+        ["map", ..] => None,
+        _ => Some(rest),
     }
 }
 
