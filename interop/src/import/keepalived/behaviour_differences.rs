@@ -46,7 +46,9 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
         .extend(sets.filter_map(|set| ineffective_weights_remark(directors, set, has_named_sets)));
     if directors.iter().any(|it| !it.notify_scripts.is_empty()) {
         remarks.push(
-            "a notify script waits up to `notify.wait` (1s) for that of the previous state"
+            "a notify script waits up to `notify.wait` (1s) for that of the previous state. As under keepalived, a \
+             slower script can finish after the next state's; to keep the order, raise `wait` in agent.toml above its \
+             run time"
                 .to_owned(),
         );
     }
