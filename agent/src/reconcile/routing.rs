@@ -22,6 +22,8 @@ use crate::crash_guard::Guard;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 
+const FIRST_DEVICE_CHECK_DELAY: Duration = Duration::from_millis(50);
+
 /// Interval between checks for routes that were removed without a notification.
 const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -59,6 +61,8 @@ pub struct Routing {
 struct Installed {
     devices: Option<Vec<Device>>,
     routes_and_rules: Option<(Vec<VipRoute>, Vec<VipRule>)>,
+    /// When the newest macvlan device was created.
+    device_created_at: Option<Instant>,
 }
 
 impl Routing {
@@ -102,8 +106,12 @@ impl Routing {
             desired = groups;
             let faults = self.sync_devices_and_routes(&desired, &mut installed).await;
             publish_progress();
-            next_verify_at = Instant::now()
-                + if faults == Faults::default() { ROUTE_CHECK_INTERVAL } else { RETRY_DELAY };
+            let interval =
+                if faults == Faults::default() { ROUTE_CHECK_INTERVAL } else { RETRY_DELAY };
+            let device_age = installed.device_created_at.map_or(Duration::MAX, |at| at.elapsed());
+            // udev may overwrite a new device's sysctls, as on RHEL 9, so the first checks follow at growing intervals.
+            next_verify_at =
+                Instant::now() + interval.min(device_age.max(FIRST_DEVICE_CHECK_DELAY));
             self.faults.send_if_modified(|current| {
                 for fault in faults.warnings.iter().filter(|it| !current.warnings.contains(it)) {
                     tracing::warn!(fault, "the kernel refused a route or rule of a VIP group");
@@ -187,6 +195,9 @@ async fn sync_devices(
         let mut outcome = Ok(());
         if link.is_none() || !known_devices.contains(&device) {
             outcome = device.create(kernel).await;
+            if outcome.is_ok() {
+                installed.device_created_at = Some(Instant::now());
+            }
         } else if let Err(error) = device.configure() {
             faults.warnings.push(format!("vips/{}: {}", vip.name, chain(&error)));
         }
