@@ -303,6 +303,10 @@ fn handle_kernel_event<K: Kernel>(
             }
             interface == "lo" && is_vip
         }
+        Event::LinkMoved { interface } => {
+            lease.inputs.send_command(LeaseCommand::LinkMoved(interface.clone()));
+            false
+        }
         // Links have their own channel.
         Event::Link(_) | Event::LinkGone { .. } => false,
         // Events were lost, so read everything.

@@ -78,6 +78,9 @@ pub enum LeaseCommand {
     OtherMaster,
     /// A silent director answers again on the segments of the named VIP groups.
     SegmentRepaired(BTreeSet<String>),
+    /// The named interface has another MAC address or switch port, so a holder announces its VIPs again.
+    #[doc(hidden)]
+    LinkMoved(String),
     /// Whether another VRRP daemon runs on this machine.
     LocalVrrpDaemon(bool),
     /// The VIP groups whose IPVS services are left to such a daemon.

@@ -62,6 +62,12 @@ async fn watch_netlink(
         }
         match events.next().await? {
             Event::Link(link) => update_links(links, |links| {
+                if links.get(&link.name).is_some_and(|old| old.mac != link.mac) {
+                    forward_event(
+                        address_events,
+                        Event::LinkMoved { interface: link.name.clone() },
+                    );
+                }
                 // Remove a renamed link's entry under its old name.
                 links.retain(|_, other| other.index != link.index);
                 links.insert(link.name.clone(), link);
@@ -70,7 +76,9 @@ async fn watch_netlink(
                 links.remove(&interface);
             }),
             Event::Resync => resync = true,
-            event @ (Event::Address { .. } | Event::AddressGone { .. }) => {
+            event @ (Event::Address { .. }
+            | Event::AddressGone { .. }
+            | Event::LinkMoved { .. }) => {
                 forward_event(address_events, event);
             }
         }

@@ -229,6 +229,11 @@ impl Engine {
                     group.reannounce(now);
                 }
             }),
+            Input::LinkMoved(interface) => self.for_each_group(now, out, |group, _| {
+                if group.vip().interface == interface {
+                    group.reassert(now);
+                }
+            }),
             Input::AddressRemoved => self.for_each_group(now, out, |group, _| group.reassert(now)),
             Input::PeerRestarted { last_heard_at } => self.excuse_expiries(last_heard_at),
             Input::Suspended => {

@@ -92,6 +92,8 @@ pub enum Input {
     OtherMaster,
     /// A silent director answers again on the segments of the named groups.
     SegmentRepaired(BTreeSet<String>),
+    /// The named interface has another MAC address or switch port.
+    LinkMoved(String),
     /// Another program has removed a VIP from its interface.
     AddressRemoved,
     /// Another voter's agent has restarted.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::link::{LinkAttribute, LinkEvent};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -26,6 +27,10 @@ const RECEIVE_BUFFER_SIZE: usize = 1 << 20;
 pub enum Event {
     /// A link was created or changed. Holds the new state.
     Link(Link),
+    /// The link's neighbours must learn its addresses again: a bond has changed its port, or a virtual machine has
+    /// migrated. The kernel announces only the addresses that are on the link.
+    #[doc(hidden)]
+    LinkMoved { interface: String },
     /// A link was deleted.
     LinkGone { interface: String },
     /// An address was added or changed, including a change of its lifetime.
@@ -154,6 +159,12 @@ impl Events {
         let event = match message {
             RouteNetlinkMessage::NewLink(message) => parse_link(&message).map(|link| {
                 self.names_by_index.insert(link.index, link.name.clone());
+                let moves =
+                    [LinkEvent::BondingFailover, LinkEvent::NotifyPeers].map(LinkAttribute::Event);
+                if message.attributes.iter().any(|attribute| moves.contains(attribute)) {
+                    self.pending_events
+                        .push_back(Event::LinkMoved { interface: link.name.clone() });
+                }
                 Event::Link(link)
             }),
             RouteNetlinkMessage::DelLink(message) => {

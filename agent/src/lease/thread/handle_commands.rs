@@ -50,6 +50,11 @@ impl LeaseThread {
             LeaseCommand::HandBackRequests(groups) => self.step(Input::HandBackRequests(groups)),
             LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
             LeaseCommand::SegmentRepaired(groups) => self.step(Input::SegmentRepaired(groups)),
+            LeaseCommand::LinkMoved(interface) => {
+                self.is_interface_poll_due |=
+                    self.groups.values().any(|it| it.vip.interface == interface);
+                self.step(Input::LinkMoved(interface));
+            }
             LeaseCommand::Opened => self.handle_opened_groups(),
             LeaseCommand::InterfacesPolled => self.handle_polled_interfaces(),
             LeaseCommand::Peers(peers) => {
