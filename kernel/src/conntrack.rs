@@ -1,17 +1,18 @@
 //! The size and the drops of the connection tracking table, in the calling thread's network namespace.
 
+pub(crate) mod flows;
+
 use std::fs::read_to_string;
 
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NetlinkBuffer, NlasIterator};
+use netlink_packet_core::NLM_F_DUMP;
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
+
+use crate::nfnetlink::{FAMILY_HEADER_LEN, attribute, exchange};
 
 /// `IPCTNL_MSG_CT_GET_STATS_CPU` of `NFNL_SUBSYS_CTNETLINK`.
 const GET_CPU_STATISTICS: u16 = 0x104;
 const CTA_STATS_DROP: u16 = 10;
-/// Size of `nfgenmsg`, which follows the netlink header.
-const FAMILY_HEADER_LEN: usize = 4;
-const REQUEST_LEN: u8 = 20;
 
 /// Returns the number of entries, or 0 if the kernel tracks no connections.
 #[must_use]
@@ -54,27 +55,15 @@ fn parse_drops(text: &str) -> Option<u64> {
 /// Like [`drops`], but always through netlink. Needs `CAP_NET_ADMIN`.
 #[must_use]
 pub fn query_drops() -> Option<u64> {
-    let mut request = Vec::from(u32::from(REQUEST_LEN).to_ne_bytes());
-    request.extend(GET_CPU_STATISTICS.to_ne_bytes());
-    request.extend((NLM_F_REQUEST | NLM_F_DUMP).to_ne_bytes());
-    request.resize(REQUEST_LEN.into(), 0);
     let socket = Socket::new(NETLINK_NETFILTER).ok()?;
-    socket.send(&request, 0).ok()?;
-    let mut total = 0;
-    loop {
-        let (datagram, _) = socket.recv_from_full().ok()?;
-        let mut rest = datagram.as_slice();
-        while !rest.is_empty() {
-            let message = NetlinkBuffer::new_checked(rest).ok()?;
-            if message.message_type() != GET_CPU_STATISTICS {
-                return (message.message_type() == NLMSG_DONE).then_some(total);
-            }
-            let attributes = NlasIterator::new(message.payload().get(FAMILY_HEADER_LEN..)?);
-            let drops = attributes.map_while(Result::ok).find(|it| it.kind() == CTA_STATS_DROP)?;
-            total += u64::from(u32::from_be_bytes(drops.value().try_into().ok()?));
-            rest = rest.get(message.length() as usize..)?;
-        }
-    }
+    let drops_of = |statistics: &[u8]| {
+        let value = attribute(statistics.get(FAMILY_HEADER_LEN..)?, CTA_STATS_DROP)?;
+        Some(u64::from(u32::from_be_bytes(value.try_into().ok()?)))
+    };
+    let mut by_cpu = Vec::new();
+    let visit = |statistics: &[u8]| by_cpu.push(drops_of(statistics));
+    exchange(&socket, GET_CPU_STATISTICS, NLM_F_DUMP, &[0; FAMILY_HEADER_LEN], visit).ok()?;
+    by_cpu.into_iter().sum()
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ pub mod macvlan;
 pub mod modules;
 pub mod neighbour;
 mod netlink_backend;
+mod nfnetlink;
 mod nft;
 pub mod poll;
 pub mod raw;
@@ -57,6 +58,7 @@ use std::time::Duration;
 
 pub use error::{Errno, KernelError, chain, ipvs_missing, load_ipvs};
 use lvsmesh_core::plan::forwarding::{link_sysctls, redirect_sysctls};
+use lvsmesh_core::plan::internal::ConntrackRules;
 use lvsmesh_core::plan::ipvs_settings::WantedGlobals;
 use lvsmesh_core::plan::{
     Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
@@ -203,4 +205,8 @@ pub trait Kernel: Send {
     fn has_other_vrrp_daemon(&mut self) -> impl Future<Output = bool> + Send {
         async { false }
     }
+
+    /// Starts to reset the UDP flows that began without the source NAT of `rules`. Their services must exist.
+    #[doc(hidden)]
+    fn reset_untranslated_flows(&mut self, _rules: &ConntrackRules) {}
 }

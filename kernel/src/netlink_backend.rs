@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::plan::internal::{IPV6_FORWARDING_SYSCTL, advertisement_sysctls};
+use lvsmesh_core::plan::internal::{ConntrackRules, IPV6_FORWARDING_SYSCTL, advertisement_sysctls};
 use lvsmesh_core::plan::{
     Action, Globals, HostAction, MarksAction, Observed, ServiceKey, ServiceSpec, Sysctl, Table,
 };
@@ -11,7 +11,7 @@ use crate::address::Addresses;
 use crate::error::{Errno, KernelError};
 use crate::ipvs::Ipvs;
 use crate::socket_listing::VrrpDaemons;
-use crate::{Kernel, Scope, fou, nft, sysctl, tunnels_and_routes};
+use crate::{Kernel, Scope, conntrack, fou, nft, sysctl, tunnels_and_routes};
 
 /// The Linux kernel of this machine, in the network namespace of the thread that opened it.
 #[derive(Debug)]
@@ -70,6 +70,10 @@ impl Linux {
 impl Kernel for Linux {
     async fn has_other_vrrp_daemon(&mut self) -> bool {
         !self.vrrp_daemons.current().await.is_empty()
+    }
+
+    fn reset_untranslated_flows(&mut self, rules: &ConntrackRules) {
+        conntrack::flows::delete_untranslated_in_background(rules);
     }
 
     async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {

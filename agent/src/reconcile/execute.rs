@@ -71,6 +71,12 @@ pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Execut
             }
         }
     }
+    // This comes last, because a packet that finds no IPVS service yet creates another untranslated entry.
+    for op in ops {
+        if let Action::Conntrack(ConntrackAction::Set(rules)) = &op.action {
+            kernel.reset_untranslated_flows(rules);
+        }
+    }
     out
 }
 
