@@ -124,6 +124,7 @@ pub async fn run<K: Kernel>(
         let mut stopping = false;
         let mut depth = ReadDepth::SkipTable;
         let mut reorder_request = None;
+        let expects_deletions = runner.expects_deletions();
         tokio::select! {
             biased;
             () = shutdown.cancelled() => stopping = true,
@@ -145,8 +146,9 @@ pub async fn run<K: Kernel>(
                 depth = needed_depth;
             }
             Some(servers) = out_of_order.recv() => reorder_request = Some(servers),
+            () = runner.nft_rules_deleted() => depth = ReadDepth::PartialTable,
             () = sleep_until(next_check_at) => depth = ReadDepth::PartialTable,
-            () = sleep(DELETION_POLL_INTERVAL), if runner.expects_deletions() => {
+            () = sleep(DELETION_POLL_INTERVAL), if expects_deletions => {
                 if !runner.has_lost_services().await {
                     continue;
                 }

@@ -3,6 +3,7 @@
 pub use crate::interface::host_addresses::host_addresses;
 pub use crate::interface::machine_addresses::{machine_addresses, machine_interfaces};
 pub use crate::interface::machine_macs::machine_macs;
+pub use crate::nft::events::TableEvents;
 pub use crate::nft::exclusion::{
     delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
 };

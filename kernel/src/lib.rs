@@ -209,4 +209,10 @@ pub trait Kernel: Send {
     /// Starts to reset the UDP flows that began without the source NAT of `rules`. Their services must exist.
     #[doc(hidden)]
     fn reset_untranslated_flows(&mut self, _rules: &ConntrackRules) {}
+
+    /// Waits until some of lvsmesh's nftables rules may have been deleted. Cancel safe.
+    #[doc(hidden)]
+    fn nft_rules_deleted(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }

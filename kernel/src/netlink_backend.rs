@@ -20,6 +20,7 @@ pub struct Linux {
     /// Opened on first use, and reopened after the module has been reloaded.
     ipvs: Option<Ipvs>,
     vrrp_daemons: VrrpDaemons,
+    nft_events: nft::events::TableEvents,
 }
 
 impl Linux {
@@ -29,7 +30,12 @@ impl Linux {
     ///
     /// If the process has no file descriptors left.
     pub fn open() -> Result<Self, KernelError> {
-        Ok(Self { addresses: Addresses::open()?, ipvs: None, vrrp_daemons: VrrpDaemons::default() })
+        Ok(Self {
+            addresses: Addresses::open()?,
+            ipvs: None,
+            vrrp_daemons: VrrpDaemons::default(),
+            nft_events: nft::events::TableEvents::default(),
+        })
     }
 
     /// Returns the rtnetlink connection for links and addresses.
@@ -74,6 +80,10 @@ impl Kernel for Linux {
 
     fn reset_untranslated_flows(&mut self, rules: &ConntrackRules) {
         conntrack::flows::delete_untranslated_in_background(rules);
+    }
+
+    async fn nft_rules_deleted(&mut self) {
+        self.nft_events.deleted().await;
     }
 
     async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {

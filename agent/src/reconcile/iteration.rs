@@ -126,6 +126,15 @@ impl<K: Kernel> RoundRunner<K> {
         &self.report
     }
 
+    /// Waits until this node's nftables rules may have been deleted, and makes the next round read them. Cancel safe.
+    pub(super) async fn nft_rules_deleted(&mut self) {
+        if !self.owned.marks && !self.owned.conntrack {
+            return std::future::pending().await;
+        }
+        self.kernel.nft_rules_deleted().await;
+        self.table_cache.expire_nft_rules();
+    }
+
     pub(super) fn drift_check_interval(&self) -> Duration {
         // With routed VIPs, a director that checks too rarely would be considered behind the log.
         let max_interval = if self.routed_tables.is_empty() {

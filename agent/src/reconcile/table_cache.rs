@@ -71,6 +71,10 @@ impl TableCache {
         self.table = None;
     }
 
+    pub(super) fn expire_nft_rules(&mut self) {
+        self.conntrack.expire();
+    }
+
     pub(super) fn drift_check_interval(&self) -> Duration {
         (self.last_partial_read_duration * INTERVAL_TO_CHECK_TIME_RATIO)
             .clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
