@@ -21,4 +21,5 @@ mod observability;
 mod releases;
 mod routed;
 mod security;
+mod sites;
 mod vrrp;

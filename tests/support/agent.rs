@@ -1,5 +1,6 @@
 //! One `lvs-agent` on one machine of a lab.
 
+use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -43,6 +44,7 @@ pub struct Agent {
     max_open_files: Option<u32>,
     trusted_ca: Option<PathBuf>,
     core_count: Option<u32>,
+    imitates_rhel8: bool,
     process: Option<Process>,
 }
 
@@ -61,6 +63,7 @@ impl Agent {
             max_open_files: None,
             trusted_ca: None,
             core_count: None,
+            imitates_rhel8: std::env::var_os("LVSMESH_RHEL8").is_some(),
             process: None,
         };
         // A director lists only its management address, as `init` and `join` would write it.
@@ -132,6 +135,11 @@ impl Agent {
         self.core_count = Some(count);
     }
 
+    /// Refuses the agent what RHEL 8 lacks, from the next start on. `LVSMESH_RHEL8` does that for every agent.
+    pub fn imitate_rhel8(&mut self) {
+        self.imitates_rhel8 = true;
+    }
+
     /// Runs without `--insecure` although no certificates are configured, for a fleet with its own CA.
     #[must_use]
     pub fn with_own_ca(self) -> Self {
@@ -187,14 +195,16 @@ impl Agent {
             .release_directory
             .as_ref()
             .map_or_else(|| binary_path(name), |release| release.join(name));
-        let mut command = match self.max_open_files {
-            None => Command::new(file),
-            Some(max) => {
-                let mut command = Command::new("prlimit");
-                command.arg(format!("--nofile={max}:{max}")).arg(file);
-                command
-            }
-        };
+        let mut words: Vec<OsString> = Vec::new();
+        if self.imitates_rhel8 {
+            words.push(concat!(env!("CARGO_MANIFEST_DIR"), "/support/rhel8").into());
+        }
+        if let Some(max) = self.max_open_files {
+            words.extend(["prlimit".into(), format!("--nofile={max}:{max}").into()]);
+        }
+        words.push(file.into());
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
         if let Some(ca_file) = &self.trusted_ca {
             command.env("SSL_CERT_FILE", ca_file);
         }

@@ -15,7 +15,7 @@ use crate::split_brain::Detector;
 use crate::{link, timing};
 
 /// UDP port for probes (discard). No virtual service uses it, so the holder itself receives the datagram.
-const PORT: u16 = 9;
+pub const PORT: u16 = 9;
 
 /// A UDP server that replies with its node's name and the request without its first byte. It stops on drop.
 #[derive(Debug)]

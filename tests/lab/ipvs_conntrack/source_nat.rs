@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
 
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
@@ -11,8 +12,8 @@ use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::reference::http_timeout;
 
 use super::{
-    apply, both_families, connect, dual_stack_lab, greeting, pool, serve_tcp, shell, wait_for,
-    wait_for_success,
+    TABLE, apply, both_families, connect, dual_stack_lab, greeting, pool, serve_tcp, shell,
+    wait_for, wait_for_success,
 };
 
 const SERVER_PORT: u16 = 8080;
@@ -119,4 +120,52 @@ fn source_nat_serves_across_a_failover_and_a_flush_and_leaves_nothing_behind() {
         let after = kernel_state();
         if after == before { Ok(()) } else { Err(format!("{after:?}, expected {before:?}")) }
     });
+}
+
+/// Sends a datagram from a socket that keeps its port, and returns the reply.
+fn ask_again(socket: &UdpSocket) -> Result<(), String> {
+    // An earlier datagram's ICMP error fails one call.
+    socket.send(b"?").and_then(|_| socket.recv(&mut [0; 64])).map(drop).map_err(|it| it.to_string())
+}
+
+#[test]
+fn udp_client_that_was_already_sending_gets_replies_and_a_flush_is_undone_at_once() {
+    let lab = dual_stack_lab();
+    // The real server has no route to the client's second address, so only a translated datagram gets a reply.
+    lab.run_on(CLIENT.0, "ip address add 203.0.113.9/32 dev eth0");
+    for name in [LVS_1.0, LVS_2.0] {
+        lab.run_on(name, &format!("ip route add 203.0.113.9 via {}", CLIENT.1));
+    }
+    serve_tcp(lab.node(RS_1.0), SERVER_PORT);
+    serve_udp(lab.node(RS_1.0));
+    let fleet = Fleet::start_on(lab, &Options { without_witness: true, ..Options::default() });
+    let keys = "port: 80, vip: web, pool: web, forwarding: nat, source_nat: true";
+    let tcp_only = format!(
+        "pools:\n{}services:\n- {{ name: tcp, {keys} }}\n",
+        pool("web", &[RS_1.1], SERVER_PORT)
+    );
+    apply(&fleet, "", tcp_only.clone());
+    fleet.ctl.fail_over(&["--to", LVS_1.0]);
+    wait_for(&fleet, "TCP is served", || connect(&fleet, (VIP, 80).into()).map(drop));
+
+    let socket = fleet.client().namespace.run_inside(|| UdpSocket::bind("203.0.113.9:0")).unwrap();
+    socket.connect((VIP, 80)).unwrap();
+    socket.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    std::thread::scope(|scope| {
+        let changer = scope.spawn(|| {
+            apply(&fleet, "", format!("{tcp_only}- {{ name: udp, protocol: udp, {keys} }}\n"));
+        });
+        while !changer.is_finished() {
+            let _refused = ask_again(&socket);
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
+    wait_for(&fleet, "the early client gets replies", || ask_again(&socket));
+
+    // Each flush follows a read of the table, so the periodic check is 5 s away.
+    let flush_and_wait = "nft flush ruleset; timeout 4 sh -c 'until nft list tables | grep lvsmesh; do sleep 0.1; done'";
+    for _ in 0..3 {
+        assert!(shell(&fleet, LVS_1.0, flush_and_wait).contains(TABLE));
+    }
+    wait_for(&fleet, "the client still gets replies", || ask_again(&socket));
 }

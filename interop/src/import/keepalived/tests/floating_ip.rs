@@ -1,6 +1,7 @@
 //! Tests for director pairs that have only a VIP, tracking and notify scripts.
 
-use lvsmesh_core::model::Failback;
+use lvsmesh_core::document::feature_level;
+use lvsmesh_core::model::{Attach, Failback};
 
 use super::*;
 
@@ -145,5 +146,32 @@ fn mail_and_scripts_that_keepalived_ignores_are_not_imported() {
             .track
             .script
             .is_empty()
+    );
+}
+
+#[test]
+fn link_local_gateway_is_imported_in_each_form() {
+    let gateway = |others: &str| format!("virtual_ipaddress {{\n fe80::1/64\n {others}\n}}\n");
+    let on_eth1 = instance_conf(2, &gateway("2001:db8:1::1/64")).replace("eth0", "eth1");
+    let excluded = format!("{VIP_BLOCK}virtual_ipaddress_excluded {{\n fe80::1/64\n}}\n");
+    for (text, address_counts) in [
+        (instance_conf(1, &gateway("")), &[1][..]),
+        (instance_conf(1, &excluded), &[2]),
+        (instance_conf(1, &gateway("2001:db8::1/64")) + &on_eth1, &[2, 2]),
+    ] {
+        let document = import_pair(&text, "").document;
+        let counts: Vec<usize> = document.vips.iter().map(|vip| vip.addresses.len()).collect();
+        assert_eq!(counts, address_counts, "{text}");
+        assert!(document.vips.iter().all(|vip| vip.attach == Attach::Address), "{text}");
+        assert_eq!(feature_level::level(&document), 9, "{text}");
+    }
+    let released_form = import_pair(&instance_conf(1, &gateway("2001:db8::1/64")), "");
+    assert!(feature_level::level(&released_form.document) < 9 && !released_form.report.differs);
+    let report =
+        import_pair(&instance_conf(1, &format!("use_vmac\n{}", gateway("2001:db8::1"))), "").report;
+    assert!(
+        report.differs && report.text().contains("works only as a next hop"),
+        "{}",
+        report.text()
     );
 }

@@ -1,0 +1,31 @@
+//! Sites that differ from the reference deployment: only IPv6, link-local gateways, RHEL 8, and bonds.
+
+mod bonds;
+mod ipv6_only;
+mod link_local;
+mod rhel8;
+mod router_advertisements;
+
+use std::net::IpAddr;
+use std::process::Command;
+use std::time::Duration;
+
+use lvsmesh_tests::document::CLIENT;
+use lvsmesh_tests::probe::probe_once;
+use lvsmesh_tests::{Lab, eventually};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+fn wait_until_answered_by(lab: &Lab, address: impl Into<IpAddr>, name: &str) {
+    let address = address.into();
+    eventually(&format!("{name} answers for {address}"), TIMEOUT, || {
+        probe_once(lab.node(CLIENT.0), address).filter(|it| it == name)
+    });
+}
+
+/// Returns the standard output of a script.
+fn output_of(lab: &Lab, name: &str, script: &str) -> String {
+    let run = || Command::new("sh").args(["-c", script]).output();
+    let output = lab.node(name).namespace.run_inside(run).expect("the shell starts");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
