@@ -256,8 +256,13 @@ pub(in crate::plan) fn hides_found_address(observed: &Observed, owned: &Owned) -
 /// Whether the ARP sysctls hide another program's copy of a VIP that lvsmesh has put on `lo`. Scripts put it on a
 /// device such as `dummy0` or `tunl0`. A device with a subnet of its own answers whatever these sysctls are.
 pub(in crate::plan) fn hides_other_copy(observed: &Observed, owned: &Owned) -> bool {
+    // The record may lack a marked VIP.
+    let own_on_loopback =
+        observed.addresses.iter().filter(|it| it.interface == LOOPBACK && is_owned(it, owned));
+    let present: BTreeSet<IpAddr> = own_on_loopback.map(|it| it.address).collect();
     let is_vip = |it: &Address| {
-        it.address.is_ipv4() && owned.addresses.contains(&(LOOPBACK.to_owned(), it.address))
+        let is_recorded = || owned.addresses.contains(&(LOOPBACK.to_owned(), it.address));
+        it.address.is_ipv4() && (present.contains(&it.address) || is_recorded())
     };
     let has_subnet = |device: &str| {
         let mut addresses = observed.addresses.iter().filter(|it| it.interface == device);
