@@ -23,9 +23,12 @@ pub(crate) fn operators(meter: &mut Meter, count: usize) {
 }
 
 pub(crate) fn tokens(meter: &mut Meter, count: usize) {
+    /// `init` creates one token for directors and one for real servers.
+    const INITIAL_COUNT: usize = 2;
+
     meter.start_fleet();
     meter.start();
-    for _ in 0..count {
+    for _ in INITIAL_COUNT..count {
         let _command = meter.ctl(&["token", "create"]).expect_success();
     }
     let _list = meter.ctl(&["token", "list"]).expect_success();
