@@ -33,6 +33,7 @@ use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::kernel_planner::{self, ServiceView};
+use lvsmesh_core::model::internal::PoolIndex;
 use lvsmesh_core::model::{Document, Member, NoQuorum, NodeId};
 use lvsmesh_core::peer_identity::SECOND_INIT;
 use lvsmesh_core::released_text::internal::PeerError;
@@ -93,8 +94,9 @@ fn fleet_status_at(
     );
     let mut critical_nodes = critical_real_server_nodes(state, &services);
     services.extend(kernel_planner::explain_trials(state));
+    let pools = PoolIndex::new(state.document());
     let to_service_status = |view| v1::ServiceStatus {
-        pending_checks: count_unchecked_real_servers(view, state, raft, responses),
+        pending_checks: count_unchecked_real_servers(view, &pools, state, raft, responses),
         ..service_status(view, &facts)
     };
     let to_node_status = |member: &Member| v1::NodeStatus {

@@ -11,6 +11,7 @@ pub mod ipvs;
 mod node;
 mod notifications;
 mod pool;
+mod pool_index;
 mod routed_vips;
 mod routes_and_rules;
 mod secret;
@@ -24,6 +25,7 @@ mod vip;
 /// Items that other lvsmesh crates need. They may change in any release.
 pub mod internal {
     pub use super::failover_set::SetName;
+    pub use super::pool_index::PoolIndex;
 }
 
 use std::time::Duration;

@@ -8,6 +8,7 @@ use lvsmesh_core::failover::internal::SetOutage;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::kernel_planner::ServiceView;
 use lvsmesh_core::kernel_planner::internal::set_directors;
+use lvsmesh_core::model::internal::PoolIndex;
 use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_core::routed_vips::{Director, route_without};
 use lvsmesh_core::state::State;
@@ -175,6 +176,7 @@ pub(crate) fn critical_real_server_nodes(
     state: &State,
     services: &[ServiceView],
 ) -> BTreeMap<String, String> {
+    let pools = PoolIndex::new(state.document());
     let mut nodes = BTreeMap::new();
     for service in services {
         let name = &service.name;
@@ -184,8 +186,7 @@ pub(crate) fn critical_real_server_nodes(
             ready.retain(|it| !it.suspect);
         }
         let is_single_node = ready.windows(2).all(|pair| pair[0].node == pair[1].node);
-        let has_no_checks =
-            state.document().pool(&service.pool).is_some_and(|pool| pool.checks.is_empty());
+        let has_no_checks = pools.get(&service.pool).is_some_and(|pool| pool.checks.is_empty());
         for node in ready
             .iter()
             .filter(|_| is_single_node || has_no_checks)

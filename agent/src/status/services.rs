@@ -1,6 +1,7 @@
 //! Status and warnings of services and their real servers.
 
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
+use lvsmesh_core::model::internal::PoolIndex;
 use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{RealServerState, Severity};
@@ -41,12 +42,13 @@ pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceSt
 /// checks are for another revision, or if their results have not been replicated to this node.
 pub(super) fn count_unchecked_real_servers(
     view: &ServiceView,
+    pools: &PoolIndex<'_>,
     state: &State,
     raft: &RaftStatus,
     responses: &NodeResponses,
 ) -> u32 {
     let checker = health_checker_status(responses);
-    let has_checks = state.document().pool(&view.pool).is_some_and(|pool| !pool.checks.is_empty());
+    let has_checks = pools.get(&view.pool).is_some_and(|pool| !pool.checks.is_empty());
     // An agent before 0.2.0 does not report its health check progress.
     if !has_checks || checker.is_some_and(|it| it.level < 4) {
         return 0;

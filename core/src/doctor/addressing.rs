@@ -8,6 +8,7 @@ use ipnet::IpNet;
 
 use super::finding::{Check, Finding};
 use crate::kernel_planner::Interfaces;
+use crate::model::internal::PoolIndex;
 use crate::model::{Document, Member, Role, Vip};
 use crate::state::State;
 
@@ -207,11 +208,12 @@ impl<'a> UnmanagedServers<'a> {
     pub fn new(state: &'a State, document: &'a Document) -> Self {
         let registered: BTreeSet<&IpAddr> = state.members().flat_map(|it| &it.addresses).collect();
         let (mut pools, mut visited) = (BTreeMap::new(), BTreeSet::new());
+        let index = PoolIndex::new(document);
         for service in &document.services {
             if !visited.insert((&service.pool, service.forwarding.keeps_ports())) {
                 continue;
             }
-            for pool in document.tiers(service) {
+            for pool in index.tiers(service) {
                 for server in state.real_servers(pool) {
                     let needs_vip = service.forwarding_to(server).keeps_ports();
                     if needs_vip && !registered.contains(&server.address) {

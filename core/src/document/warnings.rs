@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::failover_sets;
 use super::service::loopback;
+use crate::model::internal::PoolIndex;
 use crate::model::{
     Attach, Connections, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource,
     Registry, Scheduler, Service, text,
@@ -29,8 +30,9 @@ pub fn advice(document: &Document) -> Vec<String> {
 
 /// Warns about VIPs that can use none of their service's real servers.
 fn address_family_warnings(document: &Document) -> impl Iterator<Item = String> {
-    document.services.iter().enumerate().filter_map(|(index, service)| {
-        let PoolSource::Listed(pool) = &document.pool(&service.pool)?.source else { return None };
+    let pools = PoolIndex::new(document);
+    document.services.iter().enumerate().filter_map(move |(index, service)| {
+        let PoolSource::Listed(pool) = &pools.get(&service.pool)?.source else { return None };
         let has_no_real_server = |vip: &_| !pool.is_empty() && document.real_servers_for_vip(service, pool, *vip).next().is_none();
         let vip = service.served(document.vip(&service.vip)?).find(has_no_real_server)?;
         Some(format!(
@@ -221,9 +223,10 @@ fn unknown_check_target_warnings(document: &Document) -> impl Iterator<Item = St
 fn connection_count_warnings(document: &Document) -> impl Iterator<Item = String> {
     let routed =
         document.services.iter().enumerate().filter(|(_, it)| document.routed_group(it).is_some());
-    routed.filter_map(|(index, service)| {
+    let pools = PoolIndex::new(document);
+    routed.filter_map(move |(index, service)| {
         let has_threshold = |pool: &Pool| matches!(&pool.source, PoolSource::Listed(servers) if servers.iter().any(|it| it.upper_threshold > 0));
-        let setting = if document.tiers(service).any(has_threshold) {
+        let setting = if pools.tiers(service).any(has_threshold) {
             "upper_threshold"
         } else if [Scheduler::Lc, Scheduler::Wlc, Scheduler::Sed, Scheduler::Nq, Scheduler::Ovf].contains(&service.scheduler) {
             service.scheduler.name()
@@ -236,13 +239,14 @@ fn connection_count_warnings(document: &Document) -> impl Iterator<Item = String
 
 /// Warns about hash schedulers that refuse clients or starve real servers.
 fn hash_scheduler_warnings(document: &Document) -> impl Iterator<Item = String> {
-    document.services.iter().enumerate().filter_map(|(index, service)| {
+    let pools = PoolIndex::new(document);
+    document.services.iter().enumerate().filter_map(move |(index, service)| {
         let name = &service.name;
         if service.scheduler == Scheduler::Dh {
             return Some(format!("services[{index}].scheduler: {}", dh_zero_weight_warning(name)));
         }
         let is_weighted_hash = matches!(service.scheduler, Scheduler::Sh | Scheduler::Mh);
-        let PoolSource::Listed(listed) = &document.pool(is_weighted_hash.then_some(&service.pool)?)?.source else { return None };
+        let PoolSource::Listed(listed) = &pools.get(is_weighted_hash.then_some(&service.pool)?)?.source else { return None };
         let weights = || listed.iter().map(|it| u64::from(it.weight));
         let (slots, needed): (u64, u64) = if service.scheduler == Scheduler::Sh {
             (256, weights().sum())

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::held_groups;
 use crate::document::warnings::{summarize_names, truncate_warnings};
-use crate::model::internal::SetName;
+use crate::model::internal::{PoolIndex, SetName};
 use crate::model::{Document, Failback, Forwarding, Listen, PoolSource, Service, Vip};
 
 pub(in crate::document) fn warnings(document: &Document) -> Vec<String> {
@@ -86,8 +86,9 @@ fn service_names(document: &Document, predicate: impl Fn(&Service) -> bool) -> O
 
 /// Warns about NAT services whose replies follow the real servers' own routes.
 fn return_route_warning(document: &Document) -> Option<String> {
+    let pools = PoolIndex::new(document);
     let uses_nat = |service: &Service| {
-        document.tiers(service).any(|pool| match &pool.source {
+        pools.tiers(service).any(|pool| match &pool.source {
             PoolSource::Listed(listed) => listed.iter().any(|it| {
                 service.forwarding_to(it) == Forwarding::Nat && !it.address.is_loopback()
             }),

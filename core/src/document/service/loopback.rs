@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use crate::document::grammar::Findings;
+use crate::model::internal::PoolIndex;
 use crate::model::{Document, Forwarding, Pool, PoolSource, Service};
 
 const REMEDY: &str = "give that real server `forwarding: dr` and the service's port";
@@ -47,9 +48,10 @@ pub(super) fn validate(
 
 /// Warns about each service that uses NAT for a loopback address.
 pub(in crate::document) fn warnings(document: &Document) -> impl Iterator<Item = String> {
-    document.services.iter().enumerate().filter_map(|(index, service)| {
+    let pools = PoolIndex::new(document);
+    document.services.iter().enumerate().filter_map(move |(index, service)| {
         let (_, address) =
-            document.tiers(service).find_map(|pool| nat_targets(service, pool).first().copied())?;
+            pools.tiers(service).find_map(|pool| nat_targets(service, pool).first().copied())?;
         Some(format!("services[{index}]: {}; {REMEDY}", describe_problem(service, address)))
     })
 }
