@@ -1,6 +1,7 @@
 //! Maps the document's interface names, which come from the first file that has them, to each director's own.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use lvsmesh_core::document::faults;
 use lvsmesh_core::model::{Document, Vip, VipRoute, VipRule};
@@ -17,10 +18,37 @@ pub(super) fn find_vip_group<'a>(
     document: &'a Document,
 ) -> Option<&'a Vip> {
     let groups = document.vips.iter().filter(|vip| match instance.main_address() {
-        Some(address) => vip.addresses.contains(&address),
+        Some(address) => is_imported_into(vip, address, instance, document),
         None => vip.addresses.is_empty() && vip.vrrp.vrid == instance.vrrp.vrid,
     });
     groups.min_by_key(|vip| vip.interface != instance.interface)
+}
+
+/// Whether an address of `instance` is in `vip`. Of several groups with the same link-local address, that is the one
+/// most like the instance.
+fn is_imported_into(
+    vip: &Vip,
+    address: IpAddr,
+    instance: &VrrpInstance,
+    document: &Document,
+) -> bool {
+    let has_address = |group: &Vip| group.addresses.contains(&address);
+    if !has_address(vip) || vip.scoped(address).1.is_none() {
+        return has_address(vip);
+    }
+    let lines = || instance.addresses.iter();
+    let is_like = |group: &Vip| {
+        let shares_other = group.served().any(|other| lines().any(|it| it.address == other));
+        let mut interfaces = lines()
+            .filter(|it| it.address == address)
+            .map(|it| it.interface.as_ref().unwrap_or(&instance.interface));
+        (
+            shares_other,
+            group.vrrp.vrid == instance.vrrp.vrid,
+            interfaces.any(|it| *it == group.interface),
+        )
+    };
+    document.vips.iter().filter(|it| has_address(it)).map(is_like).max() == Some(is_like(vip))
 }
 
 /// Returns the `interfaces` table of the director's `agent.toml`. Reports the names that it cannot map.
@@ -79,7 +107,17 @@ fn address_pairs<'a>(instance: &'a VrrpInstance, document: &'a Document) -> Vec<
         .collect();
     let mut pairs = Vec::new();
     for vip in document.held() {
-        let names = vip.addresses.iter().filter_map(|address| local_names.get(address));
+        let is_identifying = |address: &&IpAddr| match vip.scoped(**address) {
+            (_, None) => true,
+            // The instance may list a link-local address on several interfaces.
+            (_, Some(_)) => {
+                vip.served().next().is_none()
+                    && instance.addresses.iter().filter(|it| it.address == **address).count() == 1
+                    && is_imported_into(vip, **address, instance, document)
+            }
+        };
+        let names =
+            vip.addresses.iter().filter(is_identifying).filter_map(|it| local_names.get(it));
         pairs.extend(names.map(|local| (&vip.interface, *local)));
     }
     pairs

@@ -71,10 +71,13 @@ fn is_advertised_by(instance: &VrrpInstance, vip: &Vip) -> bool {
     if instance.addresses.is_empty() {
         return vip.addresses.is_empty() && vip.vrrp.vrid == instance.vrrp.vrid;
     }
-    instance
-        .addresses
-        .iter()
-        .any(|it| it.interface.is_none() && vip.addresses.contains(&it.address))
+    // Another group may have the same link-local address.
+    let is_same = |address: IpAddr| {
+        vip.addresses.contains(&address)
+            && (vip.scoped(address).1.is_none()
+                || (vip.served().next().is_none() && vip.vrrp.vrid == instance.vrrp.vrid))
+    };
+    instance.addresses.iter().any(|it| it.interface.is_none() && is_same(it.address))
 }
 
 /// Collects the address labels in `labels`. Where the files differ, the first label is used.

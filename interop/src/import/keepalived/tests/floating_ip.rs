@@ -153,13 +153,16 @@ fn mail_and_scripts_that_keepalived_ignores_are_not_imported() {
 fn link_local_gateway_is_imported_in_each_form() {
     let gateway = |others: &str| format!("virtual_ipaddress {{\n fe80::1/64\n {others}\n}}\n");
     let on_eth1 = instance_conf(2, &gateway("2001:db8:1::1/64")).replace("eth0", "eth1");
+    let alone = instance_conf(1, &gateway(""));
     let excluded = format!("{VIP_BLOCK}virtual_ipaddress_excluded {{\n fe80::1/64\n}}\n");
     for (text, address_counts) in [
-        (instance_conf(1, &gateway("")), &[1][..]),
+        (alone.clone(), &[1][..]),
         (instance_conf(1, &excluded), &[2]),
+        (alone.clone() + &alone.replace("eth0", "eth1").replace("A1", "A2"), &[1, 1]),
         (instance_conf(1, &gateway("2001:db8::1/64")) + &on_eth1, &[2, 2]),
     ] {
-        let document = import_pair(&text, "").document;
+        let Import { document, report, .. } = import_pair(&text, "");
+        assert!(!report.text().contains("cannot map"), "{}", report.text());
         let counts: Vec<usize> = document.vips.iter().map(|vip| vip.addresses.len()).collect();
         assert_eq!(counts, address_counts, "{text}");
         assert!(document.vips.iter().all(|vip| vip.attach == Attach::Address), "{text}");
