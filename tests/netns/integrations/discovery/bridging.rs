@@ -56,10 +56,14 @@ services: [{{ name: web, vip: web, port: 80, pool: web }}]",
 
 /// Waits for a probe, and answers it with this HTTP status.
 fn answer_probe(listener: &TcpListener, status: u16) {
-    let (mut connection, _) = eventually("a probe", TIMEOUT, || listener.accept().ok());
-    connection.set_read_timeout(Some(TIMEOUT)).expect("it is open");
-    let lines = BufReader::new(&connection).lines().map(Result::unwrap);
-    assert!(lines.take_while(|line| !line.is_empty()).count() > 0);
+    let mut connection = eventually("a probe", TIMEOUT, || {
+        let (connection, _) = listener.accept().ok()?;
+        connection.set_read_timeout(Some(TIMEOUT)).expect("it is open");
+        let lines = BufReader::new(&connection).lines().map_while(Result::ok);
+        // A probe that the agent has cancelled sends nothing.
+        let has_request = lines.take_while(|line| !line.is_empty()).count() > 0;
+        has_request.then_some(connection)
+    });
     let response = format!("HTTP/1.0 {status} -\r\nContent-Length: 0\r\n\r\n");
     connection.write_all(response.as_bytes()).expect("it is sent");
 }
@@ -88,7 +92,11 @@ services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
     fleet.wait_for_status("it is ready", TIMEOUT, |it| it.services[0].ready == 1);
 
     registry.publish(&[(LVS_2, 3)]);
-    for status in [200, 503, 200, 503, 200, 200] {
+    // The regular check may probe too when the pool changes. After a success, it waits for its interval.
+    for _ in 0..5 {
+        answer_probe(&listener, 200);
+    }
+    for status in [503, 200, 503, 200, 200] {
         answer_probe(&listener, status);
     }
     assert_eq!(real_servers(&fleet).get(RS_1), Some(&3));
