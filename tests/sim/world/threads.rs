@@ -255,7 +255,7 @@ impl World {
         let to = node_index(NodeId(message.to));
         match self.route_raft_message(node, to) {
             Some((at, to)) => {
-                self.schedule(at, Event::RaftMessage { to, message: Box::new(message) })
+                self.schedule(at, Event::RaftMessage { to, message: Box::new(message) });
             }
             None => self.break_stream(node, to),
         }
