@@ -10,7 +10,7 @@ use crate::model::{Attach, Vip};
 
 /// The usual lifetime of an address behind the egress filter.
 pub const FENCED_LIFETIME: Duration = Duration::from_secs(10);
-/// The lifetime behind the egress filter beside more than [`MAX_OFTEN_RENEWED_IPV6_ADDRESSES`].
+/// The lifetime behind the egress filter when there are too many IPv6 addresses to renew often.
 pub const LONG_FENCED_LIFETIME: Duration = Duration::from_secs(300);
 /// Renewing this many IPv6 addresses every two seconds takes a few percent of a core.
 const MAX_OFTEN_RENEWED_IPV6_ADDRESSES: usize = 512;
