@@ -56,7 +56,7 @@ pub enum MachineError {
     #[error("this machine does not meet the requirements of a node:{}", .0.iter().map(|fault| format!("\n  {}: {}", fault.key, fault.message)).collect::<String>())]
     Unfit(Vec<Fault>),
     /// The address cannot be derived, because the machine has several or none.
-    #[error("this machine has {}", match .0.as_slice() { [] => "no address".to_owned(), several => format!("several addresses: {}", several.join(", ")) })]
+    #[error("this machine has {}", match .0.as_slice() { [] => "no address that is permanent and not a VIP".to_owned(), several => format!("several addresses: {}", several.join(", ")) })]
     Address(Vec<String>),
     #[error("no role is configured for this machine")]
     Undecided,
