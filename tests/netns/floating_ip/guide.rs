@@ -1,4 +1,4 @@
-//! `docs/guides/floating-ip.md`, with the package, systemd, HAProxy and PostgreSQL.
+//! `docs/guides/floating-ip.md` and `docs/guides/database.md`, with the package, systemd, HAProxy and PostgreSQL.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use lvsmesh_tests::pages::HttpClient;
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{eventually, timing};
 
-use super::{A, B, guide_code_blocks, untracked_pair_commands};
-use crate::releases::readme::markdown::fenced_blocks;
+use super::{A, B, untracked_pair_commands};
+use crate::releases::readme::markdown::{fenced_blocks, section};
 
 fn guide_code_block(language: &str, index: usize) -> String {
     fenced_blocks(include_str!("../../../docs/guides/floating-ip.md"), Some(language)).remove(index)
@@ -97,8 +97,9 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
     postgres(B, &format!("pg_basebackup -h {} -D data -R -c fast; {start}", LVS_1.1));
     site.run_commands(&untracked_pair_commands().concat());
     // The reload has to start the script runner. Each failed check logs whether the VIP is still there.
-    let recipe =
-        guide_code_blocks("### With PostgreSQL alone", "toml")[0].replace("17/main", "data");
+    let guide = include_str!("../../../docs/guides/database.md");
+    let text = section(guide, "### With PostgreSQL alone").expect("the guide has the section");
+    let recipe = fenced_blocks(text, Some("toml"))[0].replace("17/main", "data");
     let item = recipe.replace(
         "pg_isready -q",
         "pg_isready -q && echo >>/tmp/passed || { ip -o -4 address show to VIP >>/tmp/held; exit 1; }",
