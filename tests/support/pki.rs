@@ -25,6 +25,17 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
+impl CertificateFiles {
+    /// Creates a directory like the one that `lvsctl operator create --pem` writes.
+    pub fn copy_to(&self, directory: &Path) {
+        std::fs::create_dir(directory).expect("the directory is new");
+        for (file, name) in [(&self.ca, "ca.pem"), (&self.cert, "cert.pem"), (&self.key, "key.pem")]
+        {
+            std::fs::copy(file, directory.join(name)).expect("there is room");
+        }
+    }
+}
+
 impl CertificateAuthority {
     /// Creates a CA with a new key.
     #[must_use]

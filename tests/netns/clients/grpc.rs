@@ -1,12 +1,15 @@
 //! Third-party gRPC clients, which use only reflection and the proto files.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::peers::{Grpcurl, ResponseStream, call_with_python};
 use lvsmesh_tests::{Fleet, eventually};
 use serde_json::{Value, json};
+
+use crate::releases::readme::markdown::{fenced_blocks, section};
 
 fn call_control_rpc(client: &Grpcurl, method: &str, message: &Value) -> Result<Value, String> {
     client.call(&format!("lvsmesh.v1.Control/{method}"), message)
@@ -159,6 +162,26 @@ fn grpcurl_can_apply_watch_drain_and_roll_back() {
         seen,
         [(Some("1"), author), (Some("2"), author), (Some("3"), author), (Some("4"), author)]
     );
+}
+
+#[test]
+fn the_manuals_grpcurl_alias_gets_the_whole_document() {
+    let fleet = Fleet::start();
+    let extra_vip_keys = "\n    failover_set: front".to_owned();
+    fleet.apply(&Document { extra_vip_keys, ..Document::vip_only() });
+    let directory = fleet.lab.directory(CLIENT.0);
+    let credentials = directory.join("credentials");
+    fleet.ca.issue_operator(&directory, "reader").copy_to(&credentials);
+    let page = include_str!("../../../docs/reference/grpc.md");
+    let commands = fenced_blocks(section(page, "## Explore with grpcurl").unwrap(), Some("sh"));
+    let script = format!("grpcurl() {{ \"$0\" \"$@\"; }}\n{}", commands.concat());
+    let mut shell = Command::new("bash");
+    shell.args(["-O", "expand_aliases", "-ec", &script]).arg(Grpcurl::program());
+    shell.current_dir(credentials);
+    let output = fleet.client().namespace.run_inside(|| shell.output()).unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains("message Service"), "{output:?}");
+    assert!(printed.contains("\"front\"") && !printed.contains("is omitted"), "{printed}");
 }
 
 /// gRPC's C core rejects responses with long headers.
