@@ -1,6 +1,8 @@
 //! Deployment from files, following the guides: `[join]`, Ansible, containers and Kubernetes.
 
 mod ansible;
+mod backups;
+mod ci;
 mod container;
 mod examples;
 mod join;
