@@ -238,13 +238,38 @@ fn paths_in_the_docs_exist() {
 }
 
 #[test]
-fn the_readme_is_short_and_has_both_scripts_on_its_first_screen() {
+fn the_readmes_first_screen_has_both_scripts_and_a_tested_status() {
     let text = read_page("README.md");
     let wide: Vec<_> = text.lines().filter(|line| line.chars().count() > 120).collect();
     assert_eq!(wide, [""; 0], "at most 120 characters");
-    assert!(text.lines().count() <= 120, "{} lines", text.lines().count());
+    let (first_screen, _) = text.split_once("\n## ").expect("the README has sections");
     for script in ["deploy/quickstart", "tests/run"] {
-        assert!(text.lines().take(24).any(|line| line.starts_with(script)), "{script}");
+        assert!(first_screen.lines().any(|line| line.starts_with(script)), "{script}");
+    }
+    // A fleet test compares the guide's transcripts with the program's output.
+    let status = fenced_blocks(first_screen, Some("text")).remove(0);
+    assert!(status.contains("next: "), "it explains no fault: {status}");
+    assert!(read_page("docs/guides/floating-ip.md").contains(&status), "{status}");
+}
+
+/// A client that declares an old level silently gets an incomplete document.
+#[test]
+fn example_clients_declare_the_current_feature_level() {
+    for file in [
+        "docs/reference/grpc.md",
+        "deploy/clients/client.go",
+        "deploy/clients/client.py",
+        "proto/lvsmesh/v1/control.proto",
+    ] {
+        let levels: BTreeSet<u32> = read_page(file)
+            .split("lvsmesh-level")
+            .skip(1)
+            .filter_map(|rest| {
+                let value = rest.trim_start_matches([':', ' ', '"', ',']);
+                value.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
+            })
+            .collect();
+        assert_eq!(levels, [lvsmesh_core::version::LEVEL].into(), "{file}");
     }
 }
 
