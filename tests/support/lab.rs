@@ -19,6 +19,7 @@ use crate::{link, timing};
 
 /// First three octets of the management network on `mgmt0`.
 const MANAGEMENT_SUBNET: [u8; 3] = [172, 31, 0];
+const LOOPBACK_INDEX: u32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
@@ -397,6 +398,9 @@ impl Drop for Lab {
         }
         for node in &self.nodes {
             node.namespace.kill_processes();
+            // IPVS caches the route to a local IPv6 real server until `lo` goes down, and the route holds a reference
+            // to `eth0`. Deleting the switch would wait for that reference, and block all other deletions.
+            link::set_link_up(&node.namespace, LOOPBACK_INDEX, false);
         }
         if std::env::var_os("LVSMESH_KEEP").is_some() {
             for directory in

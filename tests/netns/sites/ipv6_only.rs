@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv6Addr, TcpListener, TcpStream};
-use std::process::Command;
 
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::Lvsctl;
@@ -134,25 +133,8 @@ fn wait_for_page_of(lab: &Lab, name: &str) {
     });
 }
 
-/// After this test, Linux 6.1 keeps a reference to one interface, and can then neither finish deleting namespaces nor
-/// load a network module. So the test boots a kernel of its own.
 #[test]
-fn pages_are_served_through_ipvs_before_and_after_a_failover() {
-    if std::env::var_os("LVSMESH_IN_VM").is_some() {
-        return assert_pages_survive_a_failover();
-    }
-    let mut boot = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
-    boot.arg("--virtual-time").arg(std::env::current_exe().unwrap());
-    let output = boot.arg("sites::ipv6_only::pages_").output().unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && printed.contains("1 passed"),
-        "{printed}\n{:?}",
-        output.status
-    );
-}
-
-fn assert_pages_survive_a_failover() {
+fn ipvs_serves_pages_before_and_after_a_failover() {
     Lab::require_ipvs();
     let lab = ipv6_only_lab();
     let servers = [RS_1, LVS_2];
