@@ -7,7 +7,7 @@ use super::ProjectedState;
 use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
 use crate::kernel_planner::{ServiceView, explain};
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
-use crate::service_health::Facts;
+use crate::service_health::{Facts, Reason, Verdict};
 use crate::state::State;
 
 pub(super) fn effects(
@@ -18,7 +18,7 @@ pub(super) fn effects(
     let facts = Facts::held(true);
     let mut working = views_by_name(state);
     working.retain(|_, view| {
-        !directors.unserved_groups.contains(&view.vip) && facts.verdict(view).failure().is_none()
+        !directors.unserved_groups.contains(&view.vip) && !facts.verdict(view).is_outage()
     });
     let mut effects = unserved_ports(state.document(), projected.next.document(), &working);
 
@@ -26,11 +26,13 @@ pub(super) fn effects(
     for view in explain(&projected.settled) {
         let Some(before) = working.get(&view.name) else { continue };
         let name = &view.name;
-        if let Some(failure) = facts.verdict(&view).failure() {
+        let verdict_before = facts.verdict(before);
+        if let Some(failure) = new_failure(&verdict_before, &facts.verdict(&view)) {
             effects.push(ClientEffect::new(Impact::Outage, failure.describe_for_service(name)));
             continue;
         }
-        if immediate.get(name).is_some_and(|it| facts.verdict(it).failure().is_some()) {
+        let fails = |it| new_failure(&verdict_before, &facts.verdict(it)).is_some();
+        if immediate.get(name).is_some_and(fails) {
             let description = format!(
                 "service {name} waits until its real servers' agents have applied the change"
             );
@@ -43,6 +45,12 @@ pub(super) fn effects(
         }
     }
     effects
+}
+
+/// Returns the failure in `after` if clients are worse off than `before`. A service that has failed can still carry
+/// traffic, for example below its quorum.
+fn new_failure<'a>(before: &Verdict, after: &'a Verdict) -> Option<&'a Reason> {
+    after.failure().filter(|_| after.is_outage() || before.failure().is_none())
 }
 
 fn views_by_name(state: &State) -> BTreeMap<String, ServiceView> {

@@ -211,6 +211,24 @@ fn service_without_its_real_servers_is_down_or_in_doubt() {
 }
 
 #[test]
+fn service_below_its_quorum_can_still_have_an_outage() {
+    let mut short = document();
+    short.pools[0].quorum = 3;
+    assert_eq!(
+        effects_of(&short, &directors(), |it| it.services[0].scheduler = Scheduler::Rr),
+        [""; 0]
+    );
+    assert_eq!(
+        effects_of(&short, &directors(), |it| it.pools[0].source = PoolSource::Listed(Vec::new())),
+        ["Outage: service http has no real server that gets traffic"]
+    );
+    assert_eq!(
+        effects_of(&short, &directors(), |it| it.services.clear()),
+        ["Outage: service http no longer serves tcp 192.0.2.100 port 80, tcp 192.0.2.101 port 80"]
+    );
+}
+
+#[test]
 fn unpredictable_keys_are_named_with_the_reason() {
     let route = || VipRoute::new("10.1.0.0/16".parse().unwrap());
     let routes = "`routes` changes, and the effect depends on the directors' other routes and on the network";
