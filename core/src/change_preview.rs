@@ -9,6 +9,7 @@ mod client_effects;
 mod keys;
 mod services;
 mod simulation;
+mod successions;
 #[cfg(test)]
 mod tests;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::successions::{Succession, successions};
 use super::{ProjectedState, addresses, keys, services};
 use crate::document::changed_keys::{self, ChangedKeys};
 use crate::model::internal::SetName;
@@ -57,14 +58,24 @@ pub fn client_effects(
     directors: &LiveDirectors,
 ) -> Vec<ClientEffect> {
     let mut effects = addresses::effects(state, &projected.next, directors);
-    effects.extend(services::effects(state, projected, directors));
-    effects.extend(unpredictable_keys(state.declared_document(), projected.next.document()));
+    let old = state.declared_document();
+    let new = projected.next.document();
+    let successions = successions(old, new);
+    effects.extend(services::effects(state, projected, directors, &successions));
+    effects.extend(unpredictable_keys(old, new, &successions));
+    // A service that succeeds several can have the same effect on the clients of each.
+    let mut descriptions = BTreeSet::new();
+    effects.retain(|effect| descriptions.insert(effect.description.clone()));
     effects.sort_by_key(|effect| std::cmp::Reverse(effect.impact));
     effects
 }
 
 /// Reports the changed keys whose effect cannot be foreseen. `new` has no groups on trial.
-fn unpredictable_keys(old: &Document, new: &Document) -> Vec<ClientEffect> {
+fn unpredictable_keys(
+    old: &Document,
+    new: &Document,
+    successions: &[Succession<'_>],
+) -> Vec<ClientEffect> {
     let mut effects = describe_keys("fleet", &changed_keys::of_fleet(&old.fleet, &new.fleet));
 
     let old_groups = by_name(&old.vips, |vip| &vip.name);
@@ -92,19 +103,19 @@ fn unpredictable_keys(old: &Document, new: &Document) -> Vec<ClientEffect> {
             name = pool.sorry.as_ref().and_then(|sorry| sorry.pool.as_ref());
         }
     }
-    for name in used_pools {
-        if let Some((old, new)) = old_pools.get(name).zip(new_pools.get(name)) {
+    let mut pool_pairs: BTreeSet<(&String, &String)> =
+        used_pools.into_iter().map(|name| (name, name)).collect();
+    pool_pairs.extend(successions.iter().map(|it| (&it.old.pool, &it.new.pool)));
+    for (old_name, name) in pool_pairs {
+        if let Some((old, new)) = old_pools.get(old_name).zip(new_pools.get(name)) {
             effects
                 .extend(describe_keys(&format!("pools/{name}"), &changed_keys::of_pool(old, new)));
         }
     }
 
-    let old_services = by_name(&old.services, |service| &service.name);
-    for service in &new.services {
-        if let Some(old) = old_services.get(&service.name) {
-            let changed = changed_keys::of_service(old, service);
-            effects.extend(describe_keys(&format!("services/{}", service.name), &changed));
-        }
+    for Succession { old, new } in successions {
+        let changed = changed_keys::of_service(old, new);
+        effects.extend(describe_keys(&format!("services/{}", new.name), &changed));
     }
     effects
 }

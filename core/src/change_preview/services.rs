@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::ProjectedState;
 use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
+use super::successions::Succession;
 use crate::kernel_planner::{ServiceView, explain};
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
 use crate::service_health::{Facts, Reason, Verdict};
@@ -14,6 +15,7 @@ pub(super) fn effects(
     state: &State,
     projected: &ProjectedState,
     directors: &LiveDirectors,
+    successions: &[Succession<'_>],
 ) -> Vec<ClientEffect> {
     let facts = Facts::held(true);
     let mut working = views_by_name(state);
@@ -23,11 +25,12 @@ pub(super) fn effects(
     let mut effects = unserved_ports(state.document(), projected.next.document(), &working);
 
     let immediate = views_by_name(&projected.next);
-    for view in explain(&projected.settled) {
-        let Some(before) = working.get(&view.name) else { continue };
-        let name = &view.name;
+    let settled = views_by_name(&projected.settled);
+    for Succession { old, new } in successions {
+        let name = &new.name;
+        let Some((before, view)) = working.get(&old.name).zip(settled.get(name)) else { continue };
         let verdict_before = facts.verdict(before);
-        if let Some(failure) = new_failure(&verdict_before, &facts.verdict(&view)) {
+        if let Some(failure) = new_failure(&verdict_before, &facts.verdict(view)) {
             effects.push(ClientEffect::new(Impact::Outage, failure.describe_for_service(name)));
             continue;
         }
@@ -38,7 +41,7 @@ pub(super) fn effects(
             );
             effects.push(ClientEffect::new(Impact::Gap, description));
         }
-        if ready_servers(before).is_disjoint(&ready_servers(&view)) {
+        if ready_servers(before).is_disjoint(&ready_servers(view)) {
             let description =
                 format!("service {name} gets only real servers that do not serve it now");
             effects.push(ClientEffect::new(Impact::Unpredictable, description));
@@ -82,7 +85,7 @@ fn unserved_ports(
 }
 
 /// Returns the protocol and ports of a service, unless the operator's own rules mark its packets.
-fn ports(service: &Service) -> Option<(Protocol, Vec<PortRange>)> {
+pub(super) fn ports(service: &Service) -> Option<(Protocol, Vec<PortRange>)> {
     match &service.listen {
         Listen::Port { protocol, port: 0 } => {
             Some((*protocol, vec![PortRange { first: 1, last: u16::MAX }]))

@@ -229,6 +229,41 @@ fn service_below_its_quorum_can_still_have_an_outage() {
 }
 
 #[test]
+fn service_that_takes_over_a_port_is_judged_like_its_predecessor() {
+    let mut before = document();
+    before.pools[1].source = PoolSource::Listed(Vec::new());
+    let dead = |listen: Listen| Service {
+        name: "dead".to_owned(),
+        pool: "unused".to_owned(),
+        listen,
+        ..document().services.remove(0)
+    };
+    let port = |port: u16| Listen::Port { protocol: Protocol::Tcp, port };
+    let outage = ["Outage: service dead has no real server that gets traffic"];
+    let directors = directors();
+    assert_eq!(effects_of(&before, &directors, |it| it.services[0] = dead(port(80))), outage);
+    assert_eq!(effects_of(&before, &directors, |it| it.services[0] = dead(marked(70, 90))), outage);
+    assert_eq!(effects_of(&before, &directors, |it| it.services.push(dead(port(81)))), [""; 0]);
+    // IPVS prefers the service of a port to one on all ports.
+    assert_eq!(effects_of(&before, &directors, |it| it.services.push(dead(port(0)))), [""; 0]);
+    before.services[0].listen = port(0);
+    assert_eq!(effects_of(&before, &directors, |it| it.services.push(dead(port(80)))), outage);
+}
+
+#[test]
+fn new_names_do_not_hide_unpredictable_keys() {
+    let effects = effects_of(&document(), &directors(), |it| {
+        it.pools[0].name = "web2".to_owned();
+        it.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
+        it.services[0] = Service::new("http2", "web", 80, "web2");
+    });
+    for start in ["pools/web2: `check` changes", "services/http2: `forwarding` changes"] {
+        let start = format!("Unpredictable: {start}");
+        assert!(effects.iter().any(|it| it.starts_with(&start)), "{effects:?}");
+    }
+}
+
+#[test]
 fn unpredictable_keys_are_named_with_the_reason() {
     let route = || VipRoute::new("10.1.0.0/16".parse().unwrap());
     let routes = "`routes` changes, and the effect depends on the directors' other routes and on the network";
