@@ -84,6 +84,8 @@ struct Placement {
     first_holder: Option<NodeId>,
     /// Why that director does not keep the set.
     reason_to_move: Option<String>,
+    /// The director that holds the set in the end, because no other can claim more of its groups.
+    last_holder: Option<NodeId>,
 }
 
 struct Outlook<'a> {
@@ -105,7 +107,11 @@ impl<'a> Outlook<'a> {
             };
             let reason_to_move = first_holder
                 .and_then(|holder| outlook.reason_to_move([old, new], set, holder, &candidates));
-            outlook.placements.insert(set, Placement { candidates, first_holder, reason_to_move });
+            let last_holder = candidates.iter().copied().min_by_key(|id| {
+                (outlook.unclaimable_groups(new, set, *id).len(), Some(*id) != first_holder)
+            });
+            let placement = Placement { candidates, first_holder, reason_to_move, last_holder };
+            outlook.placements.insert(set, placement);
         }
         outlook
     }
@@ -113,6 +119,15 @@ impl<'a> Outlook<'a> {
     fn lacks_interface(&self, director: NodeId, vip: &Vip) -> bool {
         let reported = self.directors.interfaces.get(&director).and_then(Option::as_ref);
         reported.is_some_and(|names| !names.contains(&vip.interface))
+    }
+
+    fn unclaimable_groups<'s>(
+        &self,
+        state: &'s State,
+        set: &'s SetName,
+        director: NodeId,
+    ) -> Vec<&'s Vip> {
+        state.document().groups_in(set).filter(|vip| self.lacks_interface(director, vip)).collect()
     }
 
     fn reason_to_move(
@@ -126,12 +141,7 @@ impl<'a> Outlook<'a> {
         if !candidates.contains(&holder) {
             return Some(format!("`directors` excludes {name}"));
         }
-        let unclaimable = |director: NodeId| -> Vec<&Vip> {
-            new.document()
-                .groups_in(set)
-                .filter(|vip| self.lacks_interface(director, vip))
-                .collect()
-        };
+        let unclaimable = |director: NodeId| self.unclaimable_groups(new, set, director);
         let on_holder = unclaimable(holder);
         if candidates.iter().any(|other| unclaimable(*other).len() < on_holder.len()) {
             return Some(format!("{name} has no interface `{}`", on_holder.first()?.interface));
@@ -148,7 +158,7 @@ impl<'a> Outlook<'a> {
     /// Returns the effects on addresses that are in the group `new` after the change.
     fn effects_on(&self, subject: &Subject<'_>, new: &Vip) -> Vec<ClientEffect> {
         let old = subject.old;
-        if let Some(cause) = self.reason_to_be_down(new) {
+        if let Some(cause) = self.reason_to_be_down(old, new) {
             return vec![subject.effect(Impact::Outage, &format!("is down: {cause}"))];
         }
         let mut effects = Vec::new();
@@ -177,16 +187,24 @@ impl<'a> Outlook<'a> {
         effects
     }
 
-    fn reason_to_be_down(&self, vip: &Vip) -> Option<String> {
-        let Placement { candidates, .. } =
+    fn reason_to_be_down(&self, old: &Vip, vip: &Vip) -> Option<String> {
+        let Placement { candidates, last_holder, .. } =
             self.placements.get(&vip.failover_set).filter(|_| !vip.is_routed())?;
         if candidates.is_empty() {
             let has_answers = !self.directors.interfaces.is_empty();
             return has_answers.then(|| "none of its `directors` is running".to_owned());
         }
-        candidates.iter().all(|id| self.lacks_interface(*id, vip)).then(|| {
-            Reason::Unclaimed(format!("no director has an interface `{}`", vip.interface))
-                .to_string()
+        let interface = &vip.interface;
+        if candidates.iter().all(|id| self.lacks_interface(*id, vip)) {
+            let cause = format!("no director has an interface `{interface}`");
+            return Some(Reason::Unclaimed(cause).to_string());
+        }
+        let holder = self.directors.holders.get(&old.failover_set);
+        let is_down_already = holder.is_some_and(|id| self.lacks_interface(*id, old));
+        (!is_down_already && self.lacks_interface((*last_holder)?, vip)).then(|| {
+            format!(
+                "no director can claim its whole failover set, and the holder lacks `{interface}`"
+            )
         })
     }
 

@@ -142,6 +142,27 @@ fn new_group_that_only_a_standby_can_claim_moves_the_others() {
 }
 
 #[test]
+fn group_that_the_holder_cannot_claim_with_the_others_is_down() {
+    let mut different = directors();
+    different.interfaces.insert(NodeId(2), Some(["eth0".to_owned(), "eth2".to_owned()].into()));
+    let mut before = document();
+    before.vips.push(Vip::new("mail", "eth1", 52, vec![ip(110)]));
+    let move_web = |it: &mut Document| it.vips[0].interface = "eth2".to_owned();
+    assert_eq!(
+        effects_of(&before, &different, move_web),
+        [
+            "Outage: VIP group web (192.0.2.100, 192.0.2.101) is down: no director can claim its whole failover set, \
+             and the holder lacks `eth2`"
+        ]
+    );
+    move_web(&mut before);
+    assert_eq!(
+        effects_of(&before, &different, |it| it.services[0].scheduler = Scheduler::Rr),
+        [""; 0]
+    );
+}
+
+#[test]
 fn what_the_fleet_does_not_serve_cannot_have_an_outage() {
     let remove_all = |it: &mut Document| (it.vips, it.services) = Default::default();
     let yielding = LiveDirectors { unserved_groups: ["web".to_owned()].into(), ..directors() };
