@@ -11,6 +11,7 @@ use crate::client::{Client, RequiredLevel, RetryPolicy};
 use crate::command::get::fetch_latest_revision;
 use crate::command::prompt::{self, Answer};
 use crate::error::{Exit, Failure};
+use crate::output::print_stderr;
 
 /// Maximum number of outages that a prompt or an error lists.
 const MAX_SHOWN_OUTAGES: usize = 20;
@@ -42,8 +43,12 @@ impl ChangeRequest {
 
         let asks_about_outages = may_prompt && !options.is_rollback && prompt::is_in_foreground();
         let plan = match asks_about_outages || options.refuse_outage {
-            true => self.predict_outages(client).await?,
-            false => v1::PlanResponse::default(),
+            true => self.predict_outages(client).await,
+            false => Ok(v1::PlanResponse::default()),
+        };
+        let plan = match options.refuse_outage {
+            true => plan?,
+            false => plan.or_else(continue_without_plan)?,
         };
         if options.refuse_outage {
             refuse_outages(&plan)?;
@@ -95,6 +100,16 @@ impl ChangeRequest {
     }
 }
 
+/// A plan for a prompt is only advice. An agent before 0.8.0 waits for every node, and compares the revision with its
+/// own, which may lag. The change itself reports a real conflict.
+fn continue_without_plan(failure: Failure) -> Result<v1::PlanResponse, Failure> {
+    if !matches!(failure.exit_code, Exit::TimedOut | Exit::Conflict) {
+        return Err(failure);
+    }
+    print_stderr(&format!("warning: the change was not checked for outages: {}", failure.message));
+    Ok(v1::PlanResponse::default())
+}
+
 fn refuse_outages(plan: &v1::PlanResponse) -> Result<(), Failure> {
     if !plan.outages.is_empty() {
         let failure =
@@ -121,4 +136,18 @@ fn shown_outages(plan: &v1::PlanResponse) -> Vec<String> {
         ));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_or_outdated_plan_is_skipped() {
+        let is_skipped = |exit| continue_without_plan(Failure::new(exit, "no plan")).is_ok();
+        assert_eq!(
+            [Exit::TimedOut, Exit::Conflict, Exit::Failed].map(is_skipped),
+            [true, true, false]
+        );
+    }
 }
