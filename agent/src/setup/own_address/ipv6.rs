@@ -41,7 +41,8 @@ impl<'a> Listed<'a> {
     /// Returns `None` for an address that must never be registered.
     fn kind(&self, has_vrrp_daemon: bool) -> Option<Kind> {
         let is_unusable = self.flags & (TEMPORARY | DEPRECATED | DAD_FAILED) != 0
-            || self.network.addr().is_unicast_link_local();
+            || self.network.addr().is_unicast_link_local()
+            || self.network.addr().is_loopback();
         // keepalived adds its VIPs without duplicate address detection. Most programs give them a host prefix.
         let skips_dad = self.flags & WITHOUT_DAD != 0;
         let is_like_vip = (has_vrrp_daemon && skips_dad) || self.network.prefix_len() == 128;
@@ -54,8 +55,9 @@ impl<'a> Listed<'a> {
     }
 }
 
-/// Chooses among the addresses of the interface that has `found`, given the contents of `/proc/net/if_inet6`. Of equal
-/// addresses, one in the network of `agent` wins. If the operator has to decide, the error lists the candidates.
+/// Chooses among the addresses of the interface that has `found`, given the contents of `/proc/net/if_inet6`. An
+/// address in the network of `agent` wins, unless it may be a VIP. If the operator has to decide, the error lists the
+/// candidates.
 pub(super) fn choose(
     listing: &str,
     found: Ipv6Addr,
@@ -67,12 +69,12 @@ pub(super) fn choose(
     let rank = |listed: &Listed<'_>| {
         let kind = listed.kind(has_vrrp_daemon).filter(|_| Some(listed.interface) == interface)?;
         let is_near_agent = matches!(agent, Some(IpAddr::V6(it)) if listed.network.contains(&it));
-        Some((kind, !is_near_agent))
+        Some((kind == Kind::PossibleVip, !is_near_agent, kind))
     };
     let best_rank = all.iter().filter_map(rank).min().ok_or_else(Vec::new)?;
     let best: Vec<&Listed<'_>> = all.iter().filter(|it| rank(it) == Some(best_rank)).collect();
     let addresses = || best.iter().map(|it| it.network.addr());
-    let is_ambiguous = best.len() > 1 && best_rank.0 != Kind::Assigned;
+    let is_ambiguous = best.len() > 1 && best_rank.2 != Kind::Assigned;
     let chosen = addresses().find(|it| *it == found).or_else(|| addresses().min());
     chosen.filter(|_| !is_ambiguous).ok_or_else(|| {
         best.iter().map(|it| format!("{} ({})", it.network.addr(), it.interface)).collect()
@@ -111,6 +113,15 @@ mod tests {
         assert_eq!(outcome(&[PRIVATE, SLAAC, STATIC], None, false), "2001:db8::41");
         assert_eq!(outcome(&[PRIVATE, deprecated, SLAAC], None, false), "2001:db8::5054:ff:fe00:1");
         assert_eq!(outcome(&[PRIVATE, deprecated], None, false), "0 candidates");
+    }
+
+    #[test]
+    fn address_that_the_fleet_reaches_wins_over_a_static_one() {
+        let storage = ("fd00::41/64", PERMANENT);
+        let agent = Some("2001:db8::1");
+        assert_eq!(outcome(&[SLAAC, storage], agent, false), "2001:db8::5054:ff:fe00:1");
+        let on_loopback = [("2001:db8::41/128", PERMANENT), ("::1/128", PERMANENT)];
+        assert_eq!(outcome(&on_loopback, agent, false), "2001:db8::41");
     }
 
     #[test]
