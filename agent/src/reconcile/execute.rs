@@ -42,6 +42,7 @@ pub(super) struct ExecutionResult {
 pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> ExecutionResult {
     let mut out = ExecutionResult::default();
     let mut failed = Failed::default();
+    let mut done: Vec<&Op> = Vec::new();
     for batch in kernel_batches(ops) {
         let mut ready: Vec<&Op> = Vec::with_capacity(batch.len());
         for op in batch {
@@ -55,7 +56,10 @@ pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Execut
         let outcomes = execute_batch(kernel, &ready).await;
         for (op, outcome) in ready.into_iter().zip(outcomes) {
             match outcome {
-                Ok(()) => out.success_count += 1,
+                Ok(()) => {
+                    out.success_count += 1;
+                    done.push(op);
+                }
                 Err(error) if is_already_removed(&op.action, &error) => {}
                 Err(error) => {
                     out.failures.push(match failed.cause(&op.action) {
@@ -72,7 +76,7 @@ pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Execut
         }
     }
     // This comes last, because a packet that finds no IPVS service yet creates another untranslated entry.
-    for op in ops {
+    for op in done {
         if let Action::Conntrack(ConntrackAction::Set(rules)) = &op.action {
             kernel.reset_untranslated_flows(rules);
         }
