@@ -222,8 +222,9 @@ impl AgentWatcher {
                 }
                 return Ok(AgentExit::Died);
             }
-            if pipe_closed && (self.agent_process.is_none() || self.death_fds().next().is_none()) {
-                // The agent died before the guard had another way to notice that.
+            if pipe_closed && self.agent_process.as_ref().and_then(AgentProcess::exit_fd).is_none()
+            {
+                // Without a pidfd, this may be the only sign, because waiting for the liveness lock can fail.
                 return Ok(AgentExit::Died);
             }
             if next_check_at.is_some_and(|at| at <= raw_now()) {
