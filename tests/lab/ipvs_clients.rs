@@ -31,8 +31,8 @@ struct Example {
 impl Example {
     fn under(heading: &str) -> Self {
         let block = fenced_blocks(section(PAGE, heading).expect(heading), Some("text")).remove(0);
-        let (command, output) = block.split_once('\n').unwrap();
-        let arguments = command.strip_prefix("$ ./client ").unwrap();
+        let (command, output) = block.split_once('\n').expect("a whole line");
+        let arguments = command.strip_prefix("$ ./client ").expect("it runs the client");
         Self { arguments: arguments.to_owned(), output: output.to_owned() }
     }
 }
@@ -83,7 +83,8 @@ services: [{{ name: web, vip: web, port: 80, scheduler: rr, forwarding: dr, pool
         let log = self.directory.join(format!("client-{}.log", self.started_count));
         let mut command = Command::new(&self.program[0]);
         command.args(&self.program[1..]).args(arguments.split(' ')).current_dir(&self.directory);
-        Process::start(&self.fleet.client().namespace, "client", &mut command, &log).unwrap()
+        Process::start(&self.fleet.client().namespace, "client", &mut command, &log)
+            .expect("tests/clients has built it")
     }
 
     fn assert_prints_the_example(&mut self, heading: &str) {
@@ -94,8 +95,9 @@ services: [{{ name: web, vip: web, port: 80, scheduler: rr, forwarding: dr, pool
     fn assert_drain_waits_for_a_connection(&mut self) {
         let namespace = self.fleet.client().namespace.clone();
         // Round robin gives one connection to each server.
-        let connections =
-            [(); 2].map(|()| namespace.run_inside(|| TcpStream::connect(HTTP_SERVICE)).unwrap());
+        let connections = [(); 2].map(|()| {
+            namespace.run_inside(|| TcpStream::connect(HTTP_SERVICE)).expect("the VIP is served")
+        });
         let example = Example::under("## Drain a real server");
         let mut drain = self.spawn(&example.arguments);
         self.fleet.wait_for_status("the drain", TIMEOUT, |status| !status.drains.is_empty());
@@ -104,15 +106,15 @@ services: [{{ name: web, vip: web, port: 80, scheduler: rr, forwarding: dr, pool
         });
         let pages = connections.map(|mut connection| {
             let mut page = String::new();
-            connection.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
-            connection.read_to_string(&mut page).unwrap();
+            connection.write_all(b"GET / HTTP/1.0\r\n\r\n").expect("it is still open");
+            connection.read_to_string(&mut page).expect("it is still open");
             page
         });
         assert!(pages.concat().contains(RS_1.0), "{pages:?}");
         assert_eq!(successful_output(drain), example.output);
         for _ in 0..2 {
             let server = namespace.run_inside(|| fetch_server_name(HTTP_SERVICE, http_timeout()));
-            assert_eq!(server.unwrap(), RS_2.0);
+            assert_eq!(server.expect("the other server works"), RS_2.0);
         }
     }
 

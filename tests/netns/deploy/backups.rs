@@ -28,7 +28,7 @@ fn set_up_the_timer(site: &Site, name: &str) {
         ("/etc/systemd/system/lvs-backup.timer", &guide_code_block("backups", "ini", 1)),
     ] {
         assert!(GUIDE.contains(path), "{path}");
-        std::fs::write(machine.host_path(path), text).unwrap();
+        std::fs::write(machine.host_path(path), text).expect("there is room");
     }
     machine.run_ok(start);
 }
@@ -42,7 +42,8 @@ fn lose_both_disks(site: &mut Site) {
     });
     for (name, archive) in archives {
         site.reimage(name);
-        std::fs::write(site.machine(name).host_path("/root/backup.tar"), archive).unwrap();
+        std::fs::write(site.machine(name).host_path("/root/backup.tar"), archive)
+            .expect("there is room");
         site.machine(name).run_ok("tar -xf backup.tar");
     }
     site.run_commands(INSTALL);
