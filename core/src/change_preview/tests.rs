@@ -8,7 +8,7 @@ use crate::command::{Apply, Candidate};
 use crate::model::internal::SetName;
 use crate::model::{
     Check, CheckKind, Document, Fleet, Forwarding, Listen, Marking, Pool, PoolSource, PortRange,
-    RealServer, Role, Scheduler, Service, Vip, VipRoute,
+    RealServer, Role, Scheduler, Service, Sorry, Vip, VipRoute,
 };
 
 fn ip(last: u8) -> IpAddr {
@@ -234,7 +234,7 @@ fn service_without_its_real_servers_is_down_or_in_doubt() {
 #[test]
 fn service_below_its_quorum_can_still_have_an_outage() {
     let mut short = document();
-    short.pools[0].quorum = 3;
+    short.pools[0].sorry = Some(Sorry { pool: None, quorum: 3, hysteresis: 0 });
     assert_eq!(
         effects_of(&short, &directors(), |it| it.services[0].scheduler = Scheduler::Rr),
         [""; 0]
