@@ -66,9 +66,9 @@ services: [{{ name: web, vip: web, port: 80, scheduler: rr, forwarding: dr, pool
         );
         fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
         fleet.wait_until_held_by(LVS_1.0);
-        fleet.wait_for_status("all is well", TIMEOUT, |status| {
-            status.summary.as_ref().is_some_and(|it| it.state == "serving")
-                && status.services.iter().any(|it| it.ready == 2)
+        eventually("all is well", TIMEOUT, || {
+            let status = fleet.ctl.run(&["status"]).out;
+            (status.starts_with("SERVING") && status.contains("2/2 ready")).then_some(())
         });
         fleet.wait_until_converged();
 
@@ -100,7 +100,7 @@ services: [{{ name: web, vip: web, port: 80, scheduler: rr, forwarding: dr, pool
         });
         let example = Example::under("## Drain a real server");
         let mut drain = self.spawn(&example.arguments);
-        self.fleet.wait_for_status("the drain", TIMEOUT, |status| !status.drains.is_empty());
+        self.fleet.wait_for_status("the drain", TIMEOUT, |status| status.services[0].ready == 1);
         timing::assert_no_fault_for("the client waits", Duration::from_secs(4), || {
             drain.try_wait().map(|_| drain.output())
         });
