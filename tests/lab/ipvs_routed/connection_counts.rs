@@ -39,9 +39,10 @@ fn drain_discovery_and_plan_count_connections_on_non_leader_directors() {
     assert!(on_rs_2 > 1);
 
     std::fs::write(&plan, document("", "", "", equal_weights(1))).unwrap();
+    // The pool loses its discovery source, which makes the effect unpredictable, and the count a lower bound.
     let plan_output = fleet.ctl.run(&["plan", "-f", &plan.to_string_lossy()]).out;
     assert!(
-        plan_output.contains(&format!("\n{on_rs_2} open connections are dropped")),
+        plan_output.contains(&format!("\nat least {on_rs_2} open connections are dropped")),
         "{plan_output}"
     );
     assert!(lvsctl(&fleet, "explain http").contains("routed through lvs-1 (ready), lvs-2 (ready)"));
