@@ -168,7 +168,8 @@ fn grpcurl_can_apply_watch_drain_and_roll_back() {
 fn the_manuals_grpcurl_alias_gets_the_whole_document() {
     let fleet = Fleet::start();
     let extra_vip_keys = "\n    failover_set: front".to_owned();
-    fleet.apply(&Document { extra_vip_keys, ..Document::vip_only() });
+    let extra_fleet_keys = ", no_quorum: auto".to_owned();
+    fleet.apply(&Document { extra_vip_keys, extra_fleet_keys, ..Document::vip_only() });
     let directory = fleet.lab.directory(CLIENT.0);
     let credentials = directory.join("credentials");
     fleet.ca.issue_operator(&directory, "reader").copy_to(&credentials);
