@@ -30,7 +30,7 @@ use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 use self::found_services::FoundServices;
 use super::execute::{DEFAULT_REMEDY, Failure, describe_error, execute_ops};
 use super::interface_monitor::Links;
-use super::report::{NodeReport, truncate_lines};
+use super::report::{KERNEL_NOT_READ_YET, NodeReport, truncate_lines};
 use super::table_cache::{ReadDepth, TableCache};
 use crate::crash_guard::Guard;
 use crate::node::expiry_pause::ExpiryPause;
@@ -617,6 +617,8 @@ fn non_routed_services(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
 pub(crate) fn interface_fault(vip: &Vip, links: &Links) -> Option<String> {
     let (name, interface) = (&vip.name, &vip.interface);
     match links.get(interface) {
+        // Every machine has `lo`, so the first listing is still to come.
+        None if links.is_empty() => Some(KERNEL_NOT_READ_YET.to_owned()),
         None => Some(format!("vips/{name}: this machine has no interface {interface}")),
         Some(link) if !link.up => Some(format!("vips/{name}: interface {interface} is down")),
         Some(link) if !link.usable() => {

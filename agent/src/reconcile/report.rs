@@ -17,6 +17,9 @@ use lvsmesh_core::state::{ReadinessReports, State};
 /// Maximum number of similar warnings to list before the rest are only counted.
 const MAX_LISTED_LINES: usize = 16;
 
+/// Why an agent that has just started is not ready.
+pub(super) const KERNEL_NOT_READ_YET: &str = "the agent has not read the kernel state yet";
+
 /// The state of the routed VIP groups after a round. Unlike the report, it is published even if unchanged, to show that
 /// the reconciler is alive.
 #[derive(Clone, Debug)]
@@ -87,7 +90,7 @@ pub struct NodeReport {
 impl Default for NodeReport {
     /// Returns the report before the first round, when nothing is known to be in place.
     fn default() -> Self {
-        let reason = "the agent has not read the kernel state yet";
+        let reason = KERNEL_NOT_READ_YET;
         Self {
             revision: 0,
             readiness: ReadinessReports::default(),

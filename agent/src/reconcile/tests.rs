@@ -349,14 +349,17 @@ async fn director_is_ineligible_when_vip_interface_is_missing_or_has_no_carrier(
         machine.runner.report().ineligible.as_deref(),
         Some("vips/web: interface eth0 has no carrier")
     );
-    machine
-        .runner
-        .run_round(&applied, &Holdings::default(), &Links::new(), ReadDepth::PartialTable)
-        .await;
-    assert_eq!(
-        machine.runner.report().ineligible.as_deref(),
-        Some("vips/web: this machine has no interface eth0")
-    );
+    let renamed = [("eth1".to_owned(), current_links["eth0"].clone())].into();
+    for (links, reason) in [
+        (renamed, "vips/web: this machine has no interface eth0"),
+        (Links::new(), "the agent has not read the kernel state yet"),
+    ] {
+        machine
+            .runner
+            .run_round(&applied, &Holdings::default(), &links, ReadDepth::PartialTable)
+            .await;
+        assert_eq!(machine.runner.report().ineligible.as_deref(), Some(reason));
+    }
 }
 
 #[tokio::test]
