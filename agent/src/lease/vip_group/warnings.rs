@@ -210,7 +210,8 @@ impl VipGroup {
         lines.extend(
             group.strangers(now).map(|it| format!("{}; {STRANGER_REMEDY}", describe_stranger(it))),
         );
-        if let Some(claim) = group.last_address_claim().filter(|_| coexist.is_occupied()) {
+        let is_used_without_adverts = coexist.is_occupied() && coexist.foreign(now).is_none();
+        if let Some(claim) = group.last_address_claim().filter(|_| is_used_without_adverts) {
             let claim = describe_claim(claim);
             lines.push(format!(
                 "{claim} but sends no VRRP adverts; not claiming the VIPs until it stops answering"
