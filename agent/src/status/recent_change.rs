@@ -1,5 +1,6 @@
 //! Names the latest revision as a possible cause of an outage.
 
+use lvsmesh_core::document::trials;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
@@ -7,9 +8,14 @@ use lvsmesh_proto::v1;
 /// Age in minutes from which a revision is no longer suspected.
 const MAX_AGE_MINUTES: u64 = 15;
 
-/// Returns a note about the latest revision, if it is recent and has a predecessor to return to.
+/// Returns a note about the latest revision, if it is recent and can be rolled back.
 pub(super) fn note(state: &State, now_ms: u64) -> Option<v1::Cause> {
     let latest = state.history().summaries().next_back().filter(|it| it.revision > 1)?;
+    // The end of a trial cannot be undone. The delta has each group that the revision changed, as it was before.
+    let replaced = &state.history().earlier().next_back()?.document.new;
+    if trials::rollback_fault(replaced, state.declared_document()).is_some() {
+        return None;
+    }
     // Whole minutes, so that a watched status does not change every second.
     let age = match now_ms.saturating_sub(latest.unix_ms) / 60_000 {
         0 => "less than a minute".to_owned(),
