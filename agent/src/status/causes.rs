@@ -124,7 +124,7 @@ impl Evidence<'_> {
     fn attribute(&self, warning: &Warning) -> Option<Attribution> {
         let whole_line = || Some(warning.line.clone());
         match &warning.topic {
-            Topic::Other | Topic::LostAddress { .. } => None,
+            Topic::Other | Topic::LostAddress { .. } | Topic::OtherRouter(_) => None,
             Topic::Unreachable(node) | Topic::SignOfLife(node) => {
                 Some((self.unreachable(node)?, None))
             }
@@ -549,13 +549,18 @@ fn renewal_step(nodes: &str) -> String {
 }
 
 fn describe_warning(warning: &Warning) -> v1::Cause {
+    let next_step = match &warning.topic {
+        Topic::LostAddress { next_step, .. } => next_step.clone(),
+        Topic::OtherRouter(group) => {
+            format!(
+                "if the fleet should serve it, follow docs/migrate.md to `lvsctl vip take {group}`"
+            )
+        }
+        _ => String::new(),
+    };
     v1::Cause {
         what: warning.line.clone(),
-        next_step: if let Topic::LostAddress { next_step, .. } = &warning.topic {
-            next_step.clone()
-        } else {
-            String::new()
-        },
+        next_step,
         command: warning.command.clone(),
         nodes: warning.topic.node().map(str::to_owned).into_iter().collect(),
         ..v1::Cause::default()

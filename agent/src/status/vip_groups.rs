@@ -179,10 +179,14 @@ pub(super) fn add_holder_warnings(
         let weight = if has_no_holder && !yields { Severity::Outage } else { Severity::Trouble };
         warnings.set_context(weight, "lvsctl vip status");
         let set = &vip.failover_set;
+        if !has_no_holder && status.silent && is_left_to_other_router(vip, responses) {
+            let line = format!("VIP group {name} is left to another VRRP router");
+            warnings.push_cause_only(Topic::OtherRouter(name.clone()), line);
+        }
         if yields {
-            warnings.push(format!(
-                "VIP group {name} has no holder, because another VRRP router is master"
-            ));
+            let line =
+                format!("VIP group {name} has no holder, because another VRRP router is master");
+            warnings.push_about(Topic::OtherRouter(name.clone()), line);
         } else if has_no_holder {
             let is_unknown = reason == Some(Reason::HolderUnknown);
             let is_advertised = is_unknown

@@ -56,6 +56,8 @@ pub(super) enum Topic {
         set: SetName,
         is_advertised: bool,
     },
+    /// The fleet leaves the VIP group to another VRRP router.
+    OtherRouter(String),
     /// A VIP group is held without a lease.
     NoLease {
         holder: String,
@@ -97,6 +99,7 @@ impl Topic {
             | Self::NeedsLeader
             | Self::BrokenLink { .. }
             | Self::NoHolder { .. }
+            | Self::OtherRouter(_)
             | Self::SinglePoint { .. }
             | Self::Other => None,
         }

@@ -128,6 +128,23 @@ fn status_follows_keepalived_and_the_fleet_claims_nothing_until_the_trial_ends()
 }
 
 #[test]
+fn status_leads_from_the_end_of_the_trial_to_the_takeover() {
+    let mut pair = Pair::on_trial("");
+    let _ended = pair.run("vip set web trial=false --wait ready").expect_success();
+    let status = eventually("the holder receives keepalived's adverts", TIMEOUT, || {
+        Some(pair.run("status").out).filter(|status| status.contains("yielding to it"))
+    });
+    assert!(!status.contains("sends no VRRP adverts"), "{status}");
+    assert!(!status.contains("lvsctl rollback"), "a rollback would be refused: {status}");
+    let first_step = status.lines().find(|line| line.contains("next:")).unwrap_or_default();
+    assert!(first_step.contains("lvsctl vip take web"), "{status}");
+
+    pair.take();
+    pair.wait_for_headline(0, "lvs-2 serves web");
+    assert!(!pair.run("status").out.contains("vip take"));
+}
+
+#[test]
 fn served_group_cannot_return_to_its_trial() {
     let mut pair = Pair::on_trial("");
     let ctl = pair.fleet.ctl.clone();
