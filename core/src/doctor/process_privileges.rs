@@ -9,7 +9,8 @@ pub const GATE: &str = "the filter needs Linux 5.8 or later, no TCX egress progr
     `SystemCallFilter=bpf` in the systemd unit, or in a container a seccomp profile that allows `bpf`; \
     `gate = false` under an uncommented `[beat]` in agent.toml disables it";
 /// The remedy for a lease thread that cannot raise its scheduling priority.
-pub const PRIORITY: &str = "set `LimitNICE=-20` in the systemd unit";
+pub const PRIORITY: &str = "set `LimitNICE=-20` in the systemd unit; a container must also allow that limit, \
+    as with `--ulimit nice=40`";
 
 /// The bit number and name of each capability that the agent requires. See capabilities(7).
 const REQUIRED_CAPABILITIES: [(u32, &str); 2] = [(12, "CAP_NET_ADMIN"), (13, "CAP_NET_RAW")];
