@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lvsmesh_core::model::Scheduler;
-use lvsmesh_core::plan::internal::{ConntrackAction, ObservedConntrack};
+use lvsmesh_core::plan::internal::{ConntrackAction, ConntrackRules, ObservedConntrack};
 use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{
     Action, Address, Destination, Globals, GlobalsAction, HostAction, MarksAction, Method,
@@ -62,6 +62,9 @@ pub struct FakeState {
     pub host_reads: usize,
     #[doc(hidden)]
     pub has_other_vrrp_daemon: bool,
+    /// Number of times that untranslated UDP flows were reset.
+    #[doc(hidden)]
+    pub flow_resets: usize,
 }
 
 /// A record of IPVS table reads since the last reset to the default.
@@ -106,6 +109,7 @@ impl FakeKernel {
             reads: Reads::default(),
             host_reads: 0,
             has_other_vrrp_daemon: false,
+            flow_resets: 0,
         };
         for (address, prefix) in [(IpAddr::from([127, 0, 0, 1]), 8), (IpAddr::from(LOOPBACK6), 128)]
         {
@@ -159,6 +163,10 @@ const LOOPBACK6: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 impl Kernel for FakeKernel {
     async fn has_other_vrrp_daemon(&mut self) -> bool {
         self.state().has_other_vrrp_daemon
+    }
+
+    fn reset_untranslated_flows(&mut self, _rules: &ConntrackRules) {
+        self.state().flow_resets += 1;
     }
 
     async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {

@@ -63,3 +63,17 @@ async fn director_converges_if_the_kernel_rejects_only_the_notrack_rules() {
     let report = machine.run_round(Tenure::None).await;
     assert!(has_table(&machine) && report.drift_repaired == 0, "{report:?}");
 }
+
+#[tokio::test]
+async fn flows_are_reset_once_and_only_after_the_kernel_has_accepted_the_rules() {
+    let mut machine = director_with_notrack(LVS_1);
+    machine.kernel.fail(1, Errno::ENOENT);
+    machine.run_round(Tenure::None).await;
+    assert!(!has_table(&machine));
+    assert_eq!(machine.kernel.state().flow_resets, 0);
+
+    for _ in 0..2 {
+        machine.run_round(Tenure::None).await;
+        assert_eq!(machine.kernel.state().flow_resets, 1);
+    }
+}
