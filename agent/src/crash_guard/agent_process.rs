@@ -30,6 +30,11 @@ impl AgentProcess {
         agent.is_parent().then_some(agent)
     }
 
+    #[cfg(test)]
+    pub(super) fn parent_without_pidfd() -> Self {
+        Self { pid: getppid(), handle: None }
+    }
+
     fn is_parent(&self) -> bool {
         getppid() == self.pid
     }

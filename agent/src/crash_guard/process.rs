@@ -618,6 +618,27 @@ mod tests {
     }
 
     #[test]
+    fn end_of_the_pipe_is_a_death_without_a_pidfd_although_the_liveness_lock_is_silent() {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        // A watcher that misses the death waits for ever.
+        std::thread::spawn(move || {
+            let run_dir = tempfile::tempdir().unwrap();
+            let page = SharedMemory::create(run_dir.path()).unwrap();
+            let (liveness_stream, _lock_watcher) = UnixStream::pair().unwrap();
+            let mut watcher = AgentWatcher {
+                agent_process: Some(AgentProcess::parent_without_pidfd()),
+                liveness_stream: Some(liveness_stream),
+                ..AgentWatcher::default()
+            };
+            let (mut pipe, agent_end) = io::pipe().unwrap();
+            drop(agent_end);
+            let mut routes = RouteSocket::open().unwrap();
+            sender.send(watcher.wait_for_agent_exit(&mut pipe, &page, &mut routes).unwrap())
+        });
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok(AgentExit::Died));
+    }
+
+    #[test]
     fn done_message_from_agent_counts_as_clean_exit() {
         assert_eq!(read_in_pieces("hold 3 192.0.2.1\ndone\n").1, Some(AgentExit::Clean));
     }
