@@ -7,3 +7,4 @@ mod ipv6;
 mod keepalived;
 mod neighbours;
 mod third_party;
+mod virtual_mac;

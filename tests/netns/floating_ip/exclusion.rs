@@ -144,6 +144,18 @@ fn rules_that_a_saved_firewall_restores_are_removed() {
 }
 
 #[test]
+fn rules_return_after_a_firewall_reload_without_waiting_for_the_periodic_check() {
+    let cluster = start_cluster();
+    cluster.set_tracked_app_health(B, false);
+    let wait = "sh -c 'until nft list tables | grep -q lvsmesh_exclusion; do sleep 0.1; done'";
+    cluster.lab.run_on(B, &format!("timeout 30 {wait}"));
+    // Each flush follows a write of the table, so the periodic check is 5 s away.
+    for _ in 0..3 {
+        cluster.lab.run_on(B, &format!("nft flush ruleset; timeout 4 {wait}"));
+    }
+}
+
+#[test]
 fn director_without_nft_warns_and_is_eligible_again_when_its_item_passes() {
     let mut cluster = start_cluster();
     cluster.set_tracked_app_health(B, false);
