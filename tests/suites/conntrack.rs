@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::process::Command;
+use std::time::Duration;
 
 use lvsmesh_core::model::{PortRange, Protocol};
 use lvsmesh_core::plan::ServiceKey;
@@ -10,6 +11,7 @@ use lvsmesh_core::plan::internal::{
 };
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Kernel, Linux, Scope};
+use tokio::time::timeout;
 
 use crate::{namespace, perform_all};
 
@@ -74,6 +76,21 @@ fn linux_external_changes_are_detected_and_a_saved_ruleset_can_be_restored() {
                 "{script}"
             );
             assert_eq!(rules.are_in_place(&observe(&mut kernel).await), is_intact, "{script}");
+        }
+    });
+}
+
+#[test]
+fn linux_reports_each_flush_even_if_it_precedes_the_first_wait() {
+    namespace::run(|| async {
+        let mut kernel = Linux::open().unwrap();
+        for flush in ["first", "second"] {
+            perform_all(&mut kernel, [ConntrackAction::Set(rules_of_every_kind())]).await;
+            assert!(Command::new("nft").args(["flush", "ruleset"]).status().unwrap().success());
+            let reported = timeout(Duration::from_secs(30), kernel.nft_rules_deleted()).await;
+            assert!(reported.is_ok(), "the {flush} flush");
+            let repeated = timeout(Duration::from_millis(500), kernel.nft_rules_deleted()).await;
+            assert!(repeated.is_err(), "nothing was deleted after the {flush} flush");
         }
     });
 }

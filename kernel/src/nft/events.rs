@@ -36,8 +36,8 @@ impl std::fmt::Debug for TableEvents {
 }
 
 impl TableEvents {
-    /// Waits until rules may have been deleted since the last call, also by this agent. Never returns if the kernel
-    /// refuses the subscription, so the caller still needs its periodic check. Cancel safe.
+    /// Waits until rules may have been deleted since the last call, also by this agent. The first call returns at once.
+    /// Never returns if the kernel refuses the subscription, so the caller still needs its periodic check. Cancel safe.
     pub async fn deleted(&mut self) {
         if let Some(quiet_until) = self.quiet_until {
             sleep_until(quiet_until).await;
@@ -51,9 +51,10 @@ impl TableEvents {
     }
 
     async fn wait(&mut self) -> io::Result<()> {
-        let socket = match &mut self.socket {
-            Some(socket) => socket,
-            None => self.socket.insert(subscribe()?),
+        let Some(socket) = &mut self.socket else {
+            // A deletion before the subscription is not reported, so the caller must look once.
+            self.socket = Some(subscribe()?);
+            return Ok(());
         };
         let mut is_deleted = false;
         let mut received = socket.recv_from_full().await;
