@@ -549,14 +549,12 @@ fn renewal_step(nodes: &str) -> String {
 }
 
 fn describe_warning(warning: &Warning) -> v1::Cause {
-    let next_step = match &warning.topic {
-        Topic::LostAddress { next_step, .. } => next_step.clone(),
-        Topic::OtherRouter(group) => {
-            format!(
-                "if the fleet should serve it, follow docs/migrate.md to `lvsctl vip take {group}`"
-            )
-        }
-        _ => String::new(),
+    let next_step = if let Topic::LostAddress { next_step, .. } = &warning.topic {
+        next_step.clone()
+    } else if let Topic::OtherRouter(group) = &warning.topic {
+        format!("if the fleet should serve it, follow docs/migrate.md to `lvsctl vip take {group}`")
+    } else {
+        String::new()
     };
     v1::Cause {
         what: warning.line.clone(),
