@@ -118,22 +118,26 @@ fn caller_without_a_certificate_gets_256_connections_and_16_kib_for_a_request() 
     let cluster = Cluster::start_fleet("strict", Topology::Pair);
     let file = cluster.lab.directory(CLIENT.0).join("request");
     // Returns the response's headers.
-    let enrol = |message_len: u32, header_len: usize| {
-        let message = vec![0; message_len as usize];
-        std::fs::write(&file, [&[0], &message_len.to_be_bytes()[..], &message].concat()).unwrap();
+    let enrol = |message_len: Option<u32>, header_len: usize| {
         let mut curl = Command::new("curl");
-        curl.args(["-ski", "--noproxy", "*", "-m", "20", "-X", "POST", "-T"]).arg(&file);
+        curl.args(["-ski", "--noproxy", "*", "-m", "20", "-X", "POST"]);
+        if let Some(length) = message_len {
+            let message = vec![0; length as usize];
+            std::fs::write(&file, [&[0], &length.to_be_bytes()[..], &message].concat()).unwrap();
+            curl.arg("-T").arg(&file);
+        }
         curl.args(["-H", &format!("long: {}", "x".repeat(header_len))]);
         curl.arg(format!("https://{VIP}:7400{ENROL_PATH}"));
         let output = cluster.lab.node(CLIENT.0).namespace.run_inside(|| curl.output()).unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     // The other headers take a few hundred bytes.
-    let response = enrol(16 << 10, 15 << 10);
+    let response = enrol(Some(16 << 10), 15 << 10);
     assert!(response.contains("decode%20Protobuf"), "zeros are read, but invalid: {response}");
-    let response = enrol((16 << 10) + 1, 1);
+    let response = enrol(Some((16 << 10) + 1), 1);
     assert!(response.contains("too%20large"), "{response}");
-    let response = enrol(1, 16 << 10);
+    // With a message, the agent would also reset the unfinished stream, and curl could then discard the response.
+    let response = enrol(None, 16 << 10);
     assert!(response.starts_with("HTTP/2 431"), "{response}");
 
     // Before HTTP/2 has begun, no keepalive closes a silent connection, so only the deadline does.
