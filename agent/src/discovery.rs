@@ -48,7 +48,7 @@ use crate::discovery::warnings::SourceWarnings;
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::passing_servers::PassingServers;
-use crate::fleet::served_state::ServedState;
+use crate::fleet::served_state::{Observer, ServedState};
 use crate::health::on_demand::OnDemandChecks;
 use crate::raft::Applied;
 use bridges::Bridges;
@@ -111,14 +111,15 @@ pub(crate) async fn run_with_checks(
         connection_tracker: fleet.clone(),
     };
     let (fleet, context) = (&fleet, &context);
-    let discover = |proposer: ServedState, state: watch::Receiver<Applied>| async move {
+    let discover = |serving: ServedState, state: watch::Receiver<Applied>| async move {
         local_results::take_over(fleet).await;
-        let mut rechecks = proposer.rechecks.subscribe();
+        let mut rechecks = serving.rechecks.subscribe();
         loop {
+            let observer = Observer::new(serving.clone(), rechecks.clone());
             tokio::select! {
                 biased;
-                Ok(()) = rechecks.changed() => proposer.refresh(),
-                () = supervise_sources(proposer.clone(), state.clone(), context.clone()) => return,
+                Ok(()) = rechecks.changed() => serving.refresh(),
+                () = supervise_sources(observer, state.clone(), context.clone()) => return,
             }
         }
     };

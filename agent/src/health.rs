@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::fleet::leader_task::{self, Proposer};
 use crate::fleet::local_service_health::CheckProgress;
-use crate::fleet::served_state::{ServedState, Servers};
+use crate::fleet::served_state::{Observer, ServedState, Servers};
 use crate::raft::Applied;
 pub use checks::CheckResources;
 use checks::Checks;
@@ -69,6 +69,7 @@ pub async fn run(
         async move {
             let (mut rechecks, mut without_retries) = (served_state.rechecks.subscribe(), Servers::new());
             loop {
+                let observer = Observer::new(served_state.clone(), rechecks.clone());
                 let scheduler = ProbeScheduler::with_max_in_flight(resources.max_in_flight());
                 let mut checks = Checks::new(resources.clone(), scheduler);
                 checks.progress = Progress::with_sender(progress.clone(), served_state.passing.clone());
@@ -85,7 +86,7 @@ pub async fn run(
                     biased;
                     () = reattached => {}
                     Ok(()) = rechecks.changed() => without_retries.clone_from(&rechecks.borrow_and_update()),
-                    () = run_checks(served_state.clone(), state.clone(), checks, resources.max_in_flight()) => return,
+                    () = run_checks(observer, state.clone(), checks, resources.max_in_flight()) => return,
                 }
             }
         }

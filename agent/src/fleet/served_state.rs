@@ -4,6 +4,8 @@
 //! log if it commits them promptly. Otherwise they go into a [`Journal`], which
 //! [`crate::controllers::local_journal_commit`] commits later.
 
+mod observer;
+
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
@@ -23,6 +25,7 @@ use super::set_authority::SetAuthority;
 use super::watch_channel::send_if_changed;
 use crate::lease::Tenure;
 use crate::raft::{Applied, ProposeError, RaftHandle};
+pub(crate) use observer::Observer;
 
 /// Time that the holder waits for a commit before it applies a command locally.
 const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,7 +52,7 @@ pub struct ServedState {
     authority: watch::Sender<SetAuthority>,
     /// Whether this node has lately served without a leader, and has not combined its results with the other holders'.
     pub(crate) has_served_alone: watch::Sender<bool>,
-    /// Restarts the health checks and discovery. Has the real servers that get no retries.
+    /// Restarts the health checks and discovery, and ends each [`Observer`]. Has the real servers that get no retries.
     pub(crate) rechecks: watch::Sender<Servers>,
     pub(crate) passing: PassingServers,
 }
@@ -218,10 +221,18 @@ impl ServedState {
     ///
     /// If the log does not commit the command and this node may not apply it locally.
     pub(crate) async fn submit(&self, command: Command) -> Result<(), ProposeError> {
-        if let Command::Discovered(result) = &command
+        match self.try_commit(&command).await {
+            Some(outcome) => outcome,
+            None => self.apply_locally(command).map(drop),
+        }
+    }
+
+    /// Proposes a command to the log. Returns `None` if the command belongs in the local journal instead.
+    async fn try_commit(&self, command: &Command) -> Option<Result<(), ProposeError>> {
+        if let Command::Discovered(result) = command
             && discovery_pause(&self.state(), &result.pool, true).is_some()
         {
-            return self.raft.propose(command).await.map(|_| self.refresh());
+            return Some(self.raft.propose(command.clone()).await.map(|_| self.refresh()));
         }
         // Propose directly only if the journal is empty, to preserve the order of commands.
         if !self.has_uncommitted_changes() && (self.can_commit() || !self.may_apply_locally()) {
@@ -233,19 +244,26 @@ impl ServedState {
                 biased;
                 proposed = self.raft.propose(command.clone()) => if proposed.is_ok() || !self.may_apply_locally() {
                     self.refresh();
-                    return proposed.map(drop);
+                    return Some(proposed.map(drop));
                 },
                 () = overdue => {}
             }
         }
-        self.apply_locally(command).map(drop)
+        None
     }
 
     /// Applies a command to the served state without waiting for the log. Returns the command's number in the journal.
     pub(crate) fn apply_locally(&self, command: Command) -> Result<u64, ProposeError> {
         self.refresh();
-        let mut local = self.lock();
-        let LocalChanges { journal, base_state, journal_progressed_at, .. } = &mut *local;
+        self.append_to_journal(&mut self.lock(), command)
+    }
+
+    fn append_to_journal(
+        &self,
+        local: &mut LocalChanges,
+        command: Command,
+    ) -> Result<u64, ProposeError> {
+        let LocalChanges { journal, base_state, journal_progressed_at, .. } = local;
         let cluster_version = base_state.state.cluster_version();
         if !command.is_allowed_at(cluster_version) {
             return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });

@@ -311,6 +311,17 @@ impl RaftHandle {
     }
 }
 
+#[cfg(test)]
+impl RaftHandle {
+    /// Returns the handle of a node that has applied `applied`, and has neither a leader nor a Raft thread.
+    pub(crate) fn without_leader(applied: Applied) -> Self {
+        let (_, state) = watch::channel(applied);
+        let (_, status) = watch::channel(RaftStatus::default());
+        let (inbox, _) = super::inbox::new_inbox(1);
+        Self::new(state, status, false, inbox, Arc::default(), Arc::default())
+    }
+}
+
 async fn wait_for_reply<T>(
     response: oneshot::Receiver<Result<T, ProposeError>>,
 ) -> Result<T, ProposeError> {

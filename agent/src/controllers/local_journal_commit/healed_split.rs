@@ -133,7 +133,7 @@ fn adopt_results(
             tracing::info!(
                 "adopted the results of another director that has served without a leader"
             );
-            // Before the new state is published, or the running checks would propose their failures again.
+            // While the journal is locked, so that no result that is based on the old state follows the adopted ones.
             serving.rechecks.send_replace(back);
         }
     });
