@@ -13,12 +13,13 @@
 //! | 6 | 0.4.0, commit 27f876d |
 //! | 7 | 0.5.0, commit dd03ea2 |
 //! | 8 | 0.6.0, commit a1f3327, and 0.7.0, commit 42f0655 |
-//! | 9 | 0.8.0 |
+//! | 9 | 0.8.0, commit 031156e |
+//! | 10 | 0.9.0 |
 //!
 //! [`crate::document::feature_level`] gives the levels of document keys, and [`Feature`] those of everything else.
 
 /// The feature level of this release, and the cluster version of a fleet that it creates.
-pub const LEVEL: u32 = 9;
+pub const LEVEL: u32 = 10;
 
 /// The feature level of the oldest release, which every release can read.
 pub const OLDEST: u32 = 2;

@@ -166,7 +166,7 @@ func main() {
 	}
 	control := agents[0]
 	// The feature level of the .proto files. Without it, the agent omits newer keys from the document.
-	unlimited := metadata.AppendToOutgoingContext(context.Background(), "lvsmesh-level", "9")
+	unlimited := metadata.AppendToOutgoingContext(context.Background(), "lvsmesh-level", "10")
 	ctx, cancel := context.WithTimeout(unlimited, 5*time.Minute)
 	defer cancel()
 

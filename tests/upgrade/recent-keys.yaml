@@ -16,6 +16,8 @@ vips:
     failover_set: db
     directors: [lvs-1]
     vrrp: { vrid: 52 }
+  - { name: watched, addresses: [192.168.3.201], interface: eth0, trial: true, vrrp: { vrid: 53 } }
+  - { name: gateway, addresses: ["fe80::1"], interface: eth0, attach: address, vrrp: { vrid: 54, version: 3 } }
 pools:
   - name: web
     check: { kind: tcp }

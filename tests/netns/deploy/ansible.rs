@@ -122,7 +122,7 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     assert!(!succeeded && output.contains(&format!("because {FIRST_HOST} failed")));
     site.machine(B).run_ok("pkill -CONT --exact lvs-agent");
     site.machine(A).retry_until_ok(&format!(
-        "lvs-agent --version | grep 0.7.0; lvsctl status; {}",
+        "lvs-agent --version | grep 0.8.0; lvsctl status; {}",
         converged_command(2)
     ));
     traffic.wait_until_served_by("lvs");

@@ -210,7 +210,7 @@ fn refused_take_leaves_the_group_on_trial() {
 fn older_client_ends_no_trial_but_still_hands_the_vip_back() {
     // Without preemption, only a hand-back returns the VIP.
     let mut pair = Pair::on_trial("nopreempt");
-    let old = Lvsctl { release_directory: Some(release_dir("previous")), ..pair.fleet.ctl.clone() };
+    let old = Lvsctl { release_directory: Some(release_dir("level8")), ..pair.fleet.ctl.clone() };
     let visible = old.run(&["get"]).expect_success();
     let _applied =
         old.apply(&visible.replace("priority: 150", "priority: 151"), &[]).expect_success();

@@ -71,8 +71,13 @@ fn data_and_snapshot_of_a1f3327_load_without_loss() {
 }
 
 #[test]
+fn data_and_snapshot_of_42f0655_load_without_loss() {
+    assert_loads_without_loss("42f0655", 8);
+}
+
+#[test]
 fn data_and_snapshot_of_the_previous_release_load_without_loss() {
-    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], 8);
+    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], 9);
 }
 
 fn parse(text: &str) -> Value {

@@ -27,7 +27,7 @@ const ARP_CLIENT: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
 /// profile, a failover that waits for the lease to expire loses about 2,000.
 const MAX_PLANNED_FAILOVER_LOSS: u64 = 1000;
 
-/// Returns the directory with the binaries of `previous` (level 8), `level7` to `level3`, or `oldest` (level 2).
+/// Returns the directory with the binaries of `previous` (level 9), `level8` to `level3`, or `oldest` (level 2).
 pub(crate) fn release_dir(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
     assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build {name}` first");
