@@ -43,6 +43,7 @@ pub(crate) fn reference_vip() -> Vip {
         labels: Vec::new(),
         failover_set: Default::default(),
         trial: false,
+        keep_prefix: false,
         directors: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),

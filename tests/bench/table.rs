@@ -163,6 +163,7 @@ fn document_with_weight(options: &Options, weight: u32) -> Document {
         labels: Vec::new(),
         failover_set: Default::default(),
         trial: false,
+        keep_prefix: false,
         directors: Vec::new(),
         routes: Vec::new(),
         rules: Vec::new(),

@@ -159,6 +159,7 @@ fn random_document(rng: &mut Rng) -> Document {
             labels: Vec::new(),
             failover_set: Default::default(),
             trial: false,
+            keep_prefix: false,
             directors: Vec::new(),
             routes: Vec::new(),
             rules: Vec::new(),

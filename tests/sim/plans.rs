@@ -15,7 +15,8 @@ use crate::operator::site_for;
 use crate::world::plans::{Comparison, compare};
 
 /// The keys of a VIP group that the engine does not act on, or that select another engine group altogether.
-const OTHER_KEYS: [&str; 7] = ["name", "garp", "vrrp", "routes", "rules", "routed", "trial"];
+const OTHER_KEYS: [&str; 8] =
+    ["name", "garp", "vrrp", "routes", "rules", "routed", "trial", "keep_prefix"];
 
 /// The keys whose gap arises in the kernel or in the clients' caches. The simulator has no such gap.
 const GAPS_OUTSIDE_THE_ENGINE: [&str; 4] = ["attach", "interface", "labels", "virtual_mac"];

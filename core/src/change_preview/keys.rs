@@ -40,7 +40,7 @@ const CLASSES: &[Class] = &[
         ("Vrrp",         "vrid virtual_mac coexist"),
     ]),
     unpredictable("the effect depends on the directors' other routes and on the network", &[
-        ("Vip",      "routes rules"),
+        ("Vip",      "routes rules keep_prefix"),
         ("VipRoute", "to via interface source metric table blackhole"),
         ("VipRule",  "priority from to fwmark interface table"),
     ]),

@@ -245,6 +245,7 @@ fn vip() -> impl Strategy<Value = Vip> {
                     failover_set: SetName::DEFAULT,
                     directors: Vec::new(),
                     trial: false,
+                    keep_prefix: false,
                     routes: Vec::new(),
                     rules: Vec::new(),
                     routed: Routed::default(),

@@ -24,6 +24,7 @@ macro_rules! tree {
 // Declared after `tree!` so that they can use the macro.
 mod declarations;
 mod every_key;
+mod routers;
 mod service;
 mod vrrp;
 

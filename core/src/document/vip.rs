@@ -67,6 +67,10 @@ settings! {
         "Only watches the group, while another program serves it. Health checks run, but the fleet never claims the \
          addresses, and changes no kernel for the group or its services. Ending a trial cannot be undone")
         .defaults_to(literal!(false)) => trial.since(9);
+    Key::new("keep_prefix", Kind::Boolean,
+        "Adds one IPv4 VIP in each subnet with its prefix length instead of as a host address, unless an address of \
+         the machine overlaps that subnet. Requires `attach: address`")
+        .defaults_to(literal!(false)) => keep_prefix.since(10);
 }
 
 settings! {
@@ -250,6 +254,12 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         if vip.vrrp.virtual_mac && vip.attach != Attach::Responder {
             findings
                 .add(format!("{path}.vrrp.virtual_mac"), "needs `attach: responder`")
+                .depends_on([format!("{path}.attach")]);
+        }
+        if vip.keep_prefix && vip.attach != Attach::Address {
+            findings
+                .add(format!("{path}.keep_prefix"), "needs `attach: address`")
+                .hint("only then are the addresses on the holder's interface")
                 .depends_on([format!("{path}.attach")]);
         }
         if vip.is_ipv6_only() {

@@ -55,6 +55,10 @@ pub struct Vip {
     /// Whether the fleet only watches the group: no agent claims it, or changes its kernel for it (ADR 0007).
     #[doc(hidden)]
     pub trial: bool,
+    /// Whether one IPv4 VIP in each subnet is added with its prefix length, unless an address of the machine overlaps
+    /// that subnet. Only with [`Attach::Address`].
+    #[doc(hidden)]
+    pub keep_prefix: bool,
 }
 
 impl Vip {
@@ -84,6 +88,7 @@ impl Vip {
             rules: Vec::new(),
             routed: Routed::default(),
             trial: false,
+            keep_prefix: false,
         }
     }
 

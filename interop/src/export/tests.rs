@@ -321,6 +321,7 @@ fn sample_vip_group() -> Vip {
         routed: Default::default(),
         failover_set: Default::default(),
         trial: false,
+        keep_prefix: false,
         directors: Vec::new(),
     }
 }

@@ -235,6 +235,7 @@ fn build_vips_and_services(
                 preference: group.preference.clone(),
                 failover_set: group.failover_set.clone(),
                 trial: false,
+                keep_prefix: false,
                 directors: group.directors.clone(),
                 garp: group.garp,
                 arbiters: Vec::new(),

@@ -196,8 +196,8 @@ fn restore_trials(sent: &mut Document, current: &Document, level: u32, restored:
     }
 }
 
-/// Restores the keys of held VIP groups. Drops `vrrp.sources` if the client has changed the adverts' family, and a
-/// prefix length or a label if it has removed the address.
+/// Restores the keys of held VIP groups. Drops `vrrp.sources` if the client has changed the adverts' family, a
+/// prefix length or a label if it has removed the address, and the keys that need `attach: address` without that.
 fn restore_vip_keys(
     sent: &mut Document,
     current: &Document,
@@ -215,6 +215,7 @@ fn restore_vip_keys(
         group
             .labels
             .retain(|(it, _)| sent.attach == Attach::Address && sent.addresses.contains(it));
+        group.keep_prefix &= sent.attach == Attach::Address;
         if sent.is_ipv6_only() != group.is_ipv6_only() {
             group.vrrp.sources.clear();
         }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::model::TlsFiles;
 use crate::model::WebhookFormat;
+use crate::model::{Attach, Vip};
 use crate::model::{By, Check, CheckKind, NewServers, OnFailure, Pool, Service, Sorry, Through};
 use crate::version::{LEVEL, UNDECLARED};
 
@@ -107,7 +108,7 @@ fn webhook_tls_and_format_survive_round_trip_through_older_client() {
 
 #[test]
 fn newer_vip_keys_and_health_checks_survive_round_trip_through_older_client() {
-    use crate::model::{Check, CheckKind, Pool, Vip, VipRoute};
+    use crate::model::{Check, CheckKind, Pool, VipRoute};
     let address = "192.0.2.1".parse().unwrap();
     let mut vip = Vip::new("web", "eth0", 1, vec![address]);
     vip.prefixes.insert(address, 24);
@@ -163,7 +164,7 @@ fn ipv6_loopback_real_server_needs_level_6_and_survives_round_trip_through_older
 
 #[test]
 fn vip_probe_key_and_addressless_groups_survive_round_trip_through_older_client() {
-    let plain = crate::model::Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
+    let plain = Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
     let mut document = Document { vips: vec![plain.clone(), plain.clone()], ..Document::default() };
     (document.vips[0].name, document.vips[0].addresses, document.vips[1].probe) =
         ("role".into(), vec![], false);
@@ -186,4 +187,27 @@ fn older_client_does_not_reenable_service_probes() {
         ["services[0].probe", "services[0].passive_check"]
     );
     assert_eq!(visible, document);
+}
+
+/// Asserts that `vip` needs level 10 only for the key at `path`, and that an older client preserves it.
+fn assert_level_10_key_survives_round_trip(vip: Vip, path: &str) -> Document {
+    let current = Document { vips: vec![vip], ..Document::default() };
+    let need = newest_unsupported_key(&current, 9).unwrap();
+    assert_eq!((need.path.as_str(), need.level), (path, 10));
+    assert_eq!(for_client(&current, 10), current);
+    let mut sent = for_client(&current, 9);
+    assert!(level(&sent) < 10);
+    assert!(keep_hidden(&mut sent, &current, 10).is_empty(), "a current client can remove it");
+    assert_eq!(keep_hidden(&mut sent, &current, 9), [path]);
+    assert_eq!(sent, current);
+    current
+}
+
+#[test]
+fn older_client_preserves_keep_prefix_while_the_group_has_attach_address() {
+    let plain = Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
+    let vip = Vip { attach: Attach::Address, keep_prefix: true, ..plain.clone() };
+    let current = assert_level_10_key_survives_round_trip(vip, "vips[0].keep_prefix");
+    let mut sent = Document { vips: vec![plain], ..Document::default() };
+    assert!(keep_hidden(&mut sent, &current, 9).is_empty());
 }

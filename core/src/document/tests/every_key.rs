@@ -43,6 +43,7 @@ fn tree_with_rare_keys() -> Value {
         vips: [{
             name: "web", addresses: ["192.0.2.1"], interface: "eth0", attach: "address", probe: false, unnumbered: true,
             vrrp: { vrid: 1, sources: ["192.0.2.11"] }, labels: [{ address: "192.0.2.1", label: "eth0:1" }],
+            keep_prefix: true,
             routes: [
                 { to: "10.1.0.0/16", via: "192.0.2.9", interface: "eth0", source: "192.0.2.1", metric: 5, table: 9 },
                 { to: "10.2.0.0/16", blackhole: true },

@@ -198,7 +198,7 @@ mod tests {
             KubernetesSource: service namespace port token_file ca_file verify cert_file key_file
             NacosSource: service group namespace clusters password_file verify ca_file cert_file key_file interval
             Pool: name real_servers discovery check min_healthy sorry quorum hysteresis on_failure new_servers slow_start suspect
-            Vip: name addresses excluded interface attach preference garp vrrp arbiters unnumbered probe routes rules routed labels failover_set directors trial
+            Vip: name addresses excluded interface attach preference garp vrrp arbiters unnumbered probe routes rules routed labels failover_set directors trial keep_prefix
             AddressLabel: address label
             VipRoute: to via interface source metric table blackhole
             VipRule: priority from to fwmark interface table

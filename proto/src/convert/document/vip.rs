@@ -81,6 +81,7 @@ impl From<&Vip> for v1::Vip {
             arbiters: vip.arbiters.iter().map(ToString::to_string).collect(),
             unnumbered: vip.unnumbered,
             trial: vip.trial,
+            keep_prefix: vip.keep_prefix,
             probe: (!vip.probe).then_some(false),
             routes: vip.routes.iter().map(Into::into).collect(),
             rules: vip.rules.iter().map(Into::into).collect(),
