@@ -41,7 +41,7 @@ const CLASSES: &[Class] = &[
     ]),
     unpredictable("the effect depends on the directors' other routes and on the network", &[
         ("Vip",      "routes rules keep_prefix"),
-        ("VipRoute", "to via interface source metric table blackhole"),
+        ("VipRoute", "to via interface source metric table blackhole onlink"),
         ("VipRule",  "priority from to fwmark interface table"),
     ]),
     unpredictable("a director gives the group up if it no longer passes this test of its network", &[

@@ -25,6 +25,9 @@ settings! {
     Key::new("blackhole", Kind::Boolean,
         "Drop packets to this destination. Cannot be combined with `via` or `interface`").defaults_to(literal!(false))
         => blackhole.omit_default();
+    Key::new("onlink", Kind::Boolean,
+        "Treat the gateway as directly reachable, even if it is in no subnet of the interface. Requires `via` and \
+         `interface`").defaults_to(literal!(false)) => onlink.since(10);
 }
 
 settings! {
@@ -103,6 +106,11 @@ pub(super) fn validate(path: &str, vip: &Vip, findings: &mut Findings) {
                 ("to", route.to),
                 findings,
             );
+        }
+        if route.onlink && (route.via.is_none() || route.interface.is_none()) {
+            findings
+                .add(format!("{path}.onlink"), "needs `via` and `interface`")
+                .depends_on(["via", "interface"].map(|key| format!("{path}.{key}")));
         }
         match (route.blackhole, route.via.is_some() || route.interface.is_some()) {
             (true, true) => _ = findings.add(path, "a blackhole route has no `via` or `interface`"),

@@ -24,6 +24,9 @@ pub struct VipRoute {
     pub table: u32,
     /// Whether matching packets are dropped.
     pub blackhole: bool,
+    /// Whether the gateway counts as directly reachable on the interface, although no subnet there contains it.
+    #[doc(hidden)]
+    pub onlink: bool,
 }
 
 impl VipRoute {
@@ -38,6 +41,7 @@ impl VipRoute {
             metric: 0,
             table: MAIN_TABLE,
             blackhole: false,
+            onlink: false,
         }
     }
 }
@@ -50,7 +54,8 @@ impl fmt::Display for VipRoute {
         write_option(f, "dev", self.interface.as_ref())?;
         write_option(f, "src", self.source)?;
         write_option(f, "metric", Some(self.metric).filter(|metric| *metric > 0))?;
-        write_option(f, "table", Some(self.table).filter(|table| *table != MAIN_TABLE))
+        write_option(f, "table", Some(self.table).filter(|table| *table != MAIN_TABLE))?;
+        f.write_str(if self.onlink { " onlink" } else { "" })
     }
 }
 

@@ -4,6 +4,7 @@
 //! are preserved when it replaces the document. Clients below [`UNDECLARED`] are indistinguishable from clients at that
 //! level, and get no extra filtering.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use super::pool::is_ipv6_loopback;
@@ -11,9 +12,10 @@ use super::sysctl_profile::{fit_sysctl_profile, restore_sysctl_profile};
 use super::vip::group_needs;
 use crate::document::grammar::simple_fields::Settings;
 use crate::document::pool::{SETTINGS, check_path};
+use crate::document::routes_and_rules::ROUTE_SETTINGS;
 use crate::document::{ipvs, service, vip, vrrp};
 use crate::model::ipvs::is_newer_sysctl;
-use crate::model::{Attach, Vip};
+use crate::model::{Attach, Vip, VipRoute};
 use crate::model::{
     Check, ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource,
     KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
@@ -55,6 +57,7 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     for group in &mut visible.vips {
         vip::SETTINGS.hide(level, group);
         vrrp::SETTINGS.hide(level, &mut group.vrrp);
+        group.routes.iter_mut().for_each(|route| ROUTE_SETTINGS.hide(level, route));
     }
     hide_ipv6_loopback_servers(&mut visible, level);
     ipvs::SETTINGS.hide(level, &mut visible.fleet.ipvs);
@@ -226,7 +229,27 @@ fn restore_vip_keys(
         let vrrp_path = format!("{path}.vrrp");
         restored.extend(vrrp::SETTINGS.restore(level, &vrrp_path, &group.vrrp, &mut sent.vrrp));
         restored.extend(vip::SETTINGS.restore(level, &path, &group, sent));
+        restored.extend(restore_route_keys(level, &path, &group.routes, &mut sent.routes));
     }
+}
+
+/// Restores `onlink` in each new or changed route whose next hop had it. Returns the paths in `current`.
+fn restore_route_keys(
+    level: u32,
+    group_path: &str,
+    current: &[VipRoute],
+    sent: &mut [VipRoute],
+) -> BTreeSet<String> {
+    let mut restored = BTreeSet::new();
+    for sent in sent.iter_mut().filter(|it| !current.contains(it)) {
+        for (index, route) in current.iter().enumerate() {
+            if route.via == sent.via && route.interface == sent.interface {
+                let path = format!("{group_path}.routes[{index}]");
+                restored.extend(ROUTE_SETTINGS.restore(level, &path, route, sent));
+            }
+        }
+    }
+    restored
 }
 
 /// Copies settings that a client at `level` cannot see from `current` into `sent`. Returns their paths in `list`.

@@ -1,7 +1,7 @@
 use super::*;
 use crate::model::TlsFiles;
 use crate::model::WebhookFormat;
-use crate::model::{Attach, Vip};
+use crate::model::{Attach, Vip, VipRoute};
 use crate::model::{By, Check, CheckKind, NewServers, OnFailure, Pool, Service, Sorry, Through};
 use crate::version::{LEVEL, UNDECLARED};
 
@@ -108,7 +108,6 @@ fn webhook_tls_and_format_survive_round_trip_through_older_client() {
 
 #[test]
 fn newer_vip_keys_and_health_checks_survive_round_trip_through_older_client() {
-    use crate::model::{Check, CheckKind, Pool, VipRoute};
     let address = "192.0.2.1".parse().unwrap();
     let mut vip = Vip::new("web", "eth0", 1, vec![address]);
     vip.prefixes.insert(address, 24);
@@ -210,4 +209,27 @@ fn older_client_preserves_keep_prefix_while_the_group_has_attach_address() {
     let current = assert_level_10_key_survives_round_trip(vip, "vips[0].keep_prefix");
     let mut sent = Document { vips: vec![plain], ..Document::default() };
     assert!(keep_hidden(&mut sent, &current, 9).is_empty());
+}
+
+#[test]
+fn older_client_preserves_onlink_while_the_route_has_its_next_hop() {
+    let plain = VipRoute {
+        via: Some([198, 51, 100, 1].into()),
+        interface: Some("eth0".into()),
+        ..VipRoute::new("10.0.0.0/8".parse().unwrap())
+    };
+    let onlink = VipRoute { to: "0.0.0.0/0".parse().unwrap(), onlink: true, ..plain.clone() };
+    let vip = Vip {
+        routes: vec![plain, onlink],
+        ..Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()])
+    };
+    let current = assert_level_10_key_survives_round_trip(vip, "vips[0].routes[1].onlink");
+    let is_kept_after = |edit: fn(&mut VipRoute)| {
+        let mut sent = for_client(&current, 9);
+        edit(&mut sent.vips[0].routes[1]);
+        keep_hidden(&mut sent, &current, 9);
+        sent.vips[0].routes[1].onlink
+    };
+    assert!(is_kept_after(|route| route.metric = 5));
+    assert!(!is_kept_after(|route| route.interface = None));
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use super::key_levels::{Need, Needs, as_old_as_its_parent};
 use crate::document::grammar::is_link_local;
-use crate::document::{service, vip, vrrp};
+use crate::document::{routes_and_rules, service, vip, vrrp};
 use crate::model::{
     Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
     Peers, Persistence, PortRange, Protocol, Routed, Scheduler, SchedulerFlag, Service,
-    TunnelChecksum, Unserved, Vip, VipRoute, VipRule, VrrpVersion,
+    TunnelChecksum, Unserved, Vip, VipRule, VrrpVersion,
 };
 use crate::version::Feature;
 
@@ -31,6 +31,10 @@ pub(super) fn group_needs(path: &str, group: &Vip) -> Vec<Need> {
     }
     needs.add_settings(&format!("{path}.vrrp"), &vrrp::SETTINGS, &group.vrrp);
     needs.add_settings(path, &vip::SETTINGS, group);
+    for (index, route) in group.routes.iter().enumerate() {
+        let path = format!("{path}.routes[{index}]");
+        needs.add_settings(&path, &routes_and_rules::ROUTE_SETTINGS, route);
+    }
     if group.addresses.is_empty() {
         needs.add(5, format!("{path}.addresses"), "[]");
     }
@@ -60,7 +64,6 @@ pub(super) fn collect_shared_address_levels(groups: &[Vip], needs: &mut Needs) {
 }
 
 as_old_as_its_parent! {
-    VipRoute => VipRoute { to: _, via: _, interface: _, source: _, metric: _, table: _, blackhole: _ },
     VipRule => VipRule { priority: _, from: _, to: _, fwmark: _, interface: _, table: _ },
     Routed => Routed { directors: _, unserved: _, warm_up: _ },
     Unserved => Unserved::Announce | Unserved::Withdraw,

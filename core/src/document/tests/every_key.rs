@@ -47,6 +47,7 @@ fn tree_with_rare_keys() -> Value {
             routes: [
                 { to: "10.1.0.0/16", via: "192.0.2.9", interface: "eth0", source: "192.0.2.1", metric: 5, table: 9 },
                 { to: "10.2.0.0/16", blackhole: true },
+                { to: "10.3.0.0/16", via: "198.51.100.9", interface: "eth0", onlink: true },
             ],
             rules: [{ priority: 9, from: "10.1.0.0/16", to: "10.2.0.0/16", fwmark: 1, interface: "eth0", table: 9 }],
         }, { name: "inside", addresses: ["10.0.0.1"], interface: "eth1", vrrp: { vrid: 2, virtual_mac: true } },

@@ -200,7 +200,7 @@ mod tests {
             Pool: name real_servers discovery check min_healthy sorry quorum hysteresis on_failure new_servers slow_start suspect
             Vip: name addresses excluded interface attach preference garp vrrp arbiters unnumbered probe routes rules routed labels failover_set directors trial keep_prefix
             AddressLabel: address label
-            VipRoute: to via interface source metric table blackhole
+            VipRoute: to via interface source metric table blackhole onlink
             VipRule: priority from to fwmark interface table
             Garp: repeat refresh interval
             Vrrp: vrid version advert_interval priority auth checksum coexist peers unicast_peers virtual_mac sources

@@ -35,6 +35,7 @@ impl From<&VipRoute> for v1::VipRoute {
             metric: route.metric,
             table: route.table,
             blackhole: route.blackhole,
+            onlink: route.onlink,
         }
     }
 }
