@@ -57,6 +57,7 @@ pub(crate) fn reference_vip() -> Vip {
         preference: vec!["lvs-1".into()],
         vrrp: Vrrp {
             virtual_mac: false,
+            interface: None,
             sources: Vec::new(),
             vrid: 51,
             version: VrrpVersion::V2,

@@ -35,6 +35,7 @@ mod tls;
 #[doc(hidden)]
 pub mod trials;
 mod vip;
+mod virtual_routers;
 mod vrrp;
 mod warnings;
 

@@ -177,6 +177,7 @@ fn document_with_weight(options: &Options, weight: u32) -> Document {
         preference: vec![],
         vrrp: Vrrp {
             virtual_mac: false,
+            interface: None,
             sources: Vec::new(),
             vrid: 51,
             version: VrrpVersion::V2,

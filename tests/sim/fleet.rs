@@ -173,6 +173,7 @@ fn random_document(rng: &mut Rng) -> Document {
             preference,
             vrrp: Vrrp {
                 virtual_mac: false,
+                interface: None,
                 sources: Vec::new(),
                 vrid: 51,
                 version: VrrpVersion::V2,

@@ -77,6 +77,7 @@ const GROUP_CASES: &[(&str, &str, Edit, Edit)] = &[
     ("Vrrp", "unicast_peers",   |_| {},      |it| it.vrrp.peers = Peers::Unicast(vec![address_like(it, 50)])),
     ("Vrrp", "virtual_mac",     |_| {},      |it| it.vrrp.virtual_mac = true),
     ("Vrrp", "sources",         |_| {},      |it| it.vrrp.sources = vec![address_like(it, 50)]),
+    ("Vrrp", "interface",       |_| {},      |it| it.vrrp.interface = Some(it.interface.clone())),
 ];
 
 type DocumentEdit = fn(&mut Document);

@@ -48,7 +48,7 @@ const CLASSES: &[Class] = &[
         ("Vip", "arbiters unnumbered"),
     ]),
     unpredictable("a VRRP router outside the fleet, if there is one, may become master", &[
-        ("Vrrp", "version advert_interval priority auth checksum peers unicast_peers sources"),
+        ("Vrrp", "version advert_interval priority auth checksum peers unicast_peers sources interface"),
         ("Auth", "pass"),
     ]),
     unpredictable("the routers decide where connections go", &[

@@ -290,6 +290,7 @@ fn vrrp() -> impl Strategy<Value = Vrrp> {
     (1u8..=255, 1u8..=254, prop_oneof![v2, v3], peers, coexist).prop_map(
         |(vrid, priority, (version, advert_interval, auth, checksum), peers, coexist)| Vrrp {
             virtual_mac: false,
+            interface: None,
             sources: Vec::new(),
             vrid,
             version,

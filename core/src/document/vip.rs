@@ -11,6 +11,7 @@ use super::grammar::{
     At, Difference, Fault, Faults, Findings, Keywords, Map, Value, address, format_list,
     is_link_local, list, string, validate_interface_name, validate_unique_names, write_list,
 };
+use super::virtual_routers::VirtualRouters;
 use super::{address_labels, routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
@@ -211,8 +212,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let mut owners: AddressOwners<'_> = BTreeMap::new();
     let groups = groups_by_address(vips);
     let scoped_groups = groups_by_scoped_address(vips.iter());
-    // IPv4 and IPv6 have separate VRID spaces (RFC 9568 §1.4).
-    let mut routers: BTreeMap<(&str, u8, bool), usize> = BTreeMap::new();
+    let mut routers = VirtualRouters::default();
     for (index, vip) in vips.iter().enumerate() {
         let path = format!("vips[{index}]");
         validate_addresses(&path, vip, &mut owners, findings);
@@ -265,20 +265,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         if vip.is_ipv6_only() {
             vrrp::validate_ipv6_only(&path, &vip.vrrp, findings);
         }
-
-        let router = (vip.interface.as_str(), vip.vrrp.vrid, vip.is_ipv6_only());
-        if let Some(first) = routers.insert(router, index) {
-            let message = format!(
-                "VRID {} on {} is already used by vips[{first}]",
-                vip.vrrp.vrid, vip.interface
-            );
-            let dependencies = [first, index].map(|vip| format!("vips[{vip}].interface"));
-            findings
-                .add(format!("{path}.vrrp.vrid"), message)
-                .hint("give each VIP group of an interface its own VRID")
-                .depends_on(dependencies)
-                .depends_on([format!("vips[{first}].vrrp.vrid")]);
-        }
+        routers.validate(vips, index, findings);
     }
 }
 

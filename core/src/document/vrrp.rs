@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, is_multiple_of,
-    number, out_of_range_message, secret_string, write_addresses, write_object,
+    number, out_of_range_message, secret_string, validate_interface_name, write_addresses,
+    write_object,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -44,6 +45,10 @@ settings! {
         "Up to 32 source addresses for adverts, one for each director. A director uses the first one that it has")
         .up_to(*SOURCES.end())
         .default("the interface's first address") => sources.since(6);
+    Key::new("interface", Kind::Text("1 to 15 bytes"),
+        "Network interface for adverts. Groups that set the same one, with the same VRID and IP version, are one \
+         virtual router, and need the same `vrrp`, `failover_set` and `trial`. Cannot be combined with `virtual_mac`")
+        .default("the group's") => interface.since(10);
 }
 
 enum_fields!(Checksum: CHECKSUM, Coexist: COEXIST);
@@ -171,6 +176,16 @@ pub(super) fn validate(path: &str, vrrp: &Vrrp, findings: &mut Findings) {
         findings
             .add(path, message)
             .hint("in VRRP, priority 0 tells backups to take over, and 255 is reserved for the address owner");
+    }
+    if let Some(interface) = &vrrp.interface {
+        let interface_path = format!("{path}.interface");
+        validate_interface_name(&interface_path, interface, findings);
+        if vrrp.virtual_mac {
+            findings
+                .add(interface_path, "cannot be combined with `virtual_mac`")
+                .hint("switches learn the virtual MAC address from adverts on the group's own interface")
+                .depends_on([format!("{path}.virtual_mac")]);
+        }
     }
 
     let version_path = format!("{path}.version");

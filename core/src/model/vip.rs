@@ -189,6 +189,13 @@ impl Vip {
         self.addresses.get(..count).unwrap_or_default()
     }
 
+    /// Returns the interface on which the group's adverts are sent and received.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn advert_interface(&self) -> &str {
+        self.vrrp.interface.as_deref().unwrap_or(&self.interface)
+    }
+
     /// Returns the VIPs that are probed with ARP or NDP before a claim. If empty, only adverts reveal another master.
     #[must_use]
     pub fn probed(&self) -> &[IpAddr] {
@@ -273,6 +280,10 @@ pub struct Vrrp {
     /// The directors' source addresses for adverts: at most 32, of the adverts' family, and no VIPs. Each director uses
     /// the first one that it has, or else an address of the interface.
     pub sources: Vec<IpAddr>,
+    /// The interface for adverts, instead of the group's. Groups that set the same one, with the same VRID and IP
+    /// version, are one virtual router.
+    #[doc(hidden)]
+    pub interface: Option<String>,
 }
 
 impl Vrrp {
@@ -289,6 +300,7 @@ impl Vrrp {
             coexist: Coexist::default(),
             peers: Peers::default(),
             virtual_mac: false,
+            interface: None,
             sources: Vec::new(),
         }
     }

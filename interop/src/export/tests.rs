@@ -292,6 +292,7 @@ fn exports_for_two_directors_differ_only_in_router_id_and_priority() {
 fn sample_vip_group() -> Vip {
     let vrrp = lvsmesh_core::model::Vrrp {
         virtual_mac: false,
+        interface: None,
         sources: Vec::new(),
         vrid: 51,
         version: lvsmesh_core::model::VrrpVersion::V2,

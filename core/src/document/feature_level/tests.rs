@@ -233,3 +233,10 @@ fn older_client_preserves_onlink_while_the_route_has_its_next_hop() {
     assert!(is_kept_after(|route| route.metric = 5));
     assert!(!is_kept_after(|route| route.interface = None));
 }
+
+#[test]
+fn older_client_preserves_the_advert_interface() {
+    let mut vip = Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
+    vip.vrrp.interface = Some("eth1".into());
+    assert_level_10_key_survives_round_trip(vip, "vips[0].vrrp.interface");
+}

@@ -51,7 +51,8 @@ fn tree_with_rare_keys() -> Value {
             ],
             rules: [{ priority: 9, from: "10.1.0.0/16", to: "10.2.0.0/16", fwmark: 1, interface: "eth0", table: 9 }],
         }, { name: "inside", addresses: ["10.0.0.1"], interface: "eth1", vrrp: { vrid: 2, virtual_mac: true } },
-            { name: "tried", addresses: ["192.0.2.7"], interface: "eth0", vrrp: { vrid: 3 }, trial: true }],
+            { name: "tried", addresses: ["192.0.2.7"], interface: "eth0", vrrp: { vrid: 3 }, trial: true },
+            { name: "public", addresses: ["192.0.2.8"], interface: "eth0", vrrp: { vrid: 4, interface: "eth1" } }],
         pools: [
             {
                 name: "web", check: { kind: "command", command: "alive", dynamic: true, only: ["10.0.0.3:80"] },

@@ -36,3 +36,61 @@ fn onlink_needs_a_gateway_and_an_interface() {
         [0, 1].map(|it| format!("vips[0].routes[{it}].onlink: needs `via` and `interface`"));
     assert_eq!(faults_of_groups(groups), expected);
 }
+
+/// Returns the faults of two groups that are one virtual router, after a change to the key at `path`.
+fn faults_of_router(path: &str, value: Option<Value>) -> Vec<String> {
+    let mut groups = tree!([
+        { name: "a", addresses: ["10.0.0.1"], interface: "eth0", vrrp: { vrid: 1, interface: "eth0" } },
+        { name: "b", addresses: ["192.0.2.1"], interface: "eth1", vrrp: { vrid: 1, interface: "eth0" } },
+    ]);
+    set_path(&mut groups, path, value);
+    faults_of_groups(groups)
+}
+
+#[test]
+fn only_groups_with_an_advert_interface_share_a_vrid() {
+    assert_eq!(faults_of_router("1.name", Some("c".into())), [""; 0]);
+    assert_eq!(faults_of_router("1.vrrp.interface", None), [""; 0]);
+    assert_eq!(
+        faults_of_router("0.vrrp.interface", None),
+        ["vips[1].vrrp.vrid: VRID 1 on eth0 is already used by vips[0]"]
+    );
+}
+
+#[test]
+fn groups_of_a_virtual_router_need_the_same_settings() {
+    let cases: [(&str, Value, &str); 3] = [
+        ("1.vrrp.priority", Value::Integer(100), "vrrp"),
+        ("1.failover_set", "public".into(), "failover_set"),
+        ("1.trial", tree!(true), "trial"),
+    ];
+    for (path, value, key) in cases {
+        let expected = format!(
+            "vips[1].{key}: differs from that of vips[0], which is the same virtual router"
+        );
+        assert!(faults_of_router(path, Some(value)).contains(&expected), "{path}");
+    }
+}
+
+#[test]
+fn virtual_router_advertises_at_most_20_addresses() {
+    let addresses = |count: u8| {
+        Some(Value::List((1..=count).map(|host| format!("192.0.2.{host}").into()).collect()))
+    };
+    assert_eq!(faults_of_router("1.addresses", addresses(19)), [""; 0]);
+    assert_eq!(
+        faults_of_router("1.addresses", addresses(20)),
+        ["vips[1].addresses: the virtual router would advertise 21 addresses: expected at most 20"]
+    );
+}
+
+#[test]
+fn advert_interface_is_refused_with_a_virtual_mac() {
+    let groups = tree!([{
+        name: "a", addresses: ["192.0.2.1"], interface: "eth0", vrrp: { vrid: 1, interface: "eth1", virtual_mac: true },
+    }]);
+    assert_eq!(
+        faults_of_groups(groups),
+        ["vips[0].vrrp.interface: cannot be combined with `virtual_mac`"]
+    );
+}

@@ -203,7 +203,7 @@ mod tests {
             VipRoute: to via interface source metric table blackhole onlink
             VipRule: priority from to fwmark interface table
             Garp: repeat refresh interval
-            Vrrp: vrid version advert_interval priority auth checksum coexist peers unicast_peers virtual_mac sources
+            Vrrp: vrid version advert_interval priority auth checksum coexist peers unicast_peers virtual_mac sources interface
             Auth:
             Notifications: mail webhooks
             Mail: server tls verify password_file helo timeout

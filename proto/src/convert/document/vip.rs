@@ -122,6 +122,7 @@ impl From<&Vrrp> for v1::Vrrp {
             coexist: coexist.into(),
             peers: peers.into(),
             virtual_mac: vrrp.virtual_mac,
+            interface: to_string_or_empty(vrrp.interface.as_ref()),
             sources: vrrp.sources.iter().map(ToString::to_string).collect(),
             unicast_peers: vrrp.peers.listed().iter().map(ToString::to_string).collect(),
         }

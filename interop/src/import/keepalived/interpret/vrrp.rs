@@ -215,6 +215,7 @@ pub(super) fn parse_instance(
         peers,
         virtual_mac,
         sources: Vec::new(),
+        interface: None,
     };
     if let Some(node) = block
         .child("use_vmac")
