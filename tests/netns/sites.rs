@@ -1,10 +1,11 @@
-//! Sites that differ from the reference deployment: only IPv6, link-local gateways, RHEL 8, and bonds.
+//! Sites that differ from the reference deployment: only IPv6, link-local gateways, RHEL 8, bonds, and routers.
 
 mod bonds;
 mod ipv6_only;
 mod link_local;
 mod rhel8;
 mod router_advertisements;
+mod standby_gateway;
 
 use std::net::IpAddr;
 use std::process::Command;

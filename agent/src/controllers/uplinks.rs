@@ -6,6 +6,7 @@
 //!
 //! [`Uplink`]: lvsmesh_core::failover::internal::Uplink
 
+mod gateways;
 mod own_senders;
 mod probe;
 mod reception;
@@ -23,7 +24,6 @@ use lvsmesh_core::model::{NoQuorum, NodeId, Vip};
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -32,6 +32,7 @@ use crate::fleet::local_service_health::{Observer, UplinkSenders};
 use crate::fleet::watch_channel::send_if_changed;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::raft::RaftHandle;
+use gateways::NextHops;
 use probe::Probe;
 use reception::ReceiveMonitor;
 use segment::{Members, Segment};
@@ -77,7 +78,9 @@ pub(crate) async fn probe_uplinks(
             let probed =
                 if has_other_directors { groups_allowed_on(&state, own_id) } else { Vec::new() };
             groups = interfaces.vips(&probed);
-            uplinks.resolve_targets(&groups, &state.declared_document().all_vips(), &members);
+            let declared = interfaces.vips(&state.declared_document().vips);
+            let claimed = lease.outlook.borrow().claimed_groups().cloned().collect();
+            uplinks.resolve_targets(&groups, &declared, &claimed, &members);
             own_senders::publish(&groups, &lease, &observer.evidence);
             let without_probe = groups.iter().filter(|vip| !uplinks.probes_gateway(&vip.name));
             senders
@@ -125,26 +128,55 @@ struct Uplinks {
     probes: BTreeMap<ProbeKey, Probe>,
     /// This director's address on each segment, also where it probes nothing.
     own_addresses: BTreeSet<IpAddr>,
-    /// Interfaces that have had a default gateway since the agent started.
+    /// Interfaces that have had a default gateway since the agent started, or last routed through another holder.
     interfaces_with_gateway: BTreeSet<String>,
     /// VIP groups whose interface has lost its default gateway.
     groups_without_gateway: BTreeSet<String>,
 }
 
 impl Uplinks {
-    fn resolve_targets(&mut self, groups: &[Vip], vips: &BTreeSet<IpAddr>, members: &Members) {
+    /// Opens the probes for `groups`. `declared` has all of the fleet's VIP groups, and `claimed` names this director's.
+    fn resolve_targets(
+        &mut self,
+        groups: &[Vip],
+        declared: &[Vip],
+        claimed: &BTreeSet<String>,
+        members: &Members,
+    ) {
         let key = |vip: &Vip| (vip.name.clone(), (vip.interface.clone(), vip.arbiters.clone()));
         self.keys_by_group = groups.iter().map(key).collect();
+        let vips = declared.iter().flat_map(|vip| &vip.addresses).copied().collect();
         let mut segments = BTreeMap::new();
+        let mut routes_through_holder = false;
         for key @ (interface, arbiters) in self.keys_by_group.values().collect::<BTreeSet<_>>() {
             let Ok(link) = look_up(interface) else { continue };
-            let references =
-                if arbiters.is_empty() { gateways(interface) } else { arbiters.clone() };
+            let next_hops = NextHops::read(interface, declared);
+            routes_through_holder |= next_hops.groups.iter().any(|group| !claimed.contains(group));
+            let references = if arbiters.is_empty() { &next_hops.gateways } else { arbiters };
             segments.extend(
-                Segment::new(&link, vips, &references, members).map(|it| (key.clone(), it)),
+                Segment::new(&link, &vips, references, members).map(|it| (key.clone(), it)),
             );
         }
         self.own_addresses = segments.values().filter_map(|it| it.neighbours.own).collect();
+        if routes_through_holder {
+            // A notify script may have replaced the default route that this director had as the holder.
+            self.interfaces_with_gateway.clear();
+        }
+        self.find_lost_gateways(groups, &segments);
+        let mut previous = std::mem::take(&mut self.probes);
+        for (key, segment) in
+            segments.into_iter().filter(|(_, it)| !it.neighbours.references.is_empty())
+        {
+            match Probe::open(segment, previous.remove(&key)) {
+                Ok(probe) => drop(self.probes.insert(key, probe)),
+                Err(error) => {
+                    tracing::debug!(interface = key.0, %error, "cannot probe this director's connectivity");
+                }
+            }
+        }
+    }
+
+    fn find_lost_gateways(&mut self, groups: &[Vip], segments: &BTreeMap<ProbeKey, Segment>) {
         self.groups_without_gateway.clear();
         // Routes and rules of the document exist only on the holder.
         let has_routes = groups.iter().any(|vip| !vip.routes.is_empty() || !vip.rules.is_empty());
@@ -159,17 +191,6 @@ impl Uplinks {
                     self.groups_without_gateway.insert(group.clone());
                 }
                 Some(false) | None => {}
-            }
-        }
-        let mut previous = std::mem::take(&mut self.probes);
-        for (key, segment) in
-            segments.into_iter().filter(|(_, it)| !it.neighbours.references.is_empty())
-        {
-            match Probe::open(segment, previous.remove(&key)) {
-                Ok(probe) => drop(self.probes.insert(key, probe)),
-                Err(error) => {
-                    tracing::debug!(interface = key.0, %error, "cannot probe this director's connectivity");
-                }
             }
         }
     }
