@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use lvsmesh_core::model::{VipRoute, VipRule};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -140,6 +140,7 @@ fn route_message(route: &VipRoute, links: &BTreeMap<String, Link>) -> RouteMessa
     header.kind = if route.blackhole { RouteType::BlackHole } else { RouteType::Unicast };
     let direct = route.via.is_none() && !route.blackhole;
     header.scope = if direct { RouteScope::Link } else { RouteScope::Universe };
+    header.flags.set(RouteFlags::Onlink, route.onlink);
     let link = route.interface.as_ref().and_then(|name| links.get(name));
     let attributes = [
         Some(RouteAttribute::Destination(route.to.addr().into())),
@@ -163,6 +164,7 @@ fn parse_marked_route(message: &RouteMessage, links: &BTreeMap<String, Link>) ->
     };
     let mut route = VipRoute::new(to_network(None)?);
     route.blackhole = header.kind == RouteType::BlackHole;
+    route.onlink = header.flags.contains(RouteFlags::Onlink);
     for attribute in &message.attributes {
         if let RouteAttribute::Destination(address) = attribute {
             route.to = to_network(to_ip_addr(address))?;

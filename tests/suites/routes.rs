@@ -5,10 +5,12 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use lvsmesh_core::model::VipRoute;
 use lvsmesh_core::plan::forwarding::Route;
+use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::internal::RouteEvents;
-use lvsmesh_kernel::{Kernel as _, Linux, Scope};
+use lvsmesh_kernel::{Kernel as _, Linux, Scope, routing};
 
 use crate::namespace;
 
@@ -72,6 +74,45 @@ fn linux_blackholes_for_reserved_addresses_do_not_hide_a_gateway() {
         route add 2001:db8:c::/48 via 2001:db8:b::1",
         ["192.0.2.1 2001:db8:a::1", ""],
     );
+}
+
+#[test]
+fn linux_onlink_route_is_installed_once_and_replaced_when_the_flag_changes() {
+    namespace::run(|| async {
+        run_ip(TWO_LINKS);
+        let kernel = Addresses::open().unwrap();
+        for (family, to, outside, inside) in [
+            ("-4", "0.0.0.0/0", "203.0.113.1", "192.0.2.1"),
+            ("-6", "::/0", "2001:db8:c::1", "2001:db8:a::1"),
+        ] {
+            let sync = async |via: &str, onlink| {
+                let (via, interface) = (via.parse().ok(), Some("a".to_owned()));
+                let route =
+                    VipRoute { via, interface, onlink, ..VipRoute::new(to.parse().unwrap()) };
+                routing::sync(&kernel, &[route], &[]).await.unwrap()
+            };
+            let listed = || {
+                let output =
+                    Command::new("ip").args([family, "route", "show", "proto", "77"]).output();
+                String::from_utf8(output.unwrap().stdout).unwrap()
+            };
+            assert_eq!(sync(outside, false).await.len(), 1, "the gateway is unreachable");
+            for (via, onlink) in [(outside, true), (inside, true), (inside, false), (inside, true)]
+            {
+                assert_eq!(sync(via, onlink).await, [""; 0]);
+                let routes = listed();
+                assert!(routes.lines().count() == 1 && routes.contains(via), "{routes}");
+                assert_eq!(routes.contains("onlink"), onlink, "{routes}");
+
+                let mut events = RouteEvents::subscribe().unwrap();
+                assert_eq!(sync(via, onlink).await, [""; 0]);
+                let removal = tokio::time::timeout(Duration::from_millis(100), events.changed());
+                assert!(removal.await.is_err(), "an unchanged route was replaced");
+            }
+            assert_eq!(routing::withdraw().await, [""; 0]);
+            assert_eq!(listed(), "");
+        }
+    });
 }
 
 /// Returns how many bytes this thread has read from files.
