@@ -146,7 +146,7 @@ pub async fn run<K: Kernel>(
                 depth = needed_depth;
             }
             Some(servers) = out_of_order.recv() => reorder_request = Some(servers),
-            () = runner.nft_rules_deleted() => depth = ReadDepth::PartialTable,
+            () = runner.nft_tables_changed() => depth = ReadDepth::PartialTable,
             () = sleep_until(next_check_at) => depth = ReadDepth::PartialTable,
             () = sleep(DELETION_POLL_INTERVAL), if expects_deletions => {
                 if !runner.has_lost_services().await {

@@ -210,9 +210,9 @@ pub trait Kernel: Send {
     #[doc(hidden)]
     fn reset_untranslated_flows(&mut self, _rules: &ConntrackRules) {}
 
-    /// Waits until some of lvsmesh's nftables rules may have been deleted. Cancel safe.
+    /// Waits until one of these nftables tables may have been changed or deleted. Cancel safe.
     #[doc(hidden)]
-    fn nft_rules_deleted(&mut self) -> impl Future<Output = ()> + Send {
+    fn nft_tables_changed(&mut self, _tables: &[&'static str]) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
 }

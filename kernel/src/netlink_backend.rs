@@ -20,7 +20,7 @@ pub struct Linux {
     /// Opened on first use, and reopened after the module has been reloaded.
     ipvs: Option<Ipvs>,
     vrrp_daemons: VrrpDaemons,
-    nft_events: nft::events::TableEvents,
+    nft_tables: nft::table_watch::TableWatch,
 }
 
 impl Linux {
@@ -34,7 +34,7 @@ impl Linux {
             addresses: Addresses::open()?,
             ipvs: None,
             vrrp_daemons: VrrpDaemons::default(),
-            nft_events: nft::events::TableEvents::default(),
+            nft_tables: nft::table_watch::TableWatch::default(),
         })
     }
 
@@ -82,8 +82,8 @@ impl Kernel for Linux {
         conntrack::flows::delete_untranslated_in_background(rules);
     }
 
-    async fn nft_rules_deleted(&mut self) {
-        self.nft_events.deleted().await;
+    async fn nft_tables_changed(&mut self, tables: &[&'static str]) {
+        self.nft_tables.changed(tables).await;
     }
 
     async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {

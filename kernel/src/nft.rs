@@ -5,9 +5,9 @@
 //! and because marks change rarely. It runs in the network namespace of the thread that starts it.
 
 pub(crate) mod conntrack;
-pub(crate) mod events;
 pub(crate) mod exclusion;
 pub(crate) mod ruleset;
+pub(crate) mod table_watch;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::{PortRange, Protocol};
 use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::plan::internal::CONNTRACK_TABLE;
 use lvsmesh_core::plan::internal::{
     ConntrackAction, ConntrackRules, ObservedConntrack, Selector, SourceNatRule,
 };
@@ -80,17 +81,46 @@ fn linux_external_changes_are_detected_and_a_saved_ruleset_can_be_restored() {
     });
 }
 
+const LONG_WAIT: Duration = Duration::from_secs(30);
+const SEVERAL_POLLS: Duration = Duration::from_millis(700);
+
+fn nft(command: &str) {
+    assert!(Command::new("nft").arg(command).status().unwrap().success(), "{command}");
+}
+
+async fn reports_a_change(kernel: &mut Linux, within: Duration) -> bool {
+    timeout(within, kernel.nft_tables_changed(&[CONNTRACK_TABLE])).await.is_ok()
+}
+
 #[test]
 fn linux_reports_each_flush_even_if_it_precedes_the_first_wait() {
     namespace::run(|| async {
         let mut kernel = Linux::open().unwrap();
         for flush in ["first", "second"] {
             perform_all(&mut kernel, [ConntrackAction::Set(rules_of_every_kind())]).await;
-            assert!(Command::new("nft").args(["flush", "ruleset"]).status().unwrap().success());
-            let reported = timeout(Duration::from_secs(30), kernel.nft_rules_deleted()).await;
-            assert!(reported.is_ok(), "the {flush} flush");
-            let repeated = timeout(Duration::from_millis(500), kernel.nft_rules_deleted()).await;
-            assert!(repeated.is_err(), "nothing was deleted after the {flush} flush");
+            nft("flush ruleset");
+            assert!(reports_a_change(&mut kernel, LONG_WAIT).await, "the {flush} flush");
+            assert!(!reports_a_change(&mut kernel, SEVERAL_POLLS).await, "after the {flush} flush");
         }
+    });
+}
+
+#[test]
+fn linux_watches_only_its_own_table_and_subscribes_to_nothing() {
+    namespace::run(|| async {
+        let mut kernel = Linux::open().unwrap();
+        perform_all(&mut kernel, [ConntrackAction::Set(rules_of_every_kind())]).await;
+        assert!(reports_a_change(&mut kernel, LONG_WAIT).await);
+        nft("add table inet other; add chain inet other input; add rule inet other input accept");
+        assert!(!reports_a_change(&mut kernel, SEVERAL_POLLS).await);
+
+        // The columns start with the socket, its protocol, its port and its multicast groups.
+        let sockets = std::fs::read_to_string("/proc/thread-self/net/netlink").unwrap();
+        let rows = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let groups: Vec<&str> = rows.filter(|row| row[1] == "12").map(|row| row[3]).collect();
+        assert!(!groups.is_empty() && groups.iter().all(|it| *it == "00000000"), "{sockets}");
+
+        nft(&format!("flush table inet {CONNTRACK_TABLE}"));
+        assert!(reports_a_change(&mut kernel, LONG_WAIT).await);
     });
 }

@@ -13,7 +13,7 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Document, NodeId, Vip};
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::internal::TableEvents;
+use lvsmesh_kernel::internal::{EXCLUSION_TABLE, TableWatch};
 use lvsmesh_kernel::socket_listing::VrrpDaemons;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -130,7 +130,7 @@ async fn block_while_excluded(
         ..
     } = tracking;
     let mut table = ExclusionTable::default();
-    let mut table_events = TableEvents::default();
+    let mut table_watch = TableWatch::default();
     let mut daemons = VrrpDaemons::default();
     let mut exclusions = BTreeMap::<SetName, Exclusion>::new();
     let mut desired = Blocked::default();
@@ -192,7 +192,9 @@ async fn block_while_excluded(
             Ok(()) = tracked.changed() => {}
             Ok(()) = served.changed(), if !exclusions.is_empty() => {}
             Ok(()) = lease_status.changed(), if !exclusions.is_empty() => {}
-            () = table_events.deleted(), if table.is_known_to_exist() => next_check_at = now,
+            () = table_watch.changed(&[EXCLUSION_TABLE]), if table.is_known_to_exist() => {
+                next_check_at = now;
+            }
             () = sleep(TICK), if is_handing_over => {}
             () = sleep_until(wake_at), if needs_check => {}
         }

@@ -17,7 +17,9 @@ use lvsmesh_core::kernel_planner::internal::{
 };
 use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
+use lvsmesh_core::plan::firewall_marks::TABLE as MARK_TABLE;
 use lvsmesh_core::plan::hash_schedulers::RestingWeights;
+use lvsmesh_core::plan::internal::CONNTRACK_TABLE;
 use lvsmesh_core::plan::internal::ConntrackAction;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
@@ -126,12 +128,15 @@ impl<K: Kernel> RoundRunner<K> {
         &self.report
     }
 
-    /// Waits until this node's nftables rules may have been deleted, and makes the next round read them. Cancel safe.
-    pub(super) async fn nft_rules_deleted(&mut self) {
-        if !self.owned.marks && !self.owned.conntrack {
-            return std::future::pending().await;
-        }
-        self.kernel.nft_rules_deleted().await;
+    /// Waits until this node's nftables tables may have changed, and makes the next round read them. Cancel safe.
+    pub(super) async fn nft_tables_changed(&mut self) {
+        let tables: &[&str] = match (self.owned.marks, self.owned.conntrack) {
+            (false, false) => return std::future::pending().await,
+            (true, false) => &[MARK_TABLE],
+            (false, true) => &[CONNTRACK_TABLE],
+            (true, true) => &[MARK_TABLE, CONNTRACK_TABLE],
+        };
+        self.kernel.nft_tables_changed(tables).await;
         self.table_cache.expire_nft_rules();
     }
 

@@ -8,7 +8,7 @@ use lvsmesh_core::kernel_planner::internal::BlockedVips;
 use super::{apply_script, run_nft};
 use crate::error::KernelError;
 
-const TABLE: &str = "lvsmesh_exclusion";
+pub const TABLE: &str = "lvsmesh_exclusion";
 
 /// Lets local connections pass, and what a real server needs besides its ports: ICMP errors, NDP, and later fragments.
 /// Those have no port, and are never reassembled if the first fragment is dropped.
