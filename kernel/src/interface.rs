@@ -3,6 +3,7 @@
 
 pub(crate) mod default_routes;
 pub(crate) mod host_addresses;
+pub(crate) mod ipv6_uplinks;
 pub(crate) mod machine_addresses;
 pub(crate) mod machine_macs;
 

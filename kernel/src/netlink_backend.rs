@@ -9,6 +9,7 @@ use lvsmesh_core::plan::{
 
 use crate::address::Addresses;
 use crate::error::{Errno, KernelError};
+use crate::interface::ipv6_uplinks;
 use crate::ipvs::Ipvs;
 use crate::socket_listing::VrrpDaemons;
 use crate::{Kernel, Scope, conntrack, fou, nft, sysctl, tunnels_and_routes};
@@ -125,7 +126,12 @@ impl Kernel for Linux {
             }
         }
         if observed.sysctls.get(&Sysctl(IPV6_FORWARDING_SYSCTL.to_owned())) == Some(&0) {
-            for interface in sysctl::ipv6_interfaces()? {
+            let uplinks = ipv6_uplinks::read().map_err(|error| {
+                KernelError::from_io("list", "the IPv6 routes and addresses".to_owned(), &error)
+            })?;
+            let mut interfaces = sysctl::ipv6_interfaces()?;
+            interfaces.retain(|it| uplinks.needs_advertisements(it));
+            for interface in interfaces {
                 let [accept_ra, forwarding] = advertisement_sysctls(&interface);
                 // Forwarding changes the meaning of no other value.
                 if sysctl::read(&accept_ra)? == Some(1) {

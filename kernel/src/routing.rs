@@ -20,7 +20,7 @@ use crate::address::{Addresses, Link};
 use crate::error::{KernelError, chain};
 
 /// `proto 77` in `ip route` and `ip rule`: one above [`crate::PROTOCOL_MARK`].
-const ROUTE_PROTOCOL: u8 = 0x4D;
+pub(crate) const ROUTE_PROTOCOL: u8 = 0x4D;
 
 /// The metric that the kernel assigns to an IPv6 route without one.
 const IPV6_DEFAULT_METRIC: u32 = 1024;

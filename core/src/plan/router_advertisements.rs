@@ -2,9 +2,10 @@
 //!
 //! With forwarding, Linux drops such routes and ignores further advertisements, unless the interface's `accept_ra` is 2
 //! (`ip-sysctl.rst`). So the value is first raised from 1 on every interface that accepts advertisements, and on
-//! `default`, for interfaces that appear later. Nothing is changed where forwarding was already on.
+//! `default`, for interfaces that appear later. Nothing is changed where forwarding was already on. A machine with a
+//! static default route needs fewer interfaces: see [`Ipv6Uplinks`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::addresses_and_sysctls::{Sysctl, Want};
 use super::observed_kernel_state::{Observed, Owned};
@@ -14,6 +15,26 @@ pub const IPV6_FORWARDING_SYSCTL: &str = "net/ipv6/conf/all/forwarding";
 
 const ACCEPT_UNLESS_FORWARDING: i64 = 1;
 const ACCEPT_ALWAYS: i64 = 2;
+
+/// Where a machine's IPv6 connectivity comes from, by interface name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ipv6Uplinks {
+    /// The interfaces of the main table's default routes that are neither advertised nor lvsmesh's.
+    pub static_default_routes: BTreeSet<String>,
+    /// The interfaces with an address or a route from an advertisement.
+    pub advertised: BTreeSet<String>,
+}
+
+impl Ipv6Uplinks {
+    /// Whether the interface must keep accepting advertisements. Elsewhere, one from the inside could override the
+    /// static default route.
+    #[must_use]
+    pub fn needs_advertisements(&self, interface: &str) -> bool {
+        self.static_default_routes.is_empty()
+            || self.static_default_routes.contains(interface)
+            || self.advertised.contains(interface)
+    }
+}
 
 /// Returns the names of an interface's `accept_ra` and `forwarding`, which must be observed while forwarding is off.
 #[must_use]
@@ -108,6 +129,18 @@ mod tests {
         assert_eq!(round(&mut observed, owned, true), [""; 0]);
         let restored = ["all/forwarding=0", "default/accept_ra=1", "eth0/accept_ra=1"];
         assert_eq!(round(&mut observed, owned, false), restored);
+    }
+
+    #[test]
+    fn static_default_route_limits_the_interfaces_that_need_advertisements() {
+        let needed = |uplinks: &Ipv6Uplinks| {
+            ["wan", "slaac", "inside", "default"].map(|it| uplinks.needs_advertisements(it))
+        };
+        let mut uplinks =
+            Ipv6Uplinks { advertised: ["slaac".to_owned()].into(), ..Ipv6Uplinks::default() };
+        assert_eq!(needed(&uplinks), [true; 4]);
+        uplinks.static_default_routes.insert("wan".to_owned());
+        assert_eq!(needed(&uplinks), [true, true, false, false]);
     }
 
     #[test]

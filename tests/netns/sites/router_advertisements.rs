@@ -45,6 +45,18 @@ fn wait_for_settings(lab: &Lab, name: &str, forwarding: u8, accept_ra: u8) {
     );
 }
 
+fn vip_only() -> Document {
+    Document { addresses: format!("'{VIP_V6}'"), vrrp_version: 3, ..Document::vip_only() }
+}
+
+fn with_nat_service() -> Document {
+    let pools_and_services =
+        "pools: [{ name: web, real_servers: [{ address: 'fd00:3::77', port: 80 }] }]
+services: [{ name: http, vip: web, port: 80, pool: web, forwarding: nat }]"
+            .to_owned();
+    Document { pools_and_services, ..vip_only() }
+}
+
 #[test]
 fn default_route_survives_a_nat_service_a_reboot_and_the_removal() {
     let lab = Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT]);
@@ -57,14 +69,7 @@ fn default_route_survives_a_nat_service_a_reboot_and_the_removal() {
         wait_for_default_route(&lab, name);
     }
     let mut fleet = Fleet::start_on(lab, &Options::default());
-    let vip_only =
-        Document { addresses: format!("'{VIP_V6}'"), vrrp_version: 3, ..Document::vip_only() };
-    let pools_and_services =
-        "pools: [{ name: web, real_servers: [{ address: 'fd00:3::77', port: 80 }] }]
-services: [{ name: http, vip: web, port: 80, pool: web, forwarding: nat }]"
-            .to_owned();
-    let with_nat = Document { pools_and_services, ..vip_only.clone() };
-    let _applied = fleet.ctl.apply(&with_nat.to_yaml(), &[]).expect_success();
+    let _applied = fleet.ctl.apply(&with_nat_service().to_yaml(), &[]).expect_success();
     for name in DIRECTORS {
         wait_for_settings(&fleet.lab, name, 1, 2);
         assert!(has_default_route(&fleet.lab, name), "{name}");
@@ -77,9 +82,28 @@ services: [{ name: http, vip: web, port: 80, pool: web, forwarding: nat }]"
     wait_for_settings(&fleet.lab, LVS_2.0, 1, 2);
     wait_for_default_route(&fleet.lab, LVS_2.0);
 
-    let _applied = fleet.ctl.apply(&vip_only.to_yaml(), &[]).expect_success();
+    let _applied = fleet.ctl.apply(&vip_only().to_yaml(), &[]).expect_success();
     for name in DIRECTORS {
         wait_for_settings(&fleet.lab, name, 0, 1);
         assert!(has_default_route(&fleet.lab, name), "{name}");
     }
+}
+
+#[test]
+fn static_default_route_leaves_advertisements_off_on_the_other_interfaces() {
+    let lab = Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT]);
+    lab.run_on(
+        LVS_1.0,
+        &format!(
+            "ip link add inside up type veth peer name learned; ip link set learned up
+             cd {SETTINGS}; echo 0 >all/forwarding
+             for name in default eth0 inside learned; do echo 1 >$name/accept_ra; done
+             ip -6 route add default via fd00:3::254; ip -6 route add fd00:9::/64 dev learned proto ra"
+        ),
+    );
+    let fleet = Fleet::start_on(lab, &Options::default());
+    let _applied = fleet.ctl.apply(&with_nat_service().to_yaml(), &[]).expect_success();
+    wait_for_settings(&fleet.lab, LVS_1.0, 1, 2);
+    let script = format!("cd {SETTINGS}; cat learned/accept_ra inside/accept_ra default/accept_ra");
+    assert_eq!(output_of(&fleet.lab, LVS_1.0, &script), "2\n1\n1\n");
 }
