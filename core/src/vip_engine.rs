@@ -74,8 +74,7 @@ pub mod internal {
     };
     pub use super::leftovers::{Cleanup, HostAddress, PreviousRun};
     pub use super::many_addresses::{
-        FENCED_LIFETIME, LONG_FENCED_LIFETIME, fenced_lifetime, needs_egress_filter,
-        slow_release_warning,
+        FENCED_LIFETIME, fenced_ipv6_lifetime, needs_egress_filter, slow_release_warning,
     };
     pub use super::named_set::SetStatus;
     pub use super::set_move::MoveError;

@@ -4,21 +4,23 @@
 //! filter fences an address, its lifetime serves only for cleanup. A separate thread then renews it, with a longer
 //! lifetime.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lvsmesh_core::vip_engine::internal::{FENCED_LIFETIME, LONG_FENCED_LIFETIME};
+use lvsmesh_core::vip_engine::internal::FENCED_LIFETIME;
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 
-/// Number of half-second renewals that are skipped after an address has been given the usual or the long lifetime.
-const SKIPPED_FENCED_RENEWALS: u8 = 3;
-const SKIPPED_LONG_FENCED_RENEWALS: u8 = 200;
+/// Returns how many half-second renewals are skipped after an address has been given `lifetime`. It is then renewed
+/// every 2 s with a lifetime of 10 s, and every 99 s with one of 300 s.
+fn skipped_renewals(lifetime: Duration) -> u8 {
+    u8::try_from((lifetime.as_secs() * 2 / 3).saturating_sub(3)).unwrap_or(u8::MAX)
+}
 
 /// An address with the lifetime that it has behind the egress filter.
 struct FencedAddress {
@@ -27,8 +29,8 @@ struct FencedAddress {
 }
 
 impl FencedAddress {
-    fn new(address: &PreparedAddress, lifetime: Duration) -> Self {
-        let is_long = lifetime == LONG_FENCED_LIFETIME;
+    fn new(address: &PreparedAddress, ipv6_lifetime: Duration) -> Self {
+        let lifetime = if address.address().is_ipv6() { ipv6_lifetime } else { FENCED_LIFETIME };
         Self {
             prepared: PreparedAddress::with_label(
                 address.ifindex(),
@@ -36,16 +38,13 @@ impl FencedAddress {
                 lifetime,
                 address.label(),
             ),
-            skipped_renewals: if is_long {
-                SKIPPED_LONG_FENCED_RENEWALS
-            } else {
-                SKIPPED_FENCED_RENEWALS
-            },
+            skipped_renewals: skipped_renewals(lifetime),
         }
     }
 }
 
 struct AddressRenewal {
+    is_ipv6: bool,
     /// `None` once the address is released. Locked during a renewal, so that no renewal can follow the removal.
     address: Mutex<Option<FencedAddress>>,
     /// Whether a renewal is requested. Clearing it cancels one that is still in the queue.
@@ -71,8 +70,23 @@ impl AddressRenewal {
     }
 }
 
+/// Yields the queued renewals, those of IPv4 addresses first. Renewing thousands of IPv6 addresses takes seconds, in
+/// which an IPv4 address could expire.
+fn ipv4_first(queue: Receiver<Arc<AddressRenewal>>) -> impl Iterator<Item = Arc<AddressRenewal>> {
+    let mut ipv6 = VecDeque::new();
+    std::iter::from_fn(move || {
+        for renewal in queue.try_iter() {
+            if !renewal.is_ipv6 {
+                return Some(renewal);
+            }
+            ipv6.push_back(renewal);
+        }
+        ipv6.pop_front().or_else(|| queue.recv().ok())
+    })
+}
+
 pub(crate) struct AddressManager {
-    fenced_lifetime: Duration,
+    fenced_ipv6_lifetime: Duration,
     socket: RouteSocket,
     renewals_by_ifindex_and_address: BTreeMap<(u32, IpAddr), Arc<AddressRenewal>>,
     renewal_queue: Sender<Arc<AddressRenewal>>,
@@ -85,7 +99,7 @@ impl AddressManager {
             (channel::<Arc<AddressRenewal>>(), RouteSocket::open()?);
         std::thread::Builder::new().name("renewal".to_owned()).spawn(move || {
             super::realtime::raise_thread_priority();
-            for renewal in renewals {
+            for renewal in ipv4_first(renewals) {
                 if let Some(address) = &mut *renewal.lock_address()
                     && renewal.is_queued.swap(false, Ordering::Relaxed)
                 {
@@ -94,7 +108,7 @@ impl AddressManager {
             }
         })?;
         Ok(Self {
-            fenced_lifetime: FENCED_LIFETIME,
+            fenced_ipv6_lifetime: FENCED_LIFETIME,
             socket: RouteSocket::open()?,
             renewals_by_ifindex_and_address: BTreeMap::new(),
             renewal_queue,
@@ -125,7 +139,8 @@ impl AddressManager {
         }
         let renewal = self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {
             Arc::new(AddressRenewal {
-                address: Mutex::new(Some(FencedAddress::new(address, self.fenced_lifetime))),
+                is_ipv6: address.address().is_ipv6(),
+                address: Mutex::new(Some(FencedAddress::new(address, self.fenced_ipv6_lifetime))),
                 is_queued: false.into(),
                 last_errno: 0.into(),
                 skips_left: 0.into(),
@@ -154,9 +169,9 @@ impl AddressManager {
         })
     }
 
-    /// Changes the lifetime of fenced addresses, from their next renewal on.
-    pub(super) fn set_fenced_lifetime(&mut self, lifetime: Duration) {
-        if std::mem::replace(&mut self.fenced_lifetime, lifetime) == lifetime {
+    /// Changes the lifetime of fenced IPv6 addresses, from their next renewal on.
+    pub(super) fn set_fenced_ipv6_lifetime(&mut self, lifetime: Duration) {
+        if std::mem::replace(&mut self.fenced_ipv6_lifetime, lifetime) == lifetime {
             return;
         }
         for renewal in self.renewals_by_ifindex_and_address.values() {
@@ -180,5 +195,36 @@ impl AddressManager {
     pub(super) fn release(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
         self.stop_renewing((address.ifindex(), address.address()));
         self.socket.release(address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ipv6_addresses_get_a_longer_lifetime() {
+        let skips = |address: &str| {
+            let prepared = PreparedAddress::new(1, address.parse().unwrap(), Duration::ZERO);
+            FencedAddress::new(&prepared, Duration::from_secs(300)).skipped_renewals
+        };
+        assert_eq!([skips("192.0.2.1"), skips("2001:db8::1")], [3, 197]);
+    }
+
+    #[test]
+    fn ipv4_renewals_overtake_those_of_ipv6() {
+        let (sender, queue) = channel();
+        for is_ipv6 in [true, true, false] {
+            let renewal = AddressRenewal {
+                is_ipv6,
+                address: Mutex::new(None),
+                is_queued: true.into(),
+                last_errno: 0.into(),
+                skips_left: 0.into(),
+            };
+            sender.send(Arc::new(renewal)).unwrap();
+        }
+        drop(sender);
+        assert!(ipv4_first(queue).map(|it| it.is_ipv6).eq([false, true, true]));
     }
 }

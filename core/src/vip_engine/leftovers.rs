@@ -46,9 +46,12 @@ impl PreviousRun {
         Self { was_holding, started_at: now, lifetime: FENCED_LIFETIME }
     }
 
-    /// Records the lifetime that a holder gives the addresses of the current groups.
+    /// Records the lifetime that a holder gives the IPv6 addresses of the current groups. If that exceeds the usual one,
+    /// the previous run may have had more addresses, or have been version 0.8.0, which then always uses the longest.
     pub fn expect_lifetime(&mut self, lifetime: Duration) {
-        self.lifetime = self.lifetime.max(lifetime);
+        if lifetime > FENCED_LIFETIME {
+            self.lifetime = LONG_FENCED_LIFETIME;
+        }
     }
 
     /// Whether [`Self::cleanup`] is still needed.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::vip_engine::internal::{
-    Cleanup, Group, GroupId, Input, LocalAddresses, fenced_lifetime,
+    Cleanup, Group, GroupId, Input, LocalAddresses, fenced_ipv6_lifetime,
 };
 use lvsmesh_kernel::internal::host_addresses;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
@@ -205,8 +205,8 @@ impl LeaseThread {
     }
 
     fn install(&mut self, mut setup: Setup) {
-        let lifetime = fenced_lifetime(setup.groups.iter().map(|(vip, _)| vip));
-        self.kernel.address_manager.set_fenced_lifetime(lifetime);
+        let lifetime = fenced_ipv6_lifetime(setup.groups.iter().map(|(vip, _)| vip));
+        self.kernel.address_manager.set_fenced_ipv6_lifetime(lifetime);
         self.previous_run.expect_lifetime(lifetime);
         self.clean_up_after_previous_run(&mut setup);
         // Release removed groups first, because one of their addresses may now belong to another group.

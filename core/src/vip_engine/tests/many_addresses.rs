@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use super::super::many_addresses::LONG_FENCED_LIFETIME;
 use super::super::pacing::{MAX_ADDRESSES_PER_STEP, MAX_PACKETS_PER_STEP};
 use super::*;
 
@@ -136,12 +137,11 @@ fn group_stays_fully_claimed_while_its_addresses_are_added_again() {
 }
 
 #[test]
-fn more_than_512_ipv6_addresses_get_the_long_lifetime() {
-    assert_eq!(
-        fenced_lifetime(ipv6_groups(512).iter().chain(&ipv4_groups(3_000))),
-        FENCED_LIFETIME
-    );
-    assert_eq!(fenced_lifetime(ipv6_groups(513).iter()), LONG_FENCED_LIFETIME);
+fn lifetime_of_ipv6_addresses_grows_with_their_number() {
+    let seconds = |count| {
+        fenced_ipv6_lifetime(ipv6_groups(count).iter().chain(&ipv4_groups(3_000))).as_secs()
+    };
+    assert_eq!([1, 520, 1_024, 4_000].map(seconds), [10, 10, 40, 300]);
 }
 
 #[test]
