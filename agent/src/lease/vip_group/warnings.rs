@@ -213,8 +213,15 @@ impl VipGroup {
         let is_used_without_adverts = coexist.is_occupied() && coexist.foreign(now).is_none();
         if let Some(claim) = group.last_address_claim().filter(|_| is_used_without_adverts) {
             let claim = describe_claim(claim);
+            let wait = match group.waits_for_unadvertised_backup() {
+                true => {
+                    ", and then for four advert intervals, in case it has a VRRP backup; `vrrp.coexist: contest` skips \
+                     that wait"
+                }
+                false => "",
+            };
             lines.push(format!(
-                "{claim} but sends no VRRP adverts; not claiming the VIPs until it stops answering"
+                "{claim} but sends no VRRP adverts; not claiming the VIPs until it stops answering{wait}"
             ));
         }
         if coexist.state() == State::Contesting {

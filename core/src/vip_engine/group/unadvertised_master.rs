@@ -50,6 +50,11 @@ impl Group {
         self.fallback.delay_takeover(expires_at);
     }
 
+    /// Whether the first claim is postponed beyond the last answer of a host that sends no adverts.
+    pub const fn waits_for_unadvertised_backup(&self) -> bool {
+        self.unadvertised_master.is_some()
+    }
+
     pub(super) fn unadvertised_master_deadline(&self) -> Option<Mono> {
         self.unadvertised_master.map(|master| master.next_probe_at)
     }
