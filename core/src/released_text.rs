@@ -7,6 +7,7 @@
 /// The parsers, which may change between releases.
 pub mod internal {
     use crate::peer_identity::SECOND_INIT;
+    use crate::vrrp::hand_back_requests::{UNDO_TAKE_MESSAGE, YIELD_MESSAGE};
 
     /// Ends the error of a connection to a node whose certificate is from an untrusted CA.
     pub const UNKNOWN_CA: &str = "it has another CA";
@@ -65,6 +66,30 @@ pub mod internal {
             let real_server = words.clone().next().filter(|_| is_drain || verb == "override");
             let service = words.skip_while(|word| *word != "--service").nth(1);
             Self { is_drain, is_failover: verb == "failover", real_server, service }
+        }
+    }
+
+    /// The purpose of a revision, according to its message.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub(crate) enum RevisionIntent<'a> {
+        /// Returns the named VIP group to another VRRP router.
+        HandBack(&'a str),
+        Rollback,
+        AutomaticRollback,
+    }
+
+    impl<'a> RevisionIntent<'a> {
+        pub(crate) fn parse(message: &'a str) -> Option<Self> {
+            let prefixes = [YIELD_MESSAGE, UNDO_TAKE_MESSAGE];
+            if let Some(group) = prefixes.iter().find_map(|it| message.strip_prefix(it)) {
+                return Some(Self::HandBack(group));
+            }
+            let subject = message.split(": ").next()?;
+            if rollback_target(subject).is_some() {
+                return Some(Self::Rollback);
+            }
+            let revision = subject.strip_prefix("revision ")?.strip_suffix(" was rolled back")?;
+            revision.parse::<u64>().is_ok().then_some(Self::AutomaticRollback)
         }
     }
 

@@ -9,6 +9,7 @@ mod degraded;
 mod failback;
 mod false_alarms;
 mod fault_sequences;
+mod hand_back;
 pub(crate) mod holder;
 mod lease_socket;
 mod many_addresses;

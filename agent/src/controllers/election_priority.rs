@@ -108,9 +108,7 @@ async fn sync_election_settings(
                 .into_iter()
                 .for_each(|order| lease.send_command(order));
         }
-        if let Some(groups) = hand_back_requests.update(&applied) {
-            lease.send_command(LeaseCommand::HandBackRequests(groups.clone()));
-        }
+        let hand_backs = hand_back_requests.update(&applied);
         last_members = Some(applied);
         if previous.is_none_or(|previous| {
             previous.other_director_addresses != next.other_director_addresses
@@ -132,7 +130,11 @@ async fn sync_election_settings(
             lease.send_command(LeaseCommand::NamedSets(next.named_sets.clone()));
         }
         if previous.is_none_or(|previous| previous.vips != next.vips) {
-            lease.send_command(LeaseCommand::Vips(next.vips.clone()));
+            let vips = next.vips.clone();
+            lease.send_command(match hand_backs.is_empty() {
+                true => LeaseCommand::Vips(vips),
+                false => LeaseCommand::VipsWithHandBacks(vips, hand_backs),
+            });
         }
         if previous.map_or(!next.unclaimable_groups.is_empty(), |previous| {
             previous.unclaimable_groups != next.unclaimable_groups

@@ -14,6 +14,7 @@ use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::peer_paths::internal::{Probe, VerifiedSpare};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::MoveError;
+use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
@@ -86,9 +87,9 @@ pub enum LeaseCommand {
     /// The VIP groups whose IPVS services are left to such a daemon.
     #[doc(hidden)]
     FoundGroups(BTreeSet<String>),
-    /// The VIP groups that an operator has asked to hand back to another router, each with the revision.
+    /// Like [`Self::Vips`], with the groups that this change hands back to another router.
     #[doc(hidden)]
-    HandBackRequests(BTreeMap<String, u64>),
+    VipsWithHandBacks(Vec<Vip>, HandBacks),
     /// The addresses of the groups on trial, which must not become the source of an advert or a probe.
     #[doc(hidden)]
     TrialVips(BTreeSet<IpAddr>),

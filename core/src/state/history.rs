@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::snapshot_error::Inconsistent;
 use crate::command::RevisionSummary;
-use crate::model::{Document, DocumentDelta};
+use crate::model::{Document, DocumentDelta, Vip};
 
 /// Maximum number of revisions in the history.
 pub const MAX_REVISIONS: usize = 200;
@@ -131,6 +131,15 @@ impl History {
     /// Returns all revisions except the current one, oldest first.
     pub fn earlier(&self) -> impl DoubleEndedIterator<Item = &EarlierRevision> + ExactSizeIterator {
         self.earlier_revisions.iter().map(|earlier| &**earlier)
+    }
+
+    /// Returns the settings that a current VIP group had in `revision`, without rebuilding any document. If the group
+    /// did not exist then, the result is its first settings after that.
+    pub(crate) fn vip_at(&self, revision: u64, name: &str) -> Option<&Vip> {
+        self.summaries().next().filter(|oldest| oldest.revision <= revision)?;
+        // A delta has the groups that differ from those of the next revision.
+        let mut deltas = self.earlier().filter(|it| it.summary.revision >= revision);
+        deltas.find_map(|it| it.document.new.vip(name)).or_else(|| self.current_document.vip(name))
     }
 
     /// Returns every revision with its document, newest first. Each document is rebuilt from its successor, so the cost

@@ -93,7 +93,7 @@ pub enum Event {
     BlockedByForeignMaster(State),
     YieldedToForeignMaster,
     Preempted,
-    /// The policy has changed from `contest` to `yield`, and the group is released for a foreign backup.
+    /// The group is released for a foreign backup, after `vip yield` or the rollback of a takeover.
     HandedBack,
     PriorityChanged(u8),
     ForeignAdvert {

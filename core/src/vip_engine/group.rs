@@ -52,7 +52,7 @@ use super::input::{Link, Packet};
 use super::pacing::Pacing;
 use super::reconfiguration::is_same_virtual_router;
 use super::settings::NodeSettings;
-use crate::model::{Coexist as CoexistPolicy, Vip, Vrrp};
+use crate::model::{Vip, Vrrp};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 use crate::vrrp::{Coexist, Fallback, foreign_master_coexistence};
@@ -75,8 +75,6 @@ pub struct Group {
     learning: Learning,
     vrid_use: VridUse,
     history: History,
-    /// The revision of the operator's latest request to hand the group back, while the group yields.
-    hand_back_request: Option<u64>,
     unadvertised_master: Option<UnadvertisedMaster>,
     /// Since when this node has had the lease for this group.
     leased_since: Option<Mono>,
@@ -109,13 +107,7 @@ impl Group {
         ] {
             let _none_while_idle = fallback.step(now, input);
         }
-        let yields = vip.vrrp.coexist == CoexistPolicy::Yield;
         let mut group = Self {
-            hand_back_request: settings
-                .hand_back_requests
-                .get(&vip.name)
-                .copied()
-                .filter(|_| yields),
             routers: Routers::new(now, *advert_interval),
             vrid_use: VridUse::new(&vip, now),
             vip,
@@ -158,6 +150,8 @@ impl Group {
                 old.coexist.step(context.now, foreign_master_coexistence::Input::Lost);
             old.leased_since = None;
         }
+        let is_yielded = old.is_handed_back_by(&self.vip, context.settings);
+        self.inherit_history(&old, is_yielded);
         let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);
@@ -168,8 +162,6 @@ impl Group {
         let may_skip_probes = !matches!(old.claim, Claim::Released)
             || context.settings.of(&self.vip).policy == Policy::Strict;
         self.addresses.inherit_added(&old.addresses, (&old.vip, &self.vip), may_skip_probes);
-        let is_yielded = self.is_hand_back(&old.vip, old.hand_back_request);
-        self.inherit_history(old.history, is_yielded);
         let is_same_router = old.link.is_some() && is_same_virtual_router(&old.vip, &self.vip);
         if is_same_router {
             // Unicast adverts have shown nothing about the VRID, and are not affected by it.

@@ -13,6 +13,7 @@ use crate::model::{NodeId, Vip};
 use crate::packet::arp::Mac;
 use crate::time::Mono;
 use crate::vrrp::DecodeError;
+use crate::vrrp::hand_back_requests::HandBacks;
 use crate::vrrp::no_quorum_fallback::Policy;
 use crate::vrrp::packet::Received;
 
@@ -83,9 +84,8 @@ pub enum Input {
     LocalVrrpDaemon(bool),
     /// The groups whose IPVS services are left to such a daemon. A claim waits until its group is no longer listed.
     FoundGroups(BTreeSet<String>),
-    /// The groups that an operator has asked to hand back, each with the revision.
-    /// Send it before that revision's groups.
-    HandBackRequests(BTreeMap<String, u64>),
+    /// The requests that belong to the following [`Self::SetGroup`] inputs. Send an empty map after the last of them.
+    HandBackRequests(HandBacks),
     /// The interfaces of the named groups have received frames since the given time.
     FramesReceived(BTreeSet<String>, Mono),
     /// Another director has reported that it held the default set at the same time as this node.

@@ -26,7 +26,7 @@ pub(super) fn is_same_virtual_router(old: &Vip, new: &Vip) -> bool {
 
 /// Whether the change returns the group to a foreign router. Any other change to `coexist: yield` leaves the VIPs where
 /// they are.
-pub(super) fn yields_to_foreign_router(old: &Vip, new: &Vip) -> bool {
+pub(crate) fn yields_to_foreign_router(old: &Vip, new: &Vip) -> bool {
     (old.vrrp.coexist, new.vrrp.coexist) == (Coexist::Contest, Coexist::Yield)
         && new.vrrp.priority <= MAX_YIELD_PRIORITY
 }

@@ -10,6 +10,7 @@ use crate::failover::{Penalty, Posture};
 use crate::model::internal::SetName;
 use crate::model::{NodeId, Vip};
 use crate::packet::arp::Mac;
+use crate::vrrp::hand_back_requests::HandBacks;
 use crate::vrrp::no_quorum_fallback::{
     FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
 };
@@ -76,8 +77,8 @@ pub(super) struct NodeSettings {
     pub(super) has_local_vrrp_daemon: bool,
     /// The groups whose IPVS services are left to another VRRP daemon.
     pub(super) found_groups: BTreeSet<String>,
-    /// The groups that an operator has asked to hand back, each with the revision.
-    pub(super) hand_back_requests: BTreeMap<String, u64>,
+    /// The requests that have arrived with the configuration that is being installed.
+    pub(super) hand_back_requests: HandBacks,
 }
 
 impl NodeSettings {

@@ -1,61 +1,114 @@
-//! Tells `lvsctl vip yield` from other changes to `coexist: yield` (ADR 0007).
+//! Finds the revisions that ask a holder to hand a VIP group back to another VRRP router (ADR 0007).
 //!
 //! Handing a VIP back leaves it unserved for seconds if no backup exists. An imported file that is applied again can
-//! equal the result of `vip yield --priority`, so only the revision's message shows the intent. All releases of
-//! `lvsctl` send the same messages.
+//! equal the result of `vip yield --priority` or of a rollback, so only the revision's message shows the intent.
 
 use std::collections::BTreeMap;
 
-use crate::model::Coexist;
+use crate::model::{Coexist, Vip};
+use crate::released_text::internal::RevisionIntent;
 use crate::state::State;
+use crate::vip_engine::reconfiguration::yields_to_foreign_router;
 
 /// The message of `lvsctl vip yield`, up to the group's name.
 pub const YIELD_MESSAGE: &str = "lvsctl vip yield ";
 /// The message with which `lvsctl vip take` undoes a failed takeover, up to the group's name.
 pub const UNDO_TAKE_MESSAGE: &str = "undo lvsctl vip take ";
 
-/// The groups that yield because an operator has asked for it.
+/// A request to hand a group back. It is valid only for the configuration that it arrives with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandBack {
+    /// An operator has asked for it.
+    Requested,
+    /// A rollback undoes a takeover. It applies only if another master had the group, which the directors know.
+    IfTakenOver,
+}
+
+/// The requests by group name.
+pub type HandBacks = BTreeMap<String, HandBack>;
+
+/// Whether the change from `old` to `new` can preempt a master that `old` leaves alone.
+#[must_use]
+pub fn is_takeover(old: &Vip, new: &Vip) -> bool {
+    new.vrrp.coexist == Coexist::Contest
+        && (old.vrrp.coexist == Coexist::Yield || old.vrrp.priority < new.vrrp.priority)
+}
+
+/// Whether returning from `current` to `target` undoes a takeover, and would not hand the group back without a request.
+#[must_use]
+pub fn rollback_needs_request(current: &Vip, target: &Vip) -> bool {
+    is_takeover(target, current) && !yields_to_foreign_router(current, target)
+}
+
+/// Reports each revision's requests once.
 #[derive(Debug, Default)]
 pub struct HandBackRequests {
     /// The newest revision that has been examined.
     revision: u64,
-    /// The revision of each group's latest request.
-    groups: BTreeMap<String, u64>,
 }
 
 impl HandBackRequests {
-    /// Examines the revisions since the last call. Returns the requests if they have changed.
-    pub fn update(&mut self, state: &State) -> Option<&BTreeMap<String, u64>> {
+    /// Returns the requests in the revisions since the last call, except those that a later revision has overruled.
+    pub fn update(&mut self, state: &State) -> HandBacks {
         let examined = std::mem::replace(&mut self.revision, state.revision());
+        let mut requests = HandBacks::new();
         // A node that sees its first revision has claimed nothing.
         if examined == 0 || examined == state.revision() {
-            return None;
+            return requests;
         }
-        let mut groups = self.groups.clone();
         for summary in state.history().summaries().filter(|it| it.revision > examined) {
-            let prefixes = [YIELD_MESSAGE, UNDO_TAKE_MESSAGE];
-            let group = prefixes.iter().find_map(|it| summary.message.strip_prefix(it));
-            groups.extend(group.map(|name| (name.to_owned(), summary.revision)));
+            let Some(intent) = RevisionIntent::parse(&summary.message) else { continue };
+            for vip in state.document().held() {
+                let request = request_for(state, summary.revision, intent, vip);
+                requests.extend(request.map(|it| (vip.name.clone(), it)));
+            }
         }
-        groups.retain(|name, _| {
-            state.document().vip(name).is_some_and(|vip| vip.vrrp.coexist == Coexist::Yield)
-        });
-        (std::mem::replace(&mut self.groups, groups) != self.groups).then_some(&self.groups)
+        requests
     }
+}
+
+/// Returns what `revision` asks of the group whose current settings are `vip`.
+fn request_for(
+    state: &State,
+    revision: u64,
+    intent: RevisionIntent<'_>,
+    vip: &Vip,
+) -> Option<HandBack> {
+    let earlier = |steps: u64| state.history().vip_at(revision.checked_sub(steps)?, &vip.name);
+    let settings = |vip: &Vip| (vip.vrrp.coexist, vip.vrrp.priority);
+    if settings(earlier(0)?) != settings(vip) {
+        return None;
+    }
+    let is_takeover_undone = match intent {
+        RevisionIntent::HandBack(group) => {
+            return (group == vip.name).then_some(HandBack::Requested);
+        }
+        // It undoes all unconfirmed revisions as one change.
+        RevisionIntent::AutomaticRollback => is_takeover(vip, earlier(1)?),
+        RevisionIntent::Rollback => {
+            is_takeover(vip, earlier(1)?) && is_takeover(earlier(2)?, earlier(1)?)
+        }
+    };
+    is_takeover_undone.then_some(HandBack::IfTakenOver)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::command::{Apply, Command};
-    use crate::model::{Document, Vip};
+    use crate::model::{Document, Pool};
 
-    fn apply(state: &mut State, coexist: Coexist, message: &str) {
+    const YIELDING: (Coexist, u8) = (Coexist::Yield, 100);
+    const CONTESTING: (Coexist, u8) = (Coexist::Contest, 254);
+
+    /// Commits a revision, which differs from the last even if the group does not.
+    fn apply(state: &mut State, (coexist, priority): (Coexist, u8), message: &str) {
         let mut vip = Vip::new("web", "eth0", 51, Vec::new());
         vip.vrrp.coexist = coexist;
-        vip.vrrp.priority = u8::try_from(state.revision()).unwrap() + 100;
+        vip.vrrp.priority = priority;
+        let pools = vec![Pool::new(&format!("p{}", state.revision()), Vec::new())];
         let apply = Apply {
-            document: Document { vips: vec![vip], ..Document::default() },
+            document: Document { vips: vec![vip], pools, ..Document::default() },
             expected_revision: None,
             author: String::new(),
             message: message.to_owned(),
@@ -64,20 +117,51 @@ mod tests {
         state.apply(state.applied() + 1, Command::Apply(apply));
     }
 
-    #[test]
-    fn request_is_seen_behind_later_revisions_and_ends_with_the_next_contest() {
+    /// Returns the request of a node that has seen the `known` revisions, and then gets the `new` ones at once.
+    fn request(known: &[(Coexist, u8)], new: &[((Coexist, u8), &str)]) -> Option<HandBack> {
         let mut state = State::default();
         let mut requests = HandBackRequests::default();
-        apply(&mut state, Coexist::Contest, "");
-        assert_eq!(requests.update(&state), None);
+        for settings in known {
+            apply(&mut state, *settings, "");
+        }
+        assert_eq!(requests.update(&state), HandBacks::new());
+        for (settings, message) in new {
+            apply(&mut state, *settings, message);
+        }
+        let request = requests.update(&state).remove("web");
+        apply(&mut state, YIELDING, "a later edit");
+        assert_eq!(requests.update(&state), HandBacks::new(), "a request is reported once");
+        request
+    }
 
-        apply(&mut state, Coexist::Yield, "lvsctl vip yield web");
-        apply(&mut state, Coexist::Yield, "another change");
-        assert_eq!(requests.update(&state), Some(&[("web".to_owned(), 2)].into()));
+    #[test]
+    fn request_is_seen_behind_later_revisions_unless_they_overrule_it() {
+        let yielded = ((Coexist::Yield, 50), "lvsctl vip yield web");
+        let followed_by = |settings| request(&[CONTESTING], &[yielded, (settings, "")]);
+        assert_eq!(followed_by(yielded.0), Some(HandBack::Requested));
+        assert_eq!(followed_by(YIELDING), None);
+        assert_eq!(followed_by(CONTESTING), None);
+        assert_eq!(request(&[CONTESTING], &[(YIELDING, "lvsctl vip yield db")]), None);
+    }
 
-        apply(&mut state, Coexist::Contest, "lvsctl vip take web");
-        assert_eq!(requests.update(&state), Some(&BTreeMap::new()));
-        apply(&mut state, Coexist::Yield, "the imported file");
-        assert_eq!(requests.update(&state), None);
+    #[test]
+    fn rollback_asks_for_a_hand_back_only_if_the_newest_revision_was_the_takeover() {
+        for before in [YIELDING, (Coexist::Contest, 50)] {
+            for message in ["rollback to revision 1", "rollback to revision 1: ticket 7"] {
+                let rollback = [(before, message)];
+                assert_eq!(request(&[before, CONTESTING], &rollback), Some(HandBack::IfTakenOver));
+                assert_eq!(request(&[before, CONTESTING, CONTESTING], &rollback), None);
+            }
+        }
+        assert_eq!(request(&[YIELDING, CONTESTING], &[(YIELDING, "the imported file")]), None);
+        assert_eq!(request(&[YIELDING, YIELDING], &[(YIELDING, "rollback to revision 1")]), None);
+    }
+
+    #[test]
+    fn automatic_rollback_asks_for_a_hand_back_if_an_unconfirmed_revision_was_the_takeover() {
+        let message = "revision 3 was rolled back: it was not confirmed";
+        let known = [YIELDING, CONTESTING, CONTESTING];
+        assert_eq!(request(&known, &[(YIELDING, message)]), Some(HandBack::IfTakenOver));
+        assert_eq!(request(&known, &[(CONTESTING, message)]), None);
     }
 }

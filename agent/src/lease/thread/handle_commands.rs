@@ -22,6 +22,10 @@ impl LeaseThread {
             }
             LeaseCommand::Down(groups) => self.step(Input::DownGroups(groups)),
             LeaseCommand::Vips(vips) => self.set_desired_vips(vips),
+            LeaseCommand::VipsWithHandBacks(vips, requests) => {
+                self.fleet.hand_backs.extend(requests);
+                self.set_desired_vips(vips);
+            }
             LeaseCommand::TrialVips(addresses) => self.fleet.trial_vips = addresses,
             LeaseCommand::Probe => {
                 if let Some(probe) = self.transport.authenticator.write_probe() {
@@ -47,7 +51,6 @@ impl LeaseThread {
                 self.step(Input::LocalVrrpDaemon(is_running));
             }
             LeaseCommand::FoundGroups(groups) => self.step(Input::FoundGroups(groups)),
-            LeaseCommand::HandBackRequests(groups) => self.step(Input::HandBackRequests(groups)),
             LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
             LeaseCommand::SegmentRepaired(groups) => self.step(Input::SegmentRepaired(groups)),
             LeaseCommand::LinkMoved(interface) => {

@@ -14,6 +14,7 @@ use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_core::vip_engine::internal::{
     Engine, GroupEffect, GroupId, LocalAddresses, PreviousRun,
 };
+use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
 use lvsmesh_kernel::internal::bind_with_priority;
 use tokio::sync::watch;
 
@@ -104,6 +105,8 @@ pub(super) struct FleetView {
     pub(super) local_conflicts: LocalAddresses,
     /// The addresses of the groups on trial. Nothing is sent from them, even if they are on an interface.
     pub(super) trial_vips: BTreeSet<IpAddr>,
+    /// The requests that have arrived with groups that are not installed yet.
+    pub(super) hand_backs: HandBacks,
 }
 
 /// The channels, counters and shared memory through which the lease thread reports.
@@ -199,6 +202,7 @@ impl LeaseThread {
             interface_poller: InterfacePoller::start(config.inputs.clone())
                 .map_err(system_error("thread"))?,
             fleet: FleetView {
+                hand_backs: HandBacks::new(),
                 voters: BTreeSet::new(),
                 director_addresses: vec![],
                 local_conflicts: LocalAddresses::new(),

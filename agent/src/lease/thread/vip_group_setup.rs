@@ -8,6 +8,7 @@ use lvsmesh_core::model::Vip;
 use lvsmesh_core::vip_engine::internal::{
     Cleanup, Group, GroupId, Input, LocalAddresses, fenced_ipv6_lifetime,
 };
+use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
 use lvsmesh_kernel::internal::host_addresses;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
@@ -135,6 +136,8 @@ impl LeaseThread {
         let is_installed = |vip: &Vip| self.groups.values().any(|group| group.vip == *vip);
         if vips.len() != self.groups.len() || !vips.iter().all(is_installed) {
             self.set_up_groups(vips);
+        } else {
+            self.fleet.hand_backs.clear();
         }
     }
 
@@ -247,7 +250,10 @@ impl LeaseThread {
         self.dispatch = Dispatch::new(self.groups.values());
         // A VIP that is still on an interface belongs to a continuing group or to another program.
         self.update_local_conflicts();
+        let hand_backs = std::mem::take(&mut self.fleet.hand_backs);
+        self.step(Input::HandBackRequests(hand_backs));
         changed.into_iter().for_each(|id| self.pass_group_to_engine(id));
+        self.step(Input::HandBackRequests(HandBacks::new()));
         self.update_responders();
         self.sync_filter_interfaces();
         self.outputs.is_status_outdated = true;

@@ -9,6 +9,7 @@ use crate::model::{Coexist as CoexistPolicy, Vip};
 use crate::time::Mono;
 use crate::vip_engine::reconfiguration::yields_to_foreign_router;
 use crate::vip_engine::settings::NodeSettings;
+use crate::vrrp::hand_back_requests::{HandBack, is_takeover};
 use crate::vrrp::{Master, PRIORITY_GOODBYE};
 
 /// Maximum time for which a claim waits for found services. It is shorter than a VRRP backup's default timeout, and
@@ -23,6 +24,8 @@ pub(super) struct History {
     was_served_by_fleet: bool,
     /// Whether that rests only on IPv6 adverts, which a keepalived with the imported settings sends too.
     is_fleet_presumed: bool,
+    /// Whether a foreign router was master when the latest takeover began, or has advertised since.
+    had_foreign_master: bool,
     /// Whether this machine's IPVS table has found services of the group.
     pub(super) has_found_services: bool,
     has_daemon: bool,
@@ -47,13 +50,24 @@ impl Group {
         self.vip.vrrp.coexist == CoexistPolicy::Yield && !self.history.was_served_by_fleet
     }
 
-    /// Whether the change from `old`, or an operator's request, returns the group to a foreign router.
-    pub(super) fn is_hand_back(&self, old: &Vip, old_request: Option<u64>) -> bool {
-        self.hand_back_request > old_request || yields_to_foreign_router(old, &self.vip)
+    /// Whether the change to `new`, or a request that arrives with it, returns the group to a foreign router.
+    pub(super) fn is_handed_back_by(&self, new: &Vip, settings: &NodeSettings) -> bool {
+        let is_requested = match settings.hand_back_requests.get(&new.name) {
+            Some(HandBack::Requested) => new.vrrp.coexist == CoexistPolicy::Yield,
+            Some(HandBack::IfTakenOver) => {
+                self.history.had_foreign_master && is_takeover(new, &self.vip)
+            }
+            None => false,
+        };
+        is_requested || yields_to_foreign_router(&self.vip, new)
     }
 
-    pub(super) fn inherit_history(&mut self, old: History, is_yielded: bool) {
-        self.history = old;
+    pub(super) fn inherit_history(&mut self, old: &Self, is_yielded: bool) {
+        self.history = old.history;
+        if is_takeover(&old.vip, &self.vip) {
+            self.history.had_foreign_master =
+                old.master().is_foreign() || old.history.is_fleet_presumed;
+        }
         if is_yielded {
             self.history.last_master = Master::Router;
             self.history.was_served_by_fleet = false;
@@ -96,6 +110,7 @@ impl Group {
     /// Call it after the coexistence state machine has seen the router's advert.
     pub(super) fn record_served_by_router(&mut self) {
         self.doubt_presumed_member();
+        self.history.had_foreign_master = true;
         if self.master() != Master::ThisAgent {
             self.history.last_master = Master::Router;
         }
@@ -119,6 +134,7 @@ impl Group {
             is_held_locally && (history.has_daemon || before.is_daemon_master);
         if is_held_locally {
             history.last_master = Master::Router;
+            history.had_foreign_master = true;
         }
         let may_be_starting = history.has_found_services
             && !is_held_locally

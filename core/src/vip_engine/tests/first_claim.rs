@@ -3,6 +3,7 @@
 use super::*;
 use crate::model::{Coexist, VrrpVersion};
 use crate::vrrp::Master;
+use crate::vrrp::hand_back_requests::{HandBack, HandBacks};
 
 /// The skew time of keepalived's backup, which has priority 100.
 const BACKUP_SKEW_MS: u64 = 610;
@@ -183,7 +184,7 @@ fn change_to_yield_hands_the_group_back_only_on_request_or_with_the_lowest_prior
     {
         let mut director = Director::holder(Policy::Strict, imported(Coexist::Contest));
         if is_requested {
-            director.send(Input::HandBackRequests([("web".to_owned(), 5)].into()));
+            request(&mut director, HandBack::Requested);
         }
         let mut vip = imported(Coexist::Yield);
         vip.vrrp.priority = priority;
@@ -193,14 +194,41 @@ fn change_to_yield_hands_the_group_back_only_on_request_or_with_the_lowest_prior
     }
 }
 
+fn request(director: &mut Director, request: HandBack) {
+    director.send(Input::HandBackRequests([("web".to_owned(), request)].into()));
+}
+
+#[test]
+fn rollback_hands_the_group_back_only_if_it_was_taken_from_another_master() {
+    for had_master in [true, false] {
+        let yielding = imported(Coexist::Yield);
+        let mut director = Director::standby(Policy::Strict, yielding.clone());
+        if had_master {
+            receive_unmarked(&mut director, ip(77), Advert::from_vip(&yielding));
+        }
+        director.elect();
+        let mut contesting = imported(Coexist::Contest);
+        contesting.vrrp.priority = 254;
+        director.set_group(ID, contesting);
+        director.run(10_000);
+        assert_eq!(director.state(), GroupState::HoldingWithLease);
+
+        request(&mut director, HandBack::IfTakenOver);
+        director.set_group(ID, yielding);
+        let expected = if had_master { GroupState::Yielding } else { GroupState::HoldingWithLease };
+        assert_eq!(director.state(), expected);
+    }
+}
+
 #[test]
 fn each_request_hands_a_yielding_group_back_once() {
     let mut director = Director::holder(Policy::Strict, imported(Coexist::Yield));
-    director.send(Input::HandBackRequests([("web".to_owned(), 5)].into()));
+    request(&mut director, HandBack::Requested);
     for (priority, expected) in [(50, GroupState::Yielding), (60, GroupState::HoldingWithLease)] {
         let mut vip = imported(Coexist::Yield);
         vip.vrrp.priority = priority;
         director.set_group(ID, vip);
+        director.send(Input::HandBackRequests(HandBacks::new()));
         assert_eq!(director.state(), expected);
         director.run(6000);
     }

@@ -9,6 +9,7 @@ use crate::kernel_planner::election_rank;
 use crate::kernel_planner::internal::preferred_directors_in;
 use crate::model::Coexist;
 use crate::model::internal::SetName;
+use crate::vrrp::hand_back_requests::HandBack;
 
 const CLAIM: bool = true;
 const RELEASE: bool = false;
@@ -364,7 +365,10 @@ fn contest_takes_a_group_from_a_foreign_master_and_yield_returns_it() {
     fleet.apply(with_policy(Coexist::Contest));
     fleet.run(100);
     (0..2).for_each(|node| {
-        fleet.send(node, Input::HandBackRequests([(group(0, "a", &[]).name, 5)].into()));
+        fleet.send(
+            node,
+            Input::HandBackRequests([(group(0, "a", &[]).name, HandBack::Requested)].into()),
+        );
     });
     fleet.apply(with_policy(Coexist::Yield));
     fleet.run(3000);
