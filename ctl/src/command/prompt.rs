@@ -1,6 +1,7 @@
 //! Interactive confirmation prompts.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -8,6 +9,9 @@ use crate::error::{Exit, Failure};
 
 /// Seconds after which [`ask_or_continue`] stops waiting for an answer.
 const UNATTENDED_SECONDS: i64 = 60;
+
+/// The length of `yes` with its newline. More waiting input is taken for the next lines of a script.
+const MAX_ANSWER_LEN: u64 = 4;
 
 /// The result of [`ask_or_continue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +42,16 @@ pub(super) fn ask_yes_no(question: &str) -> Result<bool, Failure> {
 /// Shows `warning` and asks whether to continue. Scripts may run in a terminal, as under `ssh -t`, and those that were
 /// written before this prompt existed do not answer it. It therefore gives up after a time, or at the end of the input.
 pub(super) fn ask_or_continue(warning: &str) -> Result<Answer, Failure> {
+    // A terminal does not show its input without consuming it, and the shell needs the rest of its script.
+    if rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|len| len > MAX_ANSWER_LEN) {
+        write_prompt(&format!(
+            "{warning}\nMore input is already waiting, so no answer is read. The command continues after \
+             {UNATTENDED_SECONDS} s; press Ctrl-C to refuse.\n"
+        ))
+        .map_err(prompt_failure)?;
+        std::thread::sleep(Duration::from_secs(UNATTENDED_SECONDS.unsigned_abs()));
+        return Ok(Answer::Unattended);
+    }
     let question = format!(
         "{warning}\nContinue? Without input, the command continues after {UNATTENDED_SECONDS} s. [y/N] "
     );

@@ -108,11 +108,19 @@ fn planned_outage_reaches_the_client() {
 
 /// Runs lvsctl in a terminal. With `input`, that is all the input; without, the terminal stays open.
 fn run_in_terminal(ctl: &Lvsctl, arguments: &[&str], input: Option<&str>) -> CtlOutput {
+    run_shell_in_terminal(ctl, &command_line(ctl, arguments), input)
+}
+
+fn command_line(ctl: &Lvsctl, arguments: &[&str]) -> String {
     let lvsctl = ctl.command(arguments);
     let words = std::iter::once(lvsctl.get_program()).chain(lvsctl.get_args());
     let line: Vec<String> = words.map(|word| format!("'{}'", word.to_string_lossy())).collect();
+    line.join(" ")
+}
+
+fn run_shell_in_terminal(ctl: &Lvsctl, line: &str, input: Option<&str>) -> CtlOutput {
     let mut script = Command::new("script");
-    script.args(["--quiet", "--return", "--command", &line.join(" "), "/dev/null"]);
+    script.args(["--quiet", "--return", "--command", line, "/dev/null"]);
     script.env("HOME", &ctl.directory).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = ctl.namespace.spawn_process(&mut script).expect("script is installed");
     let mut keyboard = child.stdin.take();
@@ -166,6 +174,16 @@ fn unanswered_prompt_continues_after_a_minute() {
     let ctl = cluster.ctl(LVS_1.0);
     let output = run_in_terminal(&ctl, &RENUMBER, None);
     assert!(output.code == 0 && output.out.contains("no answer; continuing"), "{output:?}");
+    assert!(has_mistyped_vip(&ctl));
+}
+
+#[test]
+fn prompt_leaves_the_next_lines_of_a_script_to_the_shell() {
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let ctl = cluster.ctl(LVS_1.0);
+    let line = format!("{} && read next && echo \"got $next\"", command_line(&ctl, &RENUMBER));
+    let output = run_shell_in_terminal(&ctl, &line, Some("uptime\nexit\n"));
+    assert!(output.out.contains("Ctrl-C") && output.out.contains("got uptime"), "{output:?}");
     assert!(has_mistyped_vip(&ctl));
 }
 
