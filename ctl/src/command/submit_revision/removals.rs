@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{Document, Pool, PoolSource};
+use lvsmesh_core::model::{Document, Pool, PoolSource, text};
 
 use crate::error::{Exit, Failure};
 
@@ -59,7 +59,8 @@ impl RemovalCounts {
     }
 
     pub(super) fn confirmation_prompt(&self, fleet: &str, changes: &[String]) -> String {
-        let lines: String = changes.iter().map(|line| format!("  {line}\n")).collect();
+        let lines: String =
+            changes.iter().map(|line| format!("  {}\n", text::printable(line, &[]))).collect();
         format!("{lines}This removes {} from fleet `{fleet}`. Continue? [y/N] ", self.describe())
     }
 }
@@ -85,6 +86,13 @@ mod tests {
     use lvsmesh_core::model::{RealServer, Service};
 
     use super::*;
+
+    #[test]
+    fn question_prints_no_escape_sequence_of_the_document() {
+        let counts = RemovalCounts::between(&Document::default(), &Document::default());
+        let question = counts.confirmation_prompt("lab", &["pools/p: /a\x1b[2Jb".to_owned()]);
+        assert!(question.contains("pools/p") && !question.contains('\x1b'), "{question:?}");
+    }
 
     #[test]
     fn removed_objects_are_counted_and_rejected_above_the_limit() {
