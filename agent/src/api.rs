@@ -22,6 +22,7 @@ mod failover;
 mod grpc_health;
 mod handler_state;
 mod ipvs;
+mod large_requests;
 mod live_directors;
 mod operator_certificates;
 mod overrides;
@@ -59,6 +60,7 @@ pub(crate) use change_trace::Traces;
 use control_service::ControlService;
 use grpc_health::HealthService;
 pub use handler_state::Handles;
+use large_requests::LimitLargeRequests;
 use peer_service::PeerService;
 pub(crate) use pending_change::ChangeHandles;
 pub(crate) use push_pool_members::PoolSync;
@@ -159,7 +161,7 @@ impl Api {
             let own_incarnation = || readiness.borrow().paths.offer.as_ref()?.incarnation;
             check_spare_call(request.metadata(), own_incarnation).map(|()| request)
         };
-        let control = InterceptedService::new(control, check_path.clone());
+        let control = InterceptedService::new(LimitLargeRequests::new(control), check_path.clone());
         let peer_with_limit = |max_request_len: usize| {
             InterceptedService::new(
                 peer.clone().max_decoding_message_size(max_request_len),

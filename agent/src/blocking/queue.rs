@@ -10,7 +10,7 @@ pub(crate) static DISCOVERY: JobQueue = JobQueue::new(1);
 pub(crate) static API: JobQueue = JobQueue::new(2);
 
 /// Input of up to this many bytes never waits for larger input.
-const MAX_SMALL_LEN: usize = 64 << 10;
+pub(crate) const MAX_SMALL_LEN: usize = 64 << 10;
 
 const MAX_SMALL_JOBS: usize = 2;
 
