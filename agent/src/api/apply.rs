@@ -32,10 +32,10 @@ const MAX_MESSAGE_LEN: usize = 1000;
 
 pub(super) async fn apply(
     changes: &ChangeHandles,
-    request: Request<v1::ApplyRequest>,
+    mut request: Request<v1::ApplyRequest>,
 ) -> Result<v1::ApplyResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let repeatable = is_safe_to_retry(&changes.fleet, request.get_ref());
+    let repeatable = prepare_retries(&changes.fleet, request.get_mut());
     let context = CallContext::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
     let document = validate_request(&message).await?;
@@ -58,10 +58,13 @@ pub(super) async fn apply(
         .await
 }
 
-/// A retry with an expected revision is a no-op or rejected as stale, and one with a request ID is deduplicated.
-/// Without either, a retry could undo an intervening change.
-pub(super) fn is_safe_to_retry(fleet: &FleetHandle, request: &v1::ApplyRequest) -> bool {
-    request.expected_revision.is_some() || !request.request_id.is_empty() && fleet.has_audit_log()
+/// Returns whether the request may be retried, which needs an ID. One with an expected revision gets an ID if it has
+/// none, or its retry could conflict with its own first attempt.
+pub(super) fn prepare_retries(fleet: &FleetHandle, request: &mut v1::ApplyRequest) -> bool {
+    if request.request_id.is_empty() && request.expected_revision.is_some() {
+        request.request_id = getrandom::u64().map(|it| format!("{it:016x}")).unwrap_or_default();
+    }
+    request.dry_run || (!request.request_id.is_empty() && fleet.has_audit_log())
 }
 
 pub(super) fn validate_request_id(request_id: &str) -> Result<(), CallError> {
@@ -325,12 +328,9 @@ async fn commit_or_preview_apply(
     match outcome {
         Outcome::Applied { revision } => {
             let mut state = changes.fleet.raft.state.clone();
-            let applied = state
-                .wait_for(|applied| applied.state.revision() >= revision)
-                .await
-                .map_err(|_| CallError::Stopping)?
-                .state
-                .clone();
+            // The change is committed, even if the agent stops before it has published the state.
+            drop(state.wait_for(|applied| applied.state.revision() >= revision).await);
+            let applied = changes.fleet.applied_state();
             let changes =
                 applied.get_revision(revision).map(|stored| stored.summary.changes.clone());
             tracing::info!(revision, author, "document applied");

@@ -94,7 +94,8 @@ async fn rotate_ca_on_leader(
         None => (begin(pki, context.author.clone()).await?.pin, tokens(), false),
     };
     if !without.is_empty() {
-        pki.fleet.leader.propose(Command::Authority(RotationStep::Without(without))).await?;
+        let command = Command::Authority(RotationStep::Without(without));
+        pki.fleet.leader.propose(command).await.map_err(CallError::after_commit)?;
     }
     let expiring =
         state.operators().all().filter(|it| it.end_ms > unix_ms() && it.ahead_by != Some(to));
@@ -107,10 +108,12 @@ async fn rotate_ca_on_leader(
         &message.renewal,
         to,
     )
-    .await?;
+    .await
+    .map_err(CallError::after_commit)?;
     let to = Pin::from(to).to_string();
     if !in_progress {
-        pki.fleet.record_audit_entry(context, "ca rotate".to_owned()).await?;
+        let recorded = pki.fleet.record_audit_entry(context, "ca rotate".to_owned()).await;
+        recorded.map_err(CallError::after_commit)?;
     }
     tracing::info!(to, under_way = in_progress, author = context.author, "CA rotation requested");
     Ok(v1::RotateAuthorityResponse {

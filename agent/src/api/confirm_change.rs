@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::{
-    apply_on_leader, feature_needed_by_confirm_within, is_safe_to_retry, validate_request,
+    apply_on_leader, feature_needed_by_confirm_within, prepare_retries, validate_request,
     validate_request_id,
 };
 use super::pending_change::ChangeHandles;
@@ -24,10 +24,11 @@ const CONFIRM_TIMEOUT_RANGE: [Duration; 2] =
 
 pub(super) async fn apply_with_confirm_timeout(
     changes: &ChangeHandles,
-    request: Request<v1::ApplyOnTrialRequest>,
+    mut request: Request<v1::ApplyOnTrialRequest>,
 ) -> Result<v1::ApplyOnTrialResponse, CallError> {
-    let change = request.get_ref().change.clone().unwrap_or_default();
-    let repeatable = is_safe_to_retry(&changes.fleet, &change);
+    let change = request.get_mut().change.get_or_insert_default();
+    let repeatable = prepare_retries(&changes.fleet, change);
+    let change = change.clone();
     let context = CallContext::from_call(&request, &change.unverified_author, repeatable);
     let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
     let document = validate_request(&change).await?;

@@ -288,8 +288,7 @@ async fn wait_for_raft_removal(
         status.wait_for(|status| !status.voters.contains(&id) && !status.learners.contains(&id));
     match timeout_at(deadline, removed).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(CallError::Stopping),
-        Err(_) => Err(CallError::Unconfirmed { quorum: true }),
+        Ok(Err(_)) | Err(_) => Err(CallError::Unconfirmed { quorum: true }),
     }
 }
 

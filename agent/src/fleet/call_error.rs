@@ -287,7 +287,12 @@ impl CallError {
         Self::Internal { doing: "read the outcome", reason: format!("{outcome:?}") }
     }
 
-    fn code(&self) -> Code {
+    /// Converts the error of a step that follows a commit. [`Self::NotLeader`] would claim that nothing has changed.
+    pub(crate) fn after_commit(self) -> Self {
+        if matches!(self, Self::NotLeader) { Self::Unconfirmed { quorum: true } } else { self }
+    }
+
+    pub(super) fn code(&self) -> Code {
         match self {
             Self::NoSuchCall { .. } => Code::Unimplemented,
             Self::NoCertificate | Self::Nobody(_) => Code::Unauthenticated,

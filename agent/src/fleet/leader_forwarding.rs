@@ -234,7 +234,7 @@ impl Leader {
     /// - [`CallError::NoMember`] if this machine is not a fleet member.
     /// - [`CallError::NoQuorum`] if no leader was found in time.
     /// - [`CallError::NotLeader`] if the call was forwarded to this node, which is not the leader.
-    /// - [`CallError::Unconfirmed`] if the connection broke after the leader may have started the call.
+    /// - [`CallError::Unconfirmed`] if the leader may have started the call, and no retry has settled that.
     /// - Otherwise the error of `local` or `remote`.
     pub async fn call<T, L, R>(
         &self,
@@ -290,7 +290,11 @@ impl Leader {
                 {
                     unconfirmed = true;
                 }
-                Ok(_) | Err(_) => return result,
+                // The idempotency cache would have answered for a committed attempt.
+                Err(error) if error.code() == Code::Aborted => return Err(error),
+                // Any other refusal may be the result of the earlier attempt.
+                Err(error) => return Err(final_error(error, unconfirmed)),
+                Ok(response) => return Ok(response),
             }
             let wait = tokio::time::timeout_at(
                 retry_deadline.min(Instant::now() + RETRY_DELAY),

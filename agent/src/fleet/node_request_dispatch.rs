@@ -9,7 +9,7 @@ use tonic::{Code, Response, Status};
 
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader_forwarding::CallContext;
+use super::leader_forwarding::{CallContext, map_remote_status};
 use super::node_status::reported_set_holder;
 use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::one_line;
@@ -57,6 +57,11 @@ impl FleetHandle {
             | Code::InvalidArgument
             | Code::Unimplemented
             | Code::PermissionDenied => CallError::Remote(Box::new(status)),
+            _ if !context.repeatable
+                && matches!(map_remote_status(status.clone()), CallError::Unconfirmed { .. }) =>
+            {
+                CallError::Unconfirmed { quorum: true }
+            }
             Code::Ok
             | Code::Cancelled
             | Code::Unknown
