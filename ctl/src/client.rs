@@ -1,12 +1,12 @@
 //! gRPC client for the agents' `Control` service, with timeouts and failover between endpoints.
 
 mod feature_level;
+mod mutation;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lvsmesh_core::version::LEVEL;
-use lvsmesh_proto::v1::VersionRequest;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::version;
 use tonic::transport::{Channel, Endpoint};
@@ -21,6 +21,7 @@ use crate::telemetry;
 use crate::tls::{self, Certificates};
 
 pub(crate) use feature_level::RequiredLevel;
+pub(crate) use mutation::Retry;
 
 /// Timeout for the connection handshakes, after which the next endpoint is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,17 +33,11 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes. A table of 100,000 real servers with counters takes about 15 MiB.
 const MAX_RESPONSE_LEN: usize = 64 << 20;
 
-/// Maximum number of retries of a change whose response was lost.
-const MAX_RETRIES: u32 = 3;
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// Whether a call that failed without a response may be retried on another agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RetryPolicy {
-    /// The call is idempotent, so a retry is always safe.
-    Idempotent,
-    /// Retry only if the first agent has certainly not forwarded the call.
-    IfNotExecuted,
+/// Why a call to one endpoint has failed.
+enum EndpointError {
+    /// The agent has not received the call.
+    Unreachable(Failure),
+    Failed(Status),
 }
 
 /// Client that sends each call to the first available agent.
@@ -52,7 +47,7 @@ pub(crate) struct Client {
     tls: Option<Certificates>,
     timeout: Duration,
     is_watching: bool,
-    /// Index of the endpoint to try first. Only a watch changes it.
+    /// Index of the endpoint to try first. Only a watch and [`Self::call_fresh`] change it.
     current_endpoint: AtomicUsize,
 }
 
@@ -84,74 +79,65 @@ impl Client {
         Self { tls: Some(certificates), ..self }
     }
 
-    /// Tries each endpoint until an agent responds. After a "no quorum" error the next endpoint is tried too, because
-    /// that agent may be partitioned from the others.
+    /// Sends a request that changes nothing to each endpoint in turn, until an agent responds.
     pub(crate) async fn call<Q: Clone, A>(
         &self,
-        retry: RetryPolicy,
         request: Q,
         rpc: impl AsyncFn(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
-        let mut first_error: Option<Failure> = None;
-        let mut unreachable: Vec<Failure> = Vec::new();
-        for endpoint in self.endpoints_to_try() {
-            let mut control = match self.connect(endpoint).await {
-                Ok(control) => control,
-                Err(failure) => {
-                    unreachable.push(failure);
-                    continue;
-                }
-            };
-            let mut request = Request::new(request.clone());
-            request.set_timeout(self.timeout);
-            version::set_client_level(request.metadata_mut(), LEVEL);
-            telemetry::inject_trace_context(request.metadata_mut());
-            let result = tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;
-            let status = match result {
-                Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => status,
-                Err(_) => self.timeout_status(endpoint),
-            };
-            if let Some(failure) = self.diagnose_closed_connection(endpoint, &status).await {
-                unreachable.push(failure);
-                continue;
-            }
-            let failure = Failure::from_status(&status);
-            if !should_try_next_endpoint(&status, retry) {
-                return Err(failure);
-            }
-            // An error from a reachable agent is more informative than a connection error.
-            first_error.get_or_insert(failure);
-        }
-        Err(first_error.unwrap_or_else(|| self.all_unreachable_error(unreachable)))
+        self.call_fresh(request, rpc, |_| false).await
     }
 
-    /// Sends a mutating request, and resends it if the response is lost. Resending requires a non-empty `request_id`
-    /// and a fleet with an idempotency cache, so that the change is applied only once.
-    pub(crate) async fn call_mutating<Q: Clone, A>(
+    /// Like [`Self::call`], but returns a stale response only if no endpoint has a better one. Later calls start with
+    /// the endpoint that had it.
+    pub(crate) async fn call_fresh<Q: Clone, A>(
         &self,
-        request_id: &str,
         request: Q,
         rpc: impl AsyncFn(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
+        is_stale: impl Fn(&A) -> bool,
     ) -> Result<A, Failure> {
-        let mut result = self.call(RetryPolicy::IfNotExecuted, request.clone(), &rpc).await;
-        for _ in 0..MAX_RETRIES {
-            if request_id.is_empty()
-                || !result.as_ref().is_err_and(|failure| failure.may_have_executed)
-            {
-                break;
+        let mut stale_response = None;
+        let mut errors = EndpointErrors::default();
+        for (index, endpoint) in self.endpoints_to_try() {
+            match self.call_endpoint(endpoint, request.clone(), &rpc).await {
+                Ok(response) if is_stale(&response) => _ = stale_response.get_or_insert(response),
+                Ok(response) => {
+                    if stale_response.is_some() {
+                        self.current_endpoint.store(index, Ordering::Relaxed);
+                    }
+                    return Ok(response);
+                }
+                Err(EndpointError::Failed(status))
+                    if !is_refused_by_this_agent(&status) && !is_temporary(&status) =>
+                {
+                    return stale_response.ok_or_else(|| Failure::from_status(&status));
+                }
+                Err(error) => errors.record(error),
             }
-            tokio::time::sleep(RETRY_DELAY).await;
-            let version =
-                self.call(RetryPolicy::Idempotent, VersionRequest {}, async |control, request| {
-                    control.version(request).await
-                });
-            if !version.await.is_ok_and(|version| version.remembers_requests) {
-                break;
-            }
-            result = self.call(RetryPolicy::IfNotExecuted, request.clone(), &rpc).await;
         }
-        result
+        stale_response.ok_or_else(|| errors.into_failure(self))
+    }
+
+    async fn call_endpoint<Q, A>(
+        &self,
+        endpoint: &str,
+        request: Q,
+        rpc: impl AsyncFn(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
+    ) -> Result<A, EndpointError> {
+        let mut control = self.connect(endpoint).await.map_err(EndpointError::Unreachable)?;
+        let mut request = Request::new(request);
+        request.set_timeout(self.timeout);
+        version::set_client_level(request.metadata_mut(), LEVEL);
+        telemetry::inject_trace_context(request.metadata_mut());
+        let status = match tokio::time::timeout(self.timeout, rpc(&mut control, request)).await {
+            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Err(status)) => status,
+            Err(_) => self.timeout_status(endpoint),
+        };
+        Err(match self.diagnose_closed_connection(endpoint, &status).await {
+            Some(failure) => EndpointError::Unreachable(failure),
+            None => EndpointError::Failed(status),
+        })
     }
 
     /// Opens a stream on the first reachable agent.
@@ -161,7 +147,7 @@ impl Client {
         rpc: impl AsyncFnOnce(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
         let mut unreachable = Vec::new();
-        for endpoint in self.endpoints_to_try() {
+        for (_, endpoint) in self.endpoints_to_try() {
             match self.connect(endpoint).await {
                 Ok(mut control) => {
                     let mut request = Request::new(request);
@@ -185,15 +171,16 @@ impl Client {
         Err(self.all_unreachable_error(unreachable))
     }
 
-    /// Yields each endpoint once, starting with the current one. In a watch, each becomes the current one in turn.
-    fn endpoints_to_try(&self) -> impl Iterator<Item = &str> {
+    /// Yields each endpoint once with its index, starting with the current one. In a watch, each becomes the current
+    /// one in turn.
+    fn endpoints_to_try(&self) -> impl Iterator<Item = (usize, &str)> {
         let (first, count) = (self.current_endpoint.load(Ordering::Relaxed), self.endpoints.len());
         (first..first + count).map(move |position| {
             let index = position % count;
             if self.is_watching {
                 self.current_endpoint.store(index, Ordering::Relaxed);
             }
-            self.endpoints[index].as_str()
+            (index, self.endpoints[index].as_str())
         })
     }
 
@@ -301,20 +288,41 @@ fn was_never_sent(status: &Status) -> bool {
     status.code() == Code::Cancelled && status.message().starts_with("operation was canceled")
 }
 
-fn should_try_next_endpoint(status: &Status, retry: RetryPolicy) -> bool {
-    match retry {
-        _ if is_no_quorum_error(status)
-            || is_inactive_member_error(status)
-            || tls_error_message(status).is_some() =>
-        {
-            true
+/// Whether the agent has not executed the call for a reason that another agent may not have. One that reports no quorum
+/// may be partitioned from the others.
+fn is_refused_by_this_agent(status: &Status) -> bool {
+    is_no_quorum_error(status)
+        || is_inactive_member_error(status)
+        || tls_error_message(status).is_some()
+}
+
+/// Whether a call that may be repeated can succeed on another agent.
+fn is_temporary(status: &Status) -> bool {
+    // Only client-side errors, such as a lost connection, have a source.
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+        || std::error::Error::source(status).is_some()
+}
+
+/// The errors of the endpoints that a call has tried.
+#[derive(Default)]
+struct EndpointErrors {
+    first_response: Option<Failure>,
+    unreachable: Vec<Failure>,
+}
+
+impl EndpointErrors {
+    fn record(&mut self, error: EndpointError) {
+        match error {
+            EndpointError::Unreachable(failure) => self.unreachable.push(failure),
+            EndpointError::Failed(status) => {
+                self.first_response.get_or_insert_with(|| Failure::from_status(&status));
+            }
         }
-        RetryPolicy::Idempotent => {
-            // Only client-side errors, such as a lost connection, have a source.
-            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
-                || std::error::Error::source(status).is_some()
-        }
-        RetryPolicy::IfNotExecuted => false,
+    }
+
+    /// An error from a reachable agent is more informative than a connection error.
+    fn into_failure(self, client: &Client) -> Failure {
+        self.first_response.unwrap_or_else(|| client.all_unreachable_error(self.unreachable))
     }
 }
 

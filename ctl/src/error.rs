@@ -22,6 +22,7 @@ pub(crate) enum Exit {
     Conflict,
     /// No majority of voters can be reached.
     NoQuorum,
+    /// A timeout, or a change whose outcome is unknown.
     TimedOut,
     /// Authentication or authorization failed.
     Denied,
@@ -54,8 +55,8 @@ pub(crate) struct Failure {
     pub(crate) details: Vec<String>,
     /// A suggested fix.
     pub(crate) hint: Option<String>,
-    /// Whether the request may have been executed although no result was received.
-    pub(crate) may_have_executed: bool,
+    /// Whether the result was lost on its way, so that a prompt retry may get it.
+    pub(crate) is_response_lost: bool,
     /// Whether the request was refused, without any effect, because the fleet has no quorum.
     pub(crate) lacks_quorum: bool,
 }
@@ -68,7 +69,7 @@ impl Failure {
             message,
             details: Vec::new(),
             hint: None,
-            may_have_executed: false,
+            is_response_lost: false,
             lacks_quorum: false,
         }
     }
@@ -166,14 +167,10 @@ impl Failure {
         }
         let conflict = decode_trailer::<v1::HistoryResponse>(status, "lvsmesh-conflict-bin");
         let hint = text_trailer(status, "lvsmesh-hint-bin").or_else(|| default_hint(exit));
-        let is_transport_error =
-            error_source(status).is_some() && tls_error_message(status).is_none();
-        // A lost quorum does not count as indeterminate, because an immediate retry would not help.
-        let may_have_executed =
-            is_transport_error || reason_code(status) == Some("unconfirmed-yet");
+        let is_response_lost = is_response_lost(status);
         let details = conflict.map_or_else(Vec::new, describe_conflicting_revisions);
         let lacks_quorum = exit == Exit::NoQuorum && is_no_quorum_error(status);
-        Self { details, hint, may_have_executed, lacks_quorum, ..Self::new(exit, message) }
+        Self { details, hint, is_response_lost, lacks_quorum, ..Self::new(exit, message) }
     }
 
     /// Formats the failure for standard error: `error: …`, the details, a blank line, and `hint: …`.
@@ -212,9 +209,7 @@ fn default_hint(exit: Exit) -> Option<String> {
             "`lvsctl status` shows which nodes are reachable; nothing can be changed until a majority of voters is back".into(),
         ),
         Exit::Denied => Some("--ca, --cert and --key must be an operator certificate of this fleet".into()),
-        Exit::TimedOut => Some(
-            "a change may still take effect: check `lvsctl history` before you retry; --timeout sets how long to wait".into(),
-        ),
+        Exit::TimedOut => Some("--timeout sets how long to wait".into()),
         Exit::Success
         | Exit::Failed
         | Exit::Usage
@@ -227,6 +222,19 @@ fn default_hint(exit: Exit) -> Option<String> {
 /// Whether the agent reports that it has no quorum, in which case nothing was changed.
 pub(crate) fn is_no_quorum_error(status: &Status) -> bool {
     reason_code(status) == Some("no-quorum")
+}
+
+fn is_response_lost(status: &Status) -> bool {
+    let is_transport_error = error_source(status).is_some() && tls_error_message(status).is_none();
+    is_transport_error || reason_code(status) == Some("unconfirmed-yet")
+}
+
+/// Whether a change that has failed with this status may take effect all the same.
+pub(crate) fn is_outcome_unknown(status: &Status) -> bool {
+    // An agent's own timeout has a hint, and its message says what is known.
+    let is_timeout = matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded)
+        && text_trailer(status, "lvsmesh-hint-bin").is_none();
+    is_timeout || is_response_lost(status) || reason_code(status) == Some("unconfirmed")
 }
 
 /// Whether the agent rejected the request, without forwarding it, because it is not a member or its Raft log failed.
@@ -250,7 +258,8 @@ fn text_trailer(status: &Status, name: &'static str) -> Option<String> {
 
 /// Replaces OS and TLS library messages for a connection closed by the peer with a clearer one.
 fn reword_connection_closed(cause: String) -> String {
-    let closed_markers = ["tls handshake eof", "(os error 32)", "(os error 104)"];
+    let closed_markers =
+        ["tls handshake eof", "(os error 32)", "(os error 104)", "TLS close_notify"];
     if closed_markers.iter().any(|marker| cause.contains(marker)) {
         return "the agent closed the connection; it may be overloaded".to_owned();
     }

@@ -4,7 +4,6 @@ use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::{NodeStatus, StatusRequest, StatusResponse, VipStatus};
 
-use crate::client::RetryPolicy;
 use crate::error::Failure;
 use crate::options::Options;
 
@@ -18,9 +17,7 @@ pub(crate) async fn explain(failure: Failure, options: &Options) -> Failure {
     }
     let Ok(client) = options.client() else { return failure };
     let status = client
-        .call(RetryPolicy::Idempotent, StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        })
+        .call(StatusRequest::default(), async |control, request| control.status(request).await)
         .await;
     match status.ok().and_then(|status| describe(&status)) {
         // Keep what the command added, such as the file with the user's edits.

@@ -109,17 +109,9 @@ impl Control for ControlService {
         request: Request<v1::HistoryRequest>,
     ) -> Result<Response<v1::HistoryResponse>, Status> {
         let limit = request.get_ref().limit;
-        let (response, stale) = read_desired_state::read_from_leader_or_local(
-            &self.handles.fleet,
-            CallContext::for_idempotent_call(&request),
-            |state| Ok(read_desired_state::list_revisions(state, limit)),
-            async |channels, address, context| {
-                let request = context.request(v1::HistoryRequest { limit });
-                channels.control_client(address).history(request).await.map(Response::into_inner)
-            },
-        )
-        .await?;
-        Ok(Response::new(v1::HistoryResponse { stale, ..response }))
+        let context = CallContext::for_idempotent_call(&request);
+        let history = read_desired_state::read_history(&self.handles.fleet, context, limit).await?;
+        Ok(Response::new(history))
     }
 
     async fn list_events(

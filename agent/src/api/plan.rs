@@ -1,6 +1,7 @@
 //! `lvsctl plan` and `lvsctl diff --kernel`: predicts what clients will notice, and collects each node's planned kernel
 //! operations.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ use lvsmesh_proto::convert::encode_entry;
 use lvsmesh_proto::internal::v1::ForeseeRequest;
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
 use super::apply::{complete_document, document_warnings, feature_needed_by_apply, preview_apply};
 use super::live_directors::live_directors;
+use super::read_desired_state::read_history;
 use super::simulate::simulate_on_live_fleet;
 use super::{document_jobs, dry_run};
 use crate::blocking::queue;
@@ -32,6 +34,9 @@ use crate::transport::channels::{Channels, one_line};
 /// tenth of this.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Time to wait for this node to apply the leader's revision, before the leader is asked for the plan.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub(super) async fn plan_change(
     kernel: &KernelReader,
     context: &CallContext,
@@ -40,6 +45,69 @@ pub(super) async fn plan_change(
     if request.clients_only && request.simulate.is_none() {
         return plan_for_clients(&kernel.fleet, context, &request).await;
     }
+    let mut is_stale = false;
+    if request.document.is_some() && request.simulate.is_none() {
+        match leaders_revision(&kernel.fleet, context).await? {
+            None => is_stale = true,
+            Some(revision) if has_caught_up(&kernel.fleet, revision).await => {}
+            Some(_) => return plan_on_leader(kernel, context, request).await,
+        }
+    }
+    Ok(v1::PlanResponse { stale: is_stale, ..plan_locally(kernel, context, request).await? })
+}
+
+/// Returns `None` if the leader does not confirm its newest revision in time.
+async fn leaders_revision(
+    fleet: &FleetHandle,
+    context: &CallContext,
+) -> Result<Option<u64>, CallError> {
+    match read_history(fleet, context.clone(), 1).await {
+        Ok(history) if !history.stale => {
+            Ok(Some(history.revisions.first().map_or(0, |it| it.revision)))
+        }
+        // The agent that has forwarded the call looks for the new leader.
+        Err(CallError::NotLeader) => Err(CallError::NotLeader),
+        Ok(_) | Err(_) => Ok(None),
+    }
+}
+
+async fn has_caught_up(fleet: &FleetHandle, revision: u64) -> bool {
+    let mut applied = fleet.raft.state.clone();
+    let reached = applied.wait_for(|applied| applied.state.revision() >= revision);
+    timeout(CATCH_UP_TIMEOUT, reached).await.is_ok_and(|it| it.is_ok())
+}
+
+/// For a node that cannot keep up with the log, as with a full disk.
+async fn plan_on_leader(
+    kernel: &KernelReader,
+    context: &CallContext,
+    request: v1::PlanRequest,
+) -> Result<v1::PlanResponse, CallError> {
+    // An older leader would silently drop unknown keys.
+    let document = document_jobs::validate(request.document.clone().unwrap_or_default()).await?;
+    kernel.fleet.check_member_feature_levels(&feature_needed_by_apply(&document)).await?;
+    drop(document);
+    let on_leader = || plan_locally(kernel, context, request.clone());
+    let forward = |channels, address| forward_plan(channels, address, context, &request);
+    kernel.fleet.leader.call(context, on_leader, forward).await
+}
+
+async fn forward_plan(
+    channels: Channels,
+    leader: SocketAddr,
+    context: &CallContext,
+    request: &v1::PlanRequest,
+) -> Result<v1::PlanResponse, Status> {
+    let request = context.request(request.clone());
+    channels.control_client(leader).plan(request).await.map(Response::into_inner)
+}
+
+/// Plans from this node's applied state.
+async fn plan_locally(
+    kernel: &KernelReader,
+    context: &CallContext,
+    request: v1::PlanRequest,
+) -> Result<v1::PlanResponse, CallError> {
     let v1::PlanRequest { document, expected_revision, node, clients_only, simulate } = request;
     if let Some(failures) = simulate {
         if document.is_some() || expected_revision.is_some() || !node.is_empty() || clients_only {
@@ -107,13 +175,7 @@ async fn plan_for_clients(
         let change = Change { state: &state, document, expected_revision, author: &context.author };
         Ok(change.predict(fleet, &reports).await?.0)
     };
-    let forward = async |channels: Channels, address| {
-        channels
-            .control_client(address)
-            .plan(context.request(request.clone()))
-            .await
-            .map(Response::into_inner)
-    };
+    let forward = |channels, address| forward_plan(channels, address, context, request);
     fleet.leader.call(context, on_leader, forward).await
 }
 

@@ -9,7 +9,7 @@ use lvsmesh_core::document::feature_level::{for_client, needs};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Response, Status};
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
@@ -96,7 +96,26 @@ fn describe_drains_and_overrides(state: &State) -> Vec<String> {
     drains.chain(overrides).collect()
 }
 
-pub(super) fn list_revisions(state: &State, limit: u32) -> v1::HistoryResponse {
+/// Reads the newest `limit` revisions and audit records, or all for 0.
+pub(super) async fn read_history(
+    fleet: &FleetHandle,
+    context: CallContext,
+    limit: u32,
+) -> Result<v1::HistoryResponse, CallError> {
+    let (response, stale) = read_from_leader_or_local(
+        fleet,
+        context,
+        |state| Ok(list_revisions(state, limit)),
+        async |channels, address, context| {
+            let request = context.request(v1::HistoryRequest { limit });
+            channels.control_client(address).history(request).await.map(Response::into_inner)
+        },
+    )
+    .await?;
+    Ok(v1::HistoryResponse { stale, ..response })
+}
+
+fn list_revisions(state: &State, limit: u32) -> v1::HistoryResponse {
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     let revisions = state.history().summaries().rev().take(limit).map(Into::into).collect();
     let audit_records = state.audit_log().all().rev().take(limit).map(Into::into).collect();

@@ -6,7 +6,6 @@ use lvsmesh_proto::v1;
 use rpcs_per_command::{ALL_COMMANDS, CommandRpcs};
 
 use super::submit_revision::local_author;
-use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -72,10 +71,5 @@ impl Auth {
 
 async fn fetch_identity(options: &Options) -> Result<v1::WhoAmIResponse, Failure> {
     let request = v1::WhoAmIRequest { unverified_author: local_author() };
-    options
-        .client()?
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.who_am_i(request).await
-        })
-        .await
+    options.client()?.call(request, async |control, request| control.who_am_i(request).await).await
 }

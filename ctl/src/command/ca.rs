@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 
 use super::prompt::{self, Answer};
 use super::status::fetch_status;
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -69,7 +69,7 @@ impl Ca {
                 let renewal = renewal::LoginRenewal::new()?;
                 let request = v1::RotateAuthorityRequest { without, renewal: renewal.csr.clone() };
                 let mut rotation = client
-                    .call(RetryPolicy::Idempotent, request, async |control, request| {
+                    .call_mutating(Retry::Idempotent, request, async |control, request| {
                         control.rotate_authority(request).await
                     })
                     .await?;
@@ -104,7 +104,7 @@ async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
     }
     let fleet = fetch_status(client).await?.fleet;
     let listed = client
-        .call(RetryPolicy::Idempotent, v1::ListOperatorsRequest {}, async |control, request| {
+        .call(v1::ListOperatorsRequest {}, async |control, request| {
             control.list_operators(request).await
         })
         .await?;
@@ -139,11 +139,7 @@ async fn wait_until_login_accepted(client: Client) -> Client {
 
 async fn list_certificates(client: &Client) -> Result<v1::ListCertificatesResponse, Failure> {
     let request = v1::ListCertificatesRequest {};
-    client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.list_certificates(request).await
-        })
-        .await
+    client.call(request, async |control, request| control.list_certificates(request).await).await
 }
 
 /// Waits until only the new CA is trusted, and prints which nodes the rotation is waiting for.

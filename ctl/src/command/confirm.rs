@@ -4,6 +4,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::submit_revision::{local_author, new_request_id};
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -31,7 +32,9 @@ impl Confirm {
         let request = v1::ConfirmRequest { revision, unverified_author, request_id };
         let response = options
             .client()?
-            .call_mutating(&id, request, async |control, request| control.confirm(request).await)
+            .call_mutating(Retry::for_request_id(&id), request, async |control, request| {
+                control.confirm(request).await
+            })
             .await?;
         let revision = response.revision;
         let json = Json { revision };

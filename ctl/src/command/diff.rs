@@ -10,7 +10,7 @@ use serde::Serialize;
 use tonic::{Code, Response};
 
 use super::get::{DesiredState, fetch_revision};
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -97,7 +97,7 @@ async fn match_stored_profile(
     let profiles = [file.fleet.ipvs.sysctls.profile, stored.fleet.ipvs.sysctls.profile];
     if profiles.contains(&SysctlProfile::Unset) && profiles.contains(&SysctlProfile::Kernel) {
         let upgrade: v1::GetUpgradeResponse = client
-            .call(RetryPolicy::Idempotent, v1::GetUpgradeRequest {}, async |control, request| {
+            .call(v1::GetUpgradeRequest {}, async |control, request| {
                 match control.get_upgrade(request).await {
                     // Agents before 0.2.0 lack this call.
                     Err(status) if status.code() == Code::Unimplemented => {
@@ -117,9 +117,7 @@ async fn diff_kernels(node: String, options: &Options) -> Result<Outcome, Failur
     let request = v1::PlanRequest { node, ..v1::PlanRequest::default() };
     let response = options
         .client()?
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.plan(request).await
-        })
+        .call(request, async |control, request| control.plan(request).await)
         .await?;
     let nodes = &response.nodes;
     let json = KernelJson { revision: response.revision, nodes };

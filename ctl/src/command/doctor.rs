@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use serde::Deserialize;
 use tonic::{Code, Response};
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -94,11 +94,9 @@ impl Doctor {
 
     async fn diagnose_nodes(&self, client: &Client) -> Result<Vec<v1::ExamineResponse>, Failure> {
         let status = client
-            .call(
-                RetryPolicy::Idempotent,
-                v1::StatusRequest::default(),
-                async |control, request| control.status(request).await,
-            )
+            .call(v1::StatusRequest::default(), async |control, request| {
+                control.status(request).await
+            })
             .await?;
         let via_node = &status.answered_by;
         let name = self.node.as_ref().unwrap_or(via_node);
@@ -170,11 +168,9 @@ pub(super) async fn diagnose_node(
 async fn call_examine(client: &Client, node: &str) -> Result<Option<v1::ExamineResponse>, Failure> {
     let request = v1::ExamineRequest { node: node.to_owned() };
     client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            match control.examine(request).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                result => result.map(|result| result.map(Some)),
-            }
+        .call(request, async |control, request| match control.examine(request).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+            result => result.map(|result| result.map(Some)),
         })
         .await
 }

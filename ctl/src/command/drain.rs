@@ -11,7 +11,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::submit_revision::{check_message_len, local_author};
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -117,11 +117,8 @@ impl DrainTarget {
         }
         let client = options.local_client()?;
         let request = v1::VersionRequest {};
-        let response = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.version(request).await
-            })
-            .await?;
+        let response =
+            client.call(request, async |control, request| control.version(request).await).await?;
         Ok((client, response.node))
     }
 }
@@ -216,7 +213,7 @@ async fn call_drain(
     request: v1::DrainRequest,
 ) -> Result<v1::DrainResponse, Failure> {
     client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
+        .call_mutating(Retry::Idempotent, request, async |control, request| {
             control.drain(request).await
         })
         .await

@@ -8,7 +8,7 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
-use super::get::{DesiredState, fetch_latest_revision};
+use super::get::{DesiredState, fetch_revision_to_change};
 use super::prompt;
 use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::error::{Exit, Failure};
@@ -36,7 +36,7 @@ impl Edit {
         self.change_options.validate()?;
         let client = options.client()?;
         let DesiredState { revision, document, stale_warning } =
-            fetch_latest_revision(&client).await?;
+            fetch_revision_to_change(&client).await?;
         if !stale_warning.is_empty() {
             return Err(Failure::no_quorum("no quorum: nothing can be changed")
                 .with_hint("`lvsctl status` shows which nodes are reachable"));

@@ -7,7 +7,7 @@ use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::{Document, tiers};
 
 use super::conflict_backoff::ConflictBackoff;
-use super::get::{DesiredState, fetch_latest_revision, object_name};
+use super::get::{DesiredState, fetch_revision_to_change, object_name};
 use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -184,7 +184,7 @@ pub(super) async fn submit_edit(
     let client = options.client()?;
     let mut backoff = ConflictBackoff::new(options.connection.timeout);
     loop {
-        let DesiredState { revision, document, .. } = fetch_latest_revision(&client).await?;
+        let DesiredState { revision, document, .. } = fetch_revision_to_change(&client).await?;
         let request = ChangeRequest {
             document: change(&document)?,
             expected_revision: Some(revision),

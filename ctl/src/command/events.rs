@@ -12,7 +12,7 @@ use tokio_stream::StreamExt as _;
 
 use super::get::STALE_WARNING;
 use super::watch::{StaleNotice, is_transient};
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
@@ -51,9 +51,7 @@ impl Events {
             self.uncommitted || matches!(format, Format::Table | Format::Wide);
         let request = v1::ListEventsRequest { limit: self.limit, include_uncommitted };
         let response = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.list_events(request).await
-            })
+            .call(request, async |control, request| control.list_events(request).await)
             .await?;
         let mut cursor = Cursor::new(self.since.unwrap_or(0));
         let mut events = cursor.advance(response.events);
@@ -117,9 +115,7 @@ async fn follow_events(
 
 async fn has_leader(client: &Client) -> bool {
     let request = v1::StatusRequest::default();
-    let status = client.call(RetryPolicy::Idempotent, request, async |control, request| {
-        control.status(request).await
-    });
+    let status = client.call(request, async |control, request| control.status(request).await);
     status.await.is_ok_and(|status| status.quorum)
 }
 

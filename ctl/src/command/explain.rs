@@ -8,7 +8,7 @@ use lvsmesh_proto::v1;
 use super::get::fetch_latest_revision;
 use super::simulate::simulate_live_fleet;
 use super::watch::WatchOption;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -62,11 +62,8 @@ async fn explain(
     format: Format,
     request: &v1::ExplainRequest,
 ) -> Result<Outcome, Failure> {
-    let result = client
-        .call(RetryPolicy::Idempotent, request.clone(), async |control, request| {
-            control.explain(request).await
-        })
-        .await;
+    let result =
+        client.call(request.clone(), async |control, request| control.explain(request).await).await;
     let response = match result {
         Err(failure) if failure.exit_code == Exit::NotFound && request.real_server.is_empty() => {
             return explain_vip_group(client, format, &request.service).await;
@@ -84,11 +81,8 @@ async fn explain_vip_group(
     name: &str,
 ) -> Result<Outcome, Failure> {
     let request = v1::StatusRequest::default();
-    let status = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await?;
+    let status =
+        client.call(request, async |control, request| control.status(request).await).await?;
     let address = name.parse::<IpAddr>().map(|address| address.to_string());
     let is_named = |vip: &&v1::VipStatus| {
         vip.name == name || address.as_ref().is_ok_and(|address| vip.addresses.contains(address))

@@ -9,7 +9,6 @@ use lvsmesh_core::model::{Document, Peers};
 use lvsmesh_proto::v1;
 
 use super::get::{DesiredState, fetch_latest_revision};
-use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -60,9 +59,7 @@ impl Export {
         {
             let request = v1::StatusRequest::default();
             let status = client
-                .call(RetryPolicy::Idempotent, request, async |control, request| {
-                    control.status(request).await
-                })
+                .call(request, async |control, request| control.status(request).await)
                 .await?;
             known.numbered_interfaces = numbered_interfaces(&status);
             let directors = status.nodes.into_iter().filter(v1::NodeStatus::is_director);

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -46,7 +46,7 @@ impl Failover {
             ..Default::default()
         };
         let response = client
-            .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+            .call_mutating(Retry::Never, request, async |control, request| {
                 control.failover(request).await
             })
             .await?;
@@ -59,9 +59,7 @@ impl Failover {
 /// right for any group that passes, because a fleet with such an agent has no named sets.
 async fn check_group(client: &Client, group: &str) -> Result<(), Failure> {
     let status = client
-        .call(RetryPolicy::Idempotent, v1::StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        })
+        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
         .await?;
     match status.vips.iter().find(|vip| vip.name == group) {
         None => Err(Failure::new(Exit::NotFound, format!("VIP group `{group}` not found"))

@@ -6,7 +6,7 @@ use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
 use super::watch::WatchOption;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -99,8 +99,25 @@ pub(super) const STALE_WARNING: &str =
 /// Calls the `Get` RPC. Revision 0 is the latest.
 async fn call_get(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure> {
     let request = v1::GetRequest { revision };
+    client.call(request, async |control, request| control.get(request).await).await
+}
+
+/// Gets the latest revision, and tries the other endpoints after a stale response.
+pub(super) async fn call_get_fresh(client: &Client) -> Result<v1::GetResponse, Failure> {
+    let request = v1::GetRequest { revision: 0 };
     client
-        .call(RetryPolicy::Idempotent, request, async |control, request| control.get(request).await)
+        .call_fresh(request, async |control, request| control.get(request).await, |it| it.stale)
+        .await
+}
+
+/// Gets the newest `limit` revisions, and tries the other endpoints after a stale response.
+pub(super) async fn call_history_fresh(
+    client: &Client,
+    limit: u32,
+) -> Result<v1::HistoryResponse, Failure> {
+    let request = v1::HistoryRequest { limit };
+    client
+        .call_fresh(request, async |control, request| control.history(request).await, |it| it.stale)
         .await
 }
 
@@ -116,9 +133,22 @@ pub(super) async fn fetch_latest_revision(client: &Client) -> Result<DesiredStat
     fetch_revision(client, 0).await
 }
 
+/// Fetches the latest revision for a command that changes it. The result is stale only if no endpoint reaches the
+/// leader. Finding that out takes seconds for each endpoint, which a command that only reads should not spend.
+pub(super) async fn fetch_revision_to_change(client: &Client) -> Result<DesiredState, Failure> {
+    decode_response(client, call_get_fresh(client).await?).await
+}
+
 /// Fetches and decodes a revision. Revision 0 is the latest.
 pub(super) async fn fetch_revision(client: &Client, number: u64) -> Result<DesiredState, Failure> {
-    let v1::GetResponse { revision, document, stale, .. } = call_get(client, number).await?;
+    decode_response(client, call_get(client, number).await?).await
+}
+
+async fn decode_response(
+    client: &Client,
+    response: v1::GetResponse,
+) -> Result<DesiredState, Failure> {
+    let v1::GetResponse { revision, document, stale, .. } = response;
     let document = if revision == 0 {
         empty_document(client).await?
     } else {
@@ -129,11 +159,8 @@ pub(super) async fn fetch_revision(client: &Client, number: u64) -> Result<Desir
 
 /// Returns the document of a fleet that has no revision yet.
 async fn empty_document(client: &Client) -> Result<Document, Failure> {
-    let status = client.call(
-        RetryPolicy::Idempotent,
-        v1::StatusRequest::default(),
-        async |control, request| control.status(request).await,
-    );
+    let status = client
+        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await);
     let mut document = Document::default();
     document.fleet.name = status.await?.fleet;
     Ok(document)

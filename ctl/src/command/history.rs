@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 
 use super::get::STALE_WARNING;
 use super::watch::WatchOption;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -73,11 +73,8 @@ impl History {
     async fn fetch_history(&self, client: &Client) -> Result<v1::HistoryResponse, Failure> {
         let limit = if self.filter.has_any_filter() { 0 } else { self.limit };
         let request = v1::HistoryRequest { limit };
-        let history = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.history(request).await
-            })
-            .await?;
+        let history =
+            client.call(request, async |control, request| control.history(request).await).await?;
         if !self.filter.has_any_filter() {
             return Ok(history);
         }
@@ -85,11 +82,8 @@ impl History {
             return Ok(self.filter.filter_history(history, &[]));
         };
         let request = v1::StatusRequest::default();
-        let status = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.status(request).await
-            })
-            .await?;
+        let status =
+            client.call(request, async |control, request| control.status(request).await).await?;
         if !filter::is_resolvable_real_server(name, &status.nodes) {
             let message = format!("`{name}` is not a node, ADDRESS or ADDRESS:PORT");
             return Err(Failure::new(Exit::NotFound, message)

@@ -10,7 +10,6 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_proto::v1;
 
-use crate::client::RetryPolicy;
 use crate::completion_argument_kinds;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -164,9 +163,7 @@ impl Import {
                 let request = v1::ListIpvsRequest { node };
                 let response = options
                     .client()?
-                    .call(RetryPolicy::Idempotent, request, async |control, request| {
-                        control.list_ipvs(request).await
-                    })
+                    .call(request, async |control, request| control.list_ipvs(request).await)
                     .await?;
                 render_import(
                     options.requested_format(),

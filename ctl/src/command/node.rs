@@ -7,7 +7,7 @@ use super::prompt;
 use super::status::fetch_status;
 use super::vip::is_left_to_external_master;
 use super::watch::WatchOption;
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -138,7 +138,7 @@ async fn remove_node(
     }
     let request = v1::RemoveNodeRequest { name: name.clone() };
     let response = client
-        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+        .call_mutating(Retry::Never, request, async |control, request| {
             if force {
                 control.force_remove_node(request).await
             } else {

@@ -5,7 +5,6 @@ use std::process::{Command, Stdio};
 use lvsmesh_proto::v1::{OpenPageRequest, OpenPageResponse};
 use qrcodegen::{QrCode, QrCodeEcc};
 
-use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -33,9 +32,7 @@ impl Open {
         // A retry only creates a second link, which is harmless.
         let response = options
             .client()?
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.open_page(request).await
-            })
+            .call(request, async |control, request| control.open_page(request).await)
             .await?;
         let qr_code = if self.qr { render_qr_code(&response.link)? } else { String::new() };
         let text =

@@ -9,7 +9,7 @@ use rcgen::{CertificateParams, KeyPair};
 use serde::Serialize;
 
 use super::get::STALE_WARNING;
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::config::file::ConfigFile;
 use crate::error::{Exit, Failure};
@@ -109,7 +109,7 @@ async fn create_operator(
         request: request.der().to_vec(),
     };
     let response = client
-        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+        .call_mutating(Retry::Never, request, async |control, request| {
             control.create_operator(request).await
         })
         .await?;
@@ -166,9 +166,7 @@ async fn create_operator(
 async fn list_operators(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListOperatorsRequest {};
     let response = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.list_operators(request).await
-        })
+        .call(request, async |control, request| control.list_operators(request).await)
         .await?;
     let text = format_output(format, &response.operators, || {
         render::operator_certificates::render_table(&response.operators)
@@ -184,7 +182,7 @@ async fn revoke_operator(
 ) -> Result<Outcome, Failure> {
     let request = v1::RevokeOperatorRequest { which: name_or_id };
     let response = client
-        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+        .call_mutating(Retry::Never, request, async |control, request| {
             control.revoke_operator(request).await
         })
         .await?;

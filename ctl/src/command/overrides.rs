@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 
 use super::duration::parse_duration_with_days;
 use super::submit_revision::{check_message_len, local_author};
-use crate::client::RetryPolicy;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -68,7 +68,7 @@ impl Override {
         };
         let response = options
             .client()?
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
+            .call_mutating(Retry::Idempotent, request, async |control, request| {
                 control.set_override(request).await
             })
             .await?;

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use lvsmesh_proto::v1;
 
-use crate::client::{RequiredLevel, RetryPolicy};
+use super::get::call_history_fresh;
+use crate::client::RequiredLevel;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
@@ -38,17 +39,27 @@ impl Plan {
         let (required_level, document) =
             (RequiredLevel::for_document(&document), Some(v1::Document::from(&document)));
         let request = v1::PlanRequest { document, expected_revision, ..Default::default() };
-        let response = options
-            .client()?
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
+        let client = options.client()?;
+        // This finds an agent that reaches the leader. It also exposes the stale plan of an agent before 0.9.0.
+        let history = call_history_fresh(&client, 1).await?;
+        let mut response = client
+            .call(request, async |control, request| {
                 required_level.check_agent_support(control).await?;
                 control.plan(request).await
             })
             .await?;
+        let newest_revision = history.revisions.first().map_or(0, |it| it.revision);
+        response.stale |= history.stale || response.revision < newest_revision;
         let apply = plan::format_apply_command(&file, response.revision);
         let table = || plan::render_plan(&response, &apply, Painter::for_stdout());
         let text = format_output(options.format(), &response, table)?;
         let exit = if response.unchanged { Exit::Success } else { Exit::ChangesPending };
-        Ok(Outcome::success(text).with_exit_code(exit))
+        let warnings = Vec::from_iter(response.stale.then(|| {
+            format!(
+                "this plan may be out of date: the leader has not confirmed that revision {} is the newest",
+                response.revision
+            )
+        }));
+        Ok(Outcome::success(text).with_warnings(&warnings).with_exit_code(exit))
     }
 }

@@ -3,7 +3,7 @@
 use lvsmesh_proto::internal::status::HopResult;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -31,9 +31,7 @@ impl Probe {
             v1::ProbeServiceRequest { service: service.clone(), real_server, node: String::new() };
         let client: Client = options.client()?;
         let response = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.probe_service(request).await
-            })
+            .call(request, async |control, request| control.probe_service(request).await)
             .await?;
         let mut stderr: String =
             response.errors.iter().map(|error| format!("error: {error}\n")).collect();

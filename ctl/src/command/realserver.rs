@@ -11,7 +11,7 @@ use lvsmesh_proto::v1;
 
 use super::edit_object_fields::submit_edit;
 use super::submit_revision::ChangeOptions;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -157,11 +157,8 @@ impl Realserver {
 
 async fn fetch_node_addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> {
     let request = v1::StatusRequest::default();
-    let status = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await?;
+    let status =
+        client.call(request, async |control, request| control.status(request).await).await?;
     let node = status.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("node `{name}` not found"))
             .with_hint("`lvsctl node list` lists the nodes")

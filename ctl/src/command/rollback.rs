@@ -1,10 +1,11 @@
 //! `lvsctl rollback`.
 
-use lvsmesh_proto::v1;
+use lvsmesh_core::model::Vip;
+use lvsmesh_core::vrrp::hand_back_requests::{is_takeover, rollback_needs_request};
 
-use super::get::fetch_revision;
+use super::get::{DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change};
 use super::submit_revision::{ChangeOptions, ChangeRequest, is_drain_revision};
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -53,12 +54,64 @@ async fn restore(
     expected_revision: Option<u64>,
     mut change_options: ChangeOptions,
 ) -> Result<Outcome, Failure> {
-    let document = fetch_revision(client, target).await?.document;
+    let current = fetch_revision_to_change(client).await?;
+    let restored = fetch_revision(client, target).await?;
+    let takeovers = find_undone_takeovers(client, &current, &restored).await?;
     change_options.is_rollback = true;
+    let default_message = format!("rollback to revision {target}");
     if change_options.message.is_empty() {
-        change_options.message = format!("rollback to revision {target}");
+        change_options.message = default_message;
+    } else if takeovers.iter().any(|it| it.is_newest) {
+        // Directors recognize a rollback by its message.
+        change_options.message = format!("{default_message}: {}", change_options.message);
     }
-    ChangeRequest { document, expected_revision, change_options }.submit(client, format).await
+    let change = ChangeRequest { document: restored.document, expected_revision, change_options };
+    let mut outcome = change.submit(client, format).await?;
+    outcome.stderr.extend(takeovers.iter().map(|it| it.note(current.revision)));
+    Ok(outcome)
+}
+
+/// A VIP group that stops contesting another VRRP master through the rollback.
+struct UndoneTakeover {
+    group: String,
+    /// Whether the newest revision has started the takeover.
+    is_newest: bool,
+}
+
+impl UndoneTakeover {
+    fn note(&self, newest_revision: u64) -> String {
+        let group = &self.group;
+        match self.is_newest {
+            true => format!(
+                "note: if revision {newest_revision} took VIP group {group} from another VRRP master, this rollback hands \
+                 it back. Otherwise the fleet keeps it until you run `lvsctl vip yield {group}`\n"
+            ),
+            false => format!(
+                "note: the fleet keeps VIP group {group}; to hand it back to another VRRP router, run \
+                 `lvsctl vip yield {group}`\n"
+            ),
+        }
+    }
+}
+
+async fn find_undone_takeovers(
+    client: &Client,
+    current: &DesiredState,
+    restored: &DesiredState,
+) -> Result<Vec<UndoneTakeover>, Failure> {
+    let is_undone = |vip: &&Vip| {
+        restored.document.vip(&vip.name).is_some_and(|it| rollback_needs_request(vip, it))
+    };
+    let undone: Vec<&Vip> = current.document.held().filter(is_undone).collect();
+    if undone.is_empty() {
+        return Ok(Vec::new());
+    }
+    let previous = fetch_revision(client, current.revision - 1).await?.document;
+    let describe = |vip: &Vip| UndoneTakeover {
+        group: vip.name.clone(),
+        is_newest: previous.vip(&vip.name).is_some_and(|it| is_takeover(it, vip)),
+    };
+    Ok(undone.into_iter().map(describe).collect())
 }
 
 async fn undo_last_change(
@@ -66,12 +119,7 @@ async fn undo_last_change(
     format: Format,
     change_options: ChangeOptions,
 ) -> Result<Outcome, Failure> {
-    let request = v1::HistoryRequest { limit: SEARCHED_REVISIONS };
-    let history = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.history(request).await
-        })
-        .await?;
+    let history = call_history_fresh(client, SEARCHED_REVISIONS).await?;
     let mut revisions = history.revisions.iter();
     let last = revisions.next();
     // The first revision of a change with --drain already contains most of that change.

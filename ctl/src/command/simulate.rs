@@ -10,7 +10,7 @@ use lvsmesh_core::command::Candidate;
 use lvsmesh_core::model::{Role, text};
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -109,11 +109,8 @@ pub(super) async fn simulate_live_fleet(
 ) -> Result<v1::Simulation, Failure> {
     let failures = v1::NodeFailures { nodes: kill };
     let request = v1::PlanRequest { simulate: Some(failures), ..Default::default() };
-    let response = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.plan(request).await
-        })
-        .await?;
+    let response =
+        client.call(request, async |control, request| control.plan(request).await).await?;
     response.simulation.ok_or_else(|| {
         Failure::new(Exit::Failed, "the agent is too old to simulate the live fleet")
             .with_hint("use an upgraded agent with --endpoint HOST, or pass a document with -f")
@@ -147,9 +144,7 @@ async fn fetch_fleet_nodes(options: &Options) -> Result<Vec<NodeSpec>, Failure> 
     let request = v1::StatusRequest::default();
     let status = options
         .client()?
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
+        .call(request, async |control, request| control.status(request).await)
         .await
         .map_err(|failure| match failure.hint {
             Some(_) => failure,

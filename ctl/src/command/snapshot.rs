@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
 
+use super::get::call_get_fresh;
 use super::prompt;
 use super::submit_revision::{self, RunMode};
-use crate::client::{Client, RequiredLevel, RetryPolicy};
+use crate::client::{Client, RequiredLevel, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -167,11 +168,7 @@ async fn restore_snapshot(
         );
         return Err(Failure::new(Exit::Failed, text));
     }
-    let current = client
-        .call(RetryPolicy::Idempotent, v1::GetRequest { revision: 0 }, async |control, request| {
-            control.get(request).await
-        })
-        .await?;
+    let current = call_get_fresh(client).await?;
     if current.stale {
         return Err(Failure::no_quorum("no quorum: nothing can be restored")
             .with_hint("`lvsctl status` shows which nodes are reachable; docs/recovery.md explains how to recover from a lost quorum"));
@@ -187,8 +184,7 @@ async fn restore_snapshot(
         message,
         unverified_author: submit_revision::local_author(),
         dry_run: true,
-        // No request ID is needed, because `expected_revision` identifies a repeated request.
-        request_id: String::new(),
+        request_id: submit_revision::new_request_id(),
     };
     let required_level = RequiredLevel::for_document(backup.state.declared_document());
     let preview = call_apply(client, &required_level, request.clone()).await?;
@@ -229,8 +225,9 @@ async fn call_apply(
     required_level: &RequiredLevel,
     request: v1::ApplyRequest,
 ) -> Result<v1::ApplyResponse, Failure> {
+    let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
     client
-        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+        .call_mutating(retry, request, async |control, request| {
             required_level.check_agent_support(control).await?;
             control.apply(request).await
         })

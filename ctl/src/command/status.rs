@@ -10,7 +10,7 @@ use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
 
 use super::watch::{CONNECTION_LOST, WatchOption, WatchPrinter};
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -38,11 +38,8 @@ impl Status {
 
 async fn show_status(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::StatusRequest::default();
-    let status = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await?;
+    let status =
+        client.call(request, async |control, request| control.status(request).await).await?;
     let text = format_status(format, &status)?;
     let shows_causes = format.is_table() && status.summary.is_some();
     let (exit_code, mut stderr) = exit_code_and_reasons(&status, shows_causes);
@@ -70,11 +67,7 @@ fn exit_code_and_reasons(status: &v1::StatusResponse, shows_causes: bool) -> (Ex
 
 pub(super) async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
     let request = v1::StatusRequest::default();
-    client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await
+    client.call(request, async |control, request| control.status(request).await).await
 }
 
 fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {

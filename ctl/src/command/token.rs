@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::get::STALE_WARNING;
 use super::operator::parse_lifetime;
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -85,7 +85,7 @@ async fn create_token(client: &Client, format: Format, args: Create) -> Result<O
         from,
     };
     let response = client
-        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+        .call_mutating(Retry::Never, request, async |control, request| {
             control.create_token(request).await
         })
         .await?;
@@ -97,11 +97,8 @@ async fn create_token(client: &Client, format: Format, args: Create) -> Result<O
 
 async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListTokensRequest {};
-    let response = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.list_tokens(request).await
-        })
-        .await?;
+    let response =
+        client.call(request, async |control, request| control.list_tokens(request).await).await?;
     let text =
         format_output(format, &response.tokens, || render::token::render_table(&response.tokens))?;
     let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
@@ -111,7 +108,7 @@ async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure
 async fn revoke_token(client: &Client, format: Format, id: String) -> Result<Outcome, Failure> {
     let request = v1::RevokeTokenRequest { id: id.clone() };
     client
-        .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
+        .call_mutating(Retry::Never, request, async |control, request| {
             control.revoke_token(request).await
         })
         .await?;

@@ -2,7 +2,6 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -31,9 +30,7 @@ impl Trace {
         let request = v1::TraceRequest { revision: self.revision };
         let response = options
             .client()?
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.trace(request).await
-            })
+            .call(request, async |control, request| control.trace(request).await)
             .await?;
         format_output(options.format(), &response, || render::render_trace(&response))
             .map(Outcome::success)

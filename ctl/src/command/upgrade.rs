@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 use super::prompt;
 use super::status::fetch_status;
 use super::submit_revision::local_author;
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -50,7 +50,7 @@ impl Upgrade {
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
         let v1::FinalizeUpgradeResponse { from, to } = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
+            .call_mutating(Retry::Idempotent, request, async |control, request| {
                 control.finalize_upgrade(request).await
             })
             .await?;
@@ -68,7 +68,7 @@ impl Upgrade {
 
 async fn fetch_upgrade_status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
     client
-        .call(RetryPolicy::Idempotent, v1::GetUpgradeRequest {}, async |control, request| {
+        .call(v1::GetUpgradeRequest {}, async |control, request| {
             match control.get_upgrade(request).await {
                 // Map the error to `Unavailable`, so that the next endpoint is tried.
                 Err(status) if status.code() == Code::Unimplemented => {

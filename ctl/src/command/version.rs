@@ -4,7 +4,6 @@ use lvsmesh_proto::v1;
 use lvsmesh_proto::version::{build, commit};
 use serde::Serialize;
 
-use crate::client::RetryPolicy;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -20,9 +19,7 @@ impl Version {
         let request = v1::VersionRequest {};
         let result = options
             .client()?
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.version(request).await
-            })
+            .call(request, async |control, request| control.version(request).await)
             .await;
         let agent = result.as_ref().ok();
         let json = Json {

@@ -9,13 +9,13 @@ use lvsmesh_core::vrrp::hand_back_requests::YIELD_MESSAGE;
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Remove, Set, VIP};
-use super::get::{DesiredState, fetch_latest_revision};
+use super::get::{DesiredState, fetch_latest_revision, fetch_revision_to_change};
 use super::key_help::key_help;
 use super::status::fetch_status;
 use super::status::no_quorum_message;
 use super::submit_revision::{local_author, new_request_id};
 use super::watch::WatchOption;
-use crate::client::Client;
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -87,7 +87,7 @@ impl Vip {
                 take::run(&client, format, &group, priority, force).await
             }
             Self::Yield { group, priority } => {
-                let desired = fetch_latest_revision(&client).await?;
+                let desired = fetch_revision_to_change(&client).await?;
                 let priority = priority.unwrap_or_else(|| min_priority(&desired.document));
                 let (settings, message) =
                     ((Coexist::Yield, priority), format!("{YIELD_MESSAGE}{group}"));
@@ -139,7 +139,11 @@ async fn submit_document(
         dry_run: false,
         request_id: id.clone(),
     };
-    client.call_mutating(&id, request, async |control, request| control.apply(request).await).await
+    client
+        .call_mutating(Retry::for_request_id(&id), request, async |control, request| {
+            control.apply(request).await
+        })
+        .await
 }
 
 fn format_result(

@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use crate::args::Args;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::Failure;
 use crate::options::Options;
 
@@ -51,9 +51,7 @@ impl CommandLine {
     pub(super) fn fetch_status(&self) -> v1::StatusResponse {
         let request = v1::StatusRequest::default();
         let call = async |client: &Client| {
-            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.status(request).await
-            });
+            let call = client.call(request, async |control, request| control.status(request).await);
             call.await
         };
         self.query_or_default(call)
@@ -81,9 +79,8 @@ impl CommandLine {
     pub(super) fn fetch_revisions(&self) -> Vec<v1::Revision> {
         let request = v1::HistoryRequest { limit: MAX_REVISIONS };
         let call = async |client: &Client| {
-            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.history(request).await
-            });
+            let call =
+                client.call(request, async |control, request| control.history(request).await);
             call.await
         };
         self.query_or_default(call).revisions
@@ -92,9 +89,8 @@ impl CommandLine {
     pub(super) fn fetch_tokens(&self) -> Vec<v1::Token> {
         let request = v1::ListTokensRequest {};
         let call = async |client: &Client| {
-            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.list_tokens(request).await
-            });
+            let call =
+                client.call(request, async |control, request| control.list_tokens(request).await);
             call.await
         };
         self.query_or_default(call).tokens
@@ -103,9 +99,8 @@ impl CommandLine {
     pub(super) fn fetch_operators(&self) -> Vec<v1::Operator> {
         let request = v1::ListOperatorsRequest {};
         let call = async |client: &Client| {
-            let call = client.call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.list_operators(request).await
-            });
+            let call = client
+                .call(request, async |control, request| control.list_operators(request).await);
             call.await
         };
         self.query_or_default(call).operators

@@ -9,6 +9,7 @@ mod failover_sets;
 mod habits;
 mod import;
 mod long_lists;
+mod outcomes;
 mod released;
 mod script;
 mod tls;
@@ -279,7 +280,7 @@ async fn change_is_not_retried_on_another_agent_when_its_commit_is_uncertain() {
     let (_directory, path) = write_temp_file(DOCUMENT);
     let endpoints = ["--insecure", "--endpoint", &partitioned, "--endpoint", &healthy];
     let output = run_lvsctl(&[&endpoints[..], &["apply", "-f", &path]].concat()).await;
-    assert_eq!(output.code, 6, "{}", output.stderr);
+    assert_eq!(output.code, 8, "{}", output.stderr);
     assert!(output.stderr.contains("not confirmed"), "{}", output.stderr);
     assert_eq!(
         (recorded.lock().unwrap().call_count, other_recorded.lock().unwrap().call_count),

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::archive::{BundleFile, enforce_size_limits, pack_tar_gz};
 use super::collect::{self, BundleContents};
 use super::redact_text::{REDACTION_NOTICE, Redactor};
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output, to_json, to_yaml};
@@ -66,9 +66,7 @@ async fn collect_bundle(
     timestamp: &str,
 ) -> Result<(String, Vec<BundleFile>, Vec<String>), Failure> {
     let mut status = client
-        .call(RetryPolicy::Idempotent, v1::StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        })
+        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
         .await?;
     super::redact_fields::redact_status(&mut status);
     let mut collected = BundleContents::default();

@@ -7,7 +7,7 @@ use tokio_stream::iter;
 use super::super::doctor::diagnose_node;
 use super::archive::BundleFile;
 use super::redact_fields;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::Failure;
 use crate::render;
 use crate::render::colour::Painter;
@@ -41,17 +41,12 @@ pub(super) async fn collect_document_and_history(
     client: &Client,
     collected: &mut BundleContents,
 ) -> Option<v1::GetResponse> {
-    let get = client.call(
-        RetryPolicy::Idempotent,
-        v1::GetRequest { revision: 0 },
-        async |control, request| control.get(request).await,
-    );
+    let get = client
+        .call(v1::GetRequest { revision: 0 }, async |control, request| control.get(request).await);
     let get = collected.ok_or_record("the document", get.await);
-    let history = client.call(
-        RetryPolicy::Idempotent,
-        v1::HistoryRequest { limit: 0 },
-        async |control, request| control.history(request).await,
-    );
+    let history = client.call(v1::HistoryRequest { limit: 0 }, async |control, request| {
+        control.history(request).await
+    });
     let mut history = collected.ok_or_record("the history", history.await).unwrap_or_default();
     redact_fields::redact_history(&mut history);
     collected.add_file(
@@ -64,7 +59,6 @@ pub(super) async fn collect_document_and_history(
 /// Collects the events, certificates and pending kernel changes.
 pub(super) async fn collect_fleet_diagnostics(client: &Client, collected: &mut BundleContents) {
     let events = client.call(
-        RetryPolicy::Idempotent,
         v1::ListEventsRequest { limit: 0, include_uncommitted: true },
         async |control, request| control.list_events(request).await,
     );
@@ -72,19 +66,14 @@ pub(super) async fn collect_fleet_diagnostics(client: &Client, collected: &mut B
         response.events.iter_mut().for_each(redact_fields::redact_event);
         collected.add_file("events.txt", render::events::render_events(&response.events, true));
     }
-    let certificates = client.call(
-        RetryPolicy::Idempotent,
-        v1::ListCertificatesRequest {},
-        async |control, request| control.list_certificates(request).await,
-    );
+    let certificates = client.call(v1::ListCertificatesRequest {}, async |control, request| {
+        control.list_certificates(request).await
+    });
     if let Some(response) = collected.ok_or_record("the certificates", certificates.await) {
         collected.add_file("certificates.txt", render::certificates::status_report(&response));
     }
-    let plan = client.call(
-        RetryPolicy::Idempotent,
-        v1::PlanRequest::default(),
-        async |control, request| control.plan(request).await,
-    );
+    let plan = client
+        .call(v1::PlanRequest::default(), async |control, request| control.plan(request).await);
     if let Some(response) = collected.ok_or_record("pending kernel changes", plan.await) {
         let in_sync_text = format!("in sync with revision {}", response.revision);
         collected.add_file(
@@ -130,9 +119,7 @@ async fn collect_node(
         return collected;
     }
     let request = v1::DescribeRequest { node: name.clone() };
-    let described = client.call(RetryPolicy::Idempotent, request, async |control, request| {
-        control.describe(request).await
-    });
+    let described = client.call(request, async |control, request| control.describe(request).await);
     if let Some(response) =
         collected.ok_or_record(&format!("log and metrics of {name}"), described.await)
     {
@@ -144,9 +131,7 @@ async fn collect_node(
     }
     if is_director {
         let request = v1::ListIpvsRequest { node: name.clone() };
-        let table = client.call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.list_ipvs(request).await
-        });
+        let table = client.call(request, async |control, request| control.list_ipvs(request).await);
         if let Some(response) =
             collected.ok_or_record(&format!("the IPVS table of {name}"), table.await)
         {

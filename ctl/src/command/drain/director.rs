@@ -7,7 +7,7 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::{Client, Retry};
 use crate::command::submit_revision::local_author;
 use crate::command::vip::is_left_to_external_master;
 use crate::error::{Exit, Failure};
@@ -28,11 +28,7 @@ struct Json<'a> {
 /// Whether the fleet is known to have a director `name` that is no service's real server.
 pub(super) async fn exists(client: &Client, name: &str) -> bool {
     let request = v1::StatusRequest::default();
-    let status = client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await;
+    let status = client.call(request, async |control, request| control.status(request).await).await;
     status.is_ok_and(|status| {
         status.nodes.iter().any(|it| it.name == name && it.is_director())
             && status.services.iter().flat_map(|it| &it.real_servers).all(|it| it.node != name)
@@ -111,7 +107,7 @@ async fn call_drain_director(
         unverified_author: local_author(),
     };
     client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
+        .call_mutating(Retry::Idempotent, request, async |control, request| {
             control.drain_director(request).await
         })
         .await
@@ -126,11 +122,9 @@ async fn wait_until_idle(
     let (started_at, mut last_printed) = (Instant::now(), String::new());
     loop {
         let status = client
-            .call(
-                RetryPolicy::Idempotent,
-                v1::StatusRequest::default(),
-                async |control, request| control.status(request).await,
-            )
+            .call(v1::StatusRequest::default(), async |control, request| {
+                control.status(request).await
+            })
             .await;
         let Some(reason) = status.map_or_else(
             |_| Some("the status is unavailable".to_owned()),

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use self::wait::{POLL_INTERVAL, Waiter};
 use super::{DrainTarget, ServiceFilter, call_drain, director, parse_deadline};
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::command::submit_revision::local_author;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -168,11 +168,8 @@ async fn wait_until_converged(
     let started_at = Instant::now();
     loop {
         let request = v1::StatusRequest::default();
-        let status = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.status(request).await
-            })
-            .await?;
+        let status =
+            client.call(request, async |control, request| control.status(request).await).await?;
         let node_status = status.nodes.iter().find(|status| status.name == node);
         match node_status {
             None => {

@@ -7,7 +7,7 @@ use lvsmesh_core::command::Announcement;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 
@@ -164,9 +164,7 @@ async fn count_fleet_connections(
     unknown_directors: &mut UnknownDirectors,
 ) -> Option<OpenConnections> {
     let status = client
-        .call(RetryPolicy::Idempotent, v1::StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        })
+        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
         .await
         .ok()?;
     let groups: Vec<&v1::RoutedStatus> = status.vips.iter().flat_map(|vip| &vip.routed).collect();
@@ -174,9 +172,7 @@ async fn count_fleet_connections(
     let count_on_node = async |node: &str, is_routed: bool| {
         let request = v1::ListIpvsRequest { node: node.to_owned() };
         let mut table = client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.list_ipvs(request).await
-            })
+            .call(request, async |control, request| control.list_ipvs(request).await)
             .await
             .ok()?;
         table.services.retain(|it| {

@@ -4,7 +4,6 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::node_selection::{NodeSelection, query_all_directors};
-use crate::client::RetryPolicy;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
@@ -58,11 +57,7 @@ async fn show_config<T: Serialize>(
     let (client, format) = (options.client()?, options.format());
     let fetch_config = async |node| {
         let request = v1::GetIpvsConfigRequest { node };
-        client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.get_ipvs_config(request).await
-            })
-            .await
+        client.call(request, async |control, request| control.get_ipvs_config(request).await).await
     };
     if !selection.all {
         let response = fetch_config(selection.node.clone()).await?;

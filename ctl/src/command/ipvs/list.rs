@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::merge_director_tables::merge_tables;
 use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -124,11 +124,7 @@ pub(super) async fn fetch_table(
     node: String,
 ) -> Result<v1::ListIpvsResponse, Failure> {
     let request = v1::ListIpvsRequest { node };
-    client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.list_ipvs(request).await
-        })
-        .await
+    client.call(request, async |control, request| control.list_ipvs(request).await).await
 }
 
 #[derive(Debug, Serialize)]

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::output::Outcome;
@@ -76,9 +76,7 @@ pub(super) async fn query_all_directors<A>(
     query: impl AsyncFn(String) -> Result<A, Failure>,
 ) -> Result<(Vec<A>, UnreachableDirectors), Failure> {
     let status = client
-        .call(RetryPolicy::Idempotent, v1::StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        })
+        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
         .await?;
     let directors =
         status.nodes.into_iter().filter(|node| node.is_director()).map(|node| node.name);

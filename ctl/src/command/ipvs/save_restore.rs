@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::list::fetch_table;
 use super::node_selection::other_sets_warning;
-use crate::client::RetryPolicy;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -109,9 +109,11 @@ impl Restore {
         let request = v1::RestoreIpvsRequest { node: self.node, services, dry_run };
         let response = options
             .client()?
-            .call(RetryPolicy::IfNotExecuted, request, async |control, request| {
-                control.restore_ipvs(request).await
-            })
+            .call_mutating(
+                Retry::Never.unless_dry_run(dry_run),
+                request,
+                async |control, request| control.restore_ipvs(request).await,
+            )
             .await?;
         let text = format_output(options.format(), &response, || {
             let prefix = if dry_run { "would " } else { "" };

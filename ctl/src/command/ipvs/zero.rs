@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1;
 
 use super::node_selection::{NodeSelection, UnreachableDirectors, query_all_directors};
-use crate::client::RetryPolicy;
+use crate::client::Retry;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
@@ -53,7 +53,7 @@ impl Zero {
             let request = v1::ZeroIpvsRequest { node, service: service.clone() };
             // Zeroing is idempotent.
             client
-                .call(RetryPolicy::Idempotent, request, async |control, request| {
+                .call_mutating(Retry::Idempotent, request, async |control, request| {
                     control.zero_ipvs(request).await
                 })
                 .await

@@ -3,7 +3,6 @@
 use lvsmesh_proto::v1::{PoolStatus, StatusRequest};
 use serde::Serialize;
 
-use crate::client::RetryPolicy;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -27,9 +26,7 @@ impl List {
         let request = StatusRequest { pool_servers: true, ..StatusRequest::default() };
         let mut pools = options
             .client()?
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
-                control.status(request).await
-            })
+            .call(request, async |control, request| control.status(request).await)
             .await?
             .pools;
         if let Some(name) = self.name {

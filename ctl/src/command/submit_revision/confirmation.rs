@@ -7,8 +7,8 @@ use tonic::{Code, Response};
 
 use super::ChangeRequest;
 use super::removals::{DEFAULT_MAX_DELETE, RemovalCounts};
-use crate::client::{Client, RequiredLevel, RetryPolicy};
-use crate::command::get::fetch_latest_revision;
+use crate::client::{Client, RequiredLevel};
+use crate::command::get::{DesiredState, fetch_revision, fetch_revision_to_change};
 use crate::command::prompt::{self, Answer};
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
@@ -25,14 +25,16 @@ impl ChangeRequest {
         let mut known_warnings = Vec::new();
         let mut removal_question = None;
         if may_prompt || options.max_delete.is_some() {
-            let before = fetch_latest_revision(client).await?;
+            let before = self.fetch_leaders_revision(client).await?;
             let removals = RemovalCounts::between(&before.document, &self.document);
             removals.check_limit(options.max_delete.unwrap_or(DEFAULT_MAX_DELETE))?;
             if may_prompt {
                 known_warnings = document::advice(&before.document);
             }
-            if !removals.is_empty() {
+            if !removals.is_empty() || options.max_delete.is_some() {
                 self.expected_revision.get_or_insert(before.revision);
+            }
+            if !removals.is_empty() {
                 let question = || {
                     let changes = document::changes(&before.document, &self.document);
                     removals.confirmation_prompt(&self.document.fleet.name, &changes)
@@ -76,6 +78,24 @@ impl ChangeRequest {
         Ok(known_warnings)
     }
 
+    /// Returns the revision that this change would replace. If no read is confirmed, a dry run asks the leader for the
+    /// number. That waits for an election as the change itself would, and fails in the same way without a quorum.
+    pub(super) async fn fetch_leaders_revision(
+        &self,
+        client: &Client,
+    ) -> Result<DesiredState, Failure> {
+        let latest = fetch_revision_to_change(client).await?;
+        if latest.stale_warning.is_empty() {
+            return Ok(latest);
+        }
+        let mut preview = self.clone();
+        preview.change_options.dry_run = true;
+        match preview.send(client).await?.0.revision {
+            revision if revision == latest.revision => Ok(latest),
+            revision => fetch_revision(client, revision).await,
+        }
+    }
+
     /// Returns an empty plan if the agent is too old to make one.
     async fn predict_outages(&self, client: &Client) -> Result<v1::PlanResponse, Failure> {
         let request = v1::PlanRequest {
@@ -87,7 +107,7 @@ impl ChangeRequest {
         super::check_request_len(&request)?;
         let required_level = RequiredLevel::for_document(&self.document);
         client
-            .call(RetryPolicy::Idempotent, request, async |control, request| {
+            .call(request, async |control, request| {
                 required_level.check_agent_support(control).await?;
                 match control.plan(request).await {
                     Err(status) if status.code() == Code::Unimplemented => {

@@ -19,7 +19,7 @@ use super::wait::superseded_error;
 use crate::client::Client;
 use crate::command::conflict_backoff::ConflictBackoff;
 use crate::command::drain::wait::{format_connections, wait_until_drained};
-use crate::command::get::fetch_latest_revision;
+use crate::command::get::fetch_revision_to_change;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 
@@ -59,7 +59,7 @@ pub(super) async fn drain_removed_real_servers(
     change: &ChangeRequest,
     timeout: Duration,
 ) -> Result<Option<Drained>, Failure> {
-    let before = fetch_latest_revision(client).await?;
+    let before = change.fetch_leaders_revision(client).await?;
     let is_current =
         change.expected_revision.is_none_or(|is_current| is_current == before.revision);
     // Skip the drain if the change is based on another revision, because the change will be rejected.
@@ -135,7 +135,7 @@ impl Drained {
         let mut backoff = ConflictBackoff::new(CONFIRM_MARGIN);
         let mut awaited_revision = None;
         loop {
-            let latest = fetch_latest_revision(client).await?;
+            let latest = fetch_revision_to_change(client).await?;
             let document = self.remove_from(latest.document);
             if !edit.stands_in(&document) {
                 return Err(superseded_error(self.revision, latest.revision));

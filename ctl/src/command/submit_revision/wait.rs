@@ -8,7 +8,7 @@ use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
 
 use super::own_edit::OwnEdit;
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::command::get::fetch_latest_revision;
 use crate::command::vip::is_left_to_external_master;
 use crate::error::{Exit, Failure};
@@ -46,9 +46,7 @@ pub(super) async fn wait_for_rollout(
     let mut last_unblocked_at = started_at;
     loop {
         let status = client
-            .call(RetryPolicy::Idempotent, StatusRequest::default(), async |control, request| {
-                control.status(request).await
-            })
+            .call(StatusRequest::default(), async |control, request| control.status(request).await)
             .await?;
         if status.revision > stands_until {
             let Some(edit) = edit else { return Err(superseded_error(revision, status.revision)) };

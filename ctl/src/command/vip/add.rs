@@ -7,7 +7,6 @@ use ipnet::IpNet;
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{DirectorSubnet, StatusRequest};
 
-use crate::client::RetryPolicy;
 use crate::command::edit_object_fields::{Setting, VIP, add_object, parse_setting, submit_edit};
 use crate::command::submit_revision::ChangeOptions;
 use crate::completion_argument_kinds::Names;
@@ -93,9 +92,7 @@ impl Add {
 async fn find_interface(options: &Options, addresses: &[IpAddr]) -> Result<String, Failure> {
     let status = options
         .client()?
-        .call(RetryPolicy::Idempotent, StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        })
+        .call(StatusRequest::default(), async |control, request| control.status(request).await)
         .await?;
     let (interface, description) = choose_interface(&status.subnets, addresses)?;
     print_stderr(&format!("using interface {description}"));

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::end_trial::EndedTrial;
 use super::{fetch_status, find_vrrp_group, format_result, submit_coexistence};
 use crate::client::Client;
-use crate::command::get::{DesiredState, fetch_latest_revision};
+use crate::command::get::{DesiredState, fetch_revision_to_change};
 use crate::error::{Exit, Failure};
 use crate::output::{Format, Outcome, print_stderr};
 
@@ -35,7 +35,7 @@ pub(super) async fn run(
     let take = Take { client, group, priority, force, ended_trial: None };
     take.check().await?;
     // The checks may have taken seconds.
-    let desired = fetch_latest_revision(client).await?;
+    let desired = fetch_revision_to_change(client).await?;
     if !find_vrrp_group(&desired.document, group)?.trial {
         return take.contest(format, &desired).await;
     }
@@ -46,7 +46,7 @@ pub(super) async fn run(
     let prepare = async {
         ended_trial.wait_for_real_servers(client).await?;
         take.check().await?;
-        fetch_latest_revision(client).await
+        fetch_revision_to_change(client).await
     };
     let desired = prepare.await.map_err(|failure| take.mention_ended_trial(failure))?;
     take.contest(format, &desired).await
@@ -65,7 +65,7 @@ impl Take<'_> {
     /// Fails if the takeover cannot work, or would end a service.
     async fn check(&self) -> Result<(), Failure> {
         let Self { client, group, priority, force, .. } = *self;
-        let document = fetch_latest_revision(client).await?.document;
+        let document = fetch_revision_to_change(client).await?.document;
         let mut obstacle =
             find_obstacle(client, find_vrrp_group(&document, group)?, priority).await?;
         if obstacle.is_none() && !force {
@@ -225,7 +225,7 @@ async fn restore_settings(
     submitted: (Coexist, u8),
 ) -> Result<(), Failure> {
     let settings = |vip: &Vip| (vip.vrrp.coexist, vip.vrrp.priority);
-    let (desired, group) = (fetch_latest_revision(client).await?, &before.name);
+    let (desired, group) = (fetch_revision_to_change(client).await?, &before.name);
     if desired.document.vip(group).map(settings) == Some(submitted) {
         let message = format!("{UNDO_TAKE_MESSAGE}{group}");
         submit_coexistence(client, &desired, group, settings(before), message).await?;

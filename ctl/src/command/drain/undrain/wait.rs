@@ -8,7 +8,7 @@ use lvsmesh_core::command::Announcement;
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, RetryPolicy};
+use crate::client::Client;
 use crate::command::drain::call_drain;
 use crate::command::watch::is_transient;
 use crate::error::{Exit, Failure};
@@ -73,10 +73,8 @@ impl Waiter {
                 for real_server in target_servers(&status.nodes, candidate, target) {
                     let request =
                         v1::ExplainRequest { service: candidate.name.clone(), real_server };
-                    let call =
-                        client.call(RetryPolicy::Idempotent, request, async |control, request| {
-                            control.explain(request).await
-                        });
+                    let call = client
+                        .call(request, async |control, request| control.explain(request).await);
                     explanations.push(call.await?);
                 }
             }
@@ -132,11 +130,7 @@ impl Waiter {
 
 async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
     let request = v1::StatusRequest::default();
-    client
-        .call(RetryPolicy::Idempotent, request, async |control, request| {
-            control.status(request).await
-        })
-        .await
+    client.call(request, async |control, request| control.status(request).await).await
 }
 
 /// Returns the addresses of the real servers of `service` that `target` names.
