@@ -89,7 +89,7 @@ fn yield_that_a_director_has_missed_does_not_apply_to_a_later_edit() {
 
     run(&fleet, "vip set web garp.repeat=4 --wait");
     timing::assert_no_fault_for("the holder keeps the VIP", HAND_BACK_TIME, || {
-        let vip = fleet.ctl.status()?.vips.remove(0);
-        vip.silent.then(|| format!("{vip:?}"))
+        let holders = fleet.nodes_with_vip();
+        (holders != [LVS_2.0]).then(|| format!("it is on {holders:?}"))
     });
 }
