@@ -205,7 +205,8 @@ mod tests {
     #[test]
     fn only_ipv6_addresses_get_a_longer_lifetime() {
         let skips = |address: &str| {
-            let prepared = PreparedAddress::new(1, address.parse().unwrap(), Duration::ZERO);
+            let prepared =
+                PreparedAddress::new(1, address.parse::<IpAddr>().unwrap(), Duration::ZERO);
             FencedAddress::new(&prepared, Duration::from_secs(300)).skipped_renewals
         };
         assert_eq!([skips("192.0.2.1"), skips("2001:db8::1")], [3, 197]);
