@@ -55,6 +55,7 @@ mod named_set;
 mod pacing;
 mod peers;
 pub(crate) mod reconfiguration;
+mod route_progress;
 mod schedule;
 mod set_move;
 mod settings;

@@ -33,6 +33,7 @@ use crate::fleet::status_reports;
 use crate::health::hints::{self, Hints};
 use crate::health::on_demand::OnDemandChecks;
 use crate::health::{self, slow_start};
+use crate::lease::LeaseCommand;
 use crate::metrics::endpoint::{Endpoint, EndpointError};
 use crate::metrics::{self, Sources, Traffic};
 use crate::node::owned_kernel_objects::OwnerRecord;
@@ -265,9 +266,17 @@ impl<'a> Wiring<'a> {
                 guard: guard.clone(),
                 faults,
             };
+            let lease = fleet.lease.inputs.clone();
+            let on_progress = move |groups: &BTreeSet<String>| {
+                lease.send_command(LeaseCommand::RoutesInstalled(groups.clone()));
+            };
             spawn.spawn_task(
                 "VIP routes",
-                routing.run_with_progress(self.groups_with_routes.clone(), self.shutdown_token()),
+                routing.run_with_progress(
+                    self.groups_with_routes.clone(),
+                    on_progress,
+                    self.shutdown_token(),
+                ),
             );
             let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),

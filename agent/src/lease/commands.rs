@@ -87,6 +87,9 @@ pub enum LeaseCommand {
     /// The VIP groups whose IPVS services are left to such a daemon.
     #[doc(hidden)]
     FoundGroups(BTreeSet<String>),
+    /// The claimed groups whose routes and rules are installed or refused.
+    #[doc(hidden)]
+    RoutesInstalled(BTreeSet<String>),
     /// Like [`Self::Vips`], with the groups that this change hands back to another router.
     #[doc(hidden)]
     VipsWithHandBacks(Vec<Vip>, HandBacks),

@@ -67,10 +67,12 @@ struct Installed {
 
 impl Routing {
     /// Maintains the VIP groups' routes, rules and devices until `shutdown` is cancelled, and then removes them.
-    /// Publishes the names of the claimed VIP groups on `installed_groups` after each update of their routes.
+    /// Publishes the names of the claimed VIP groups on `installed_groups` after each update of their routes, and
+    /// passes them to `on_progress` if they have changed.
     pub(crate) async fn run_with_progress(
         mut self,
         installed_groups: watch::Sender<BTreeSet<String>>,
+        on_progress: impl Fn(&BTreeSet<String>),
         shutdown: CancellationToken,
     ) {
         let (mut installed, mut previously_attached) = (Installed::default(), BTreeSet::new());
@@ -94,12 +96,16 @@ impl Routing {
             let claimed: BTreeSet<String> =
                 self.outlook.borrow().claimed_groups().cloned().collect();
             let groups = self.desired_groups(&claimed);
+            let has_groups_changed = groups != desired;
             let publish_progress = || {
-                installed_groups.send_if_modified(|current| {
+                let has_changed = installed_groups.send_if_modified(|current| {
                     std::mem::replace(current, claimed.clone()) != claimed
-                })
+                });
+                if has_changed || has_groups_changed {
+                    on_progress(&claimed);
+                }
             };
-            if groups == desired && !must_verify {
+            if !has_groups_changed && !must_verify {
                 publish_progress();
                 continue;
             }

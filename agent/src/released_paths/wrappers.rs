@@ -50,7 +50,7 @@ impl Issuer {
 #[doc(hidden)]
 impl Routing {
     pub async fn run(self, shutdown: CancellationToken) {
-        self.run_with_progress(watch::Sender::default(), shutdown).await;
+        self.run_with_progress(watch::Sender::default(), |_| {}, shutdown).await;
     }
 }
 

@@ -211,6 +211,10 @@ impl Engine {
                 self.apply_settings(now, out);
             }
             Input::HandBackRequests(groups) => self.settings.hand_back_requests = groups,
+            Input::RoutesInstalled(groups) => {
+                self.settings.routes.set_installed(groups);
+                self.for_each_group(now, out, Group::end_wait_for_routes);
+            }
             Input::FramesReceived(names, since) => {
                 self.for_each_group(now, out, |group, context| {
                     if names.contains(&group.vip().name) {
@@ -382,7 +386,9 @@ impl Engine {
             pace_surveys(&mut self.groups);
             self.settings.vips =
                 self.groups().flat_map(|it| &it.vip().addresses).copied().collect();
+            self.settings.routes.set_groups(self.groups.values());
         }
+        self.settings.routes.forget_released(self.groups.values());
         // A foreign backup may have taken over while the lease was expired, so its adverts had to be read first.
         if self.tenure.renewed_at.take_if(|renewed_at| *renewed_at <= polled_at).is_some() {
             self.claim_groups(now, out);

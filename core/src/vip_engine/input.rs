@@ -86,6 +86,8 @@ pub enum Input {
     FoundGroups(BTreeSet<String>),
     /// The requests that belong to the following [`Self::SetGroup`] inputs. Send an empty map after the last of them.
     HandBackRequests(HandBacks),
+    /// The claimed groups whose routes and rules are installed or refused.
+    RoutesInstalled(BTreeSet<String>),
     /// The interfaces of the named groups have received frames since the given time.
     FramesReceived(BTreeSet<String>, Mono),
     /// Another director has reported that it held the default set at the same time as this node.

@@ -33,6 +33,13 @@ pub(super) struct DueActions {
     pub(super) send_announcement: bool,
 }
 
+/// Postpones what makes clients send their packets to this node.
+#[derive(Clone, Copy, Debug)]
+struct Delay {
+    until: Mono,
+    includes_adverts: bool,
+}
+
 /// The send schedule of one claimed VIP group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
@@ -46,6 +53,7 @@ pub(super) struct Schedule {
     /// Whether the VIPs are on the interface, so that their lifetime must be renewed.
     needs_address_refresh: bool,
     has_refreshed_addresses: bool,
+    delay: Option<Delay>,
 }
 
 impl Schedule {
@@ -66,13 +74,35 @@ impl Schedule {
             garp_settings,
             needs_address_refresh,
             has_refreshed_addresses: false,
+            delay: None,
         }
     }
 
     /// Makes all actions due and restarts the announcements, after a foreign claim or a lost address or link.
     pub(super) fn restart(&mut self, now: Mono) {
-        *self =
+        let new =
             Self::new(now, self.advert_interval, self.garp_settings, self.needs_address_refresh);
+        *self = Self { delay: self.delay, ..new };
+    }
+
+    /// Postpones the first announcement, and with `includes_adverts` the first advert.
+    pub(super) const fn delay_until(&mut self, until: Mono, includes_adverts: bool) {
+        self.delay = Some(Delay { until, includes_adverts });
+    }
+
+    pub(super) fn end_delay(&mut self, now: Mono) {
+        if let Some(delay) = &mut self.delay {
+            delay.until = delay.until.min(now);
+        }
+    }
+
+    fn advert_due_at(&self) -> Mono {
+        let delay = self.delay.filter(|it| it.includes_adverts);
+        delay.map_or(self.next_advert_at, |it| it.until)
+    }
+
+    fn announcement_due_at(&self) -> Mono {
+        self.delay.map_or(self.next_announcement_at, |it| it.until)
     }
 
     pub(super) const fn announcements_started_at(&self) -> Mono {
@@ -100,8 +130,8 @@ impl Schedule {
 
     /// Returns when the next action is due. Ignores announcements while one is still being sent (`announcing`).
     pub(super) fn deadline(&self, announcing: bool) -> Mono {
-        let next = self.next_address_refresh_at.min(self.next_advert_at);
-        if announcing { next } else { next.min(self.next_announcement_at) }
+        let next = self.next_address_refresh_at.min(self.advert_due_at());
+        if announcing { next } else { next.min(self.announcement_due_at()) }
     }
 
     /// Returns when the next announcement of the initial burst is due, or `None` if the burst is over.
@@ -120,10 +150,13 @@ impl Schedule {
 
     /// Returns the actions that are due, and schedules their next occurrence. Missed adverts are skipped.
     pub(super) fn take_due_actions(&mut self, now: Mono, announcing: bool) -> DueActions {
+        if self.delay.take_if(|it| it.until <= now).is_some() {
+            self.announcements_started_at = now;
+        }
         let due = DueActions {
             refresh_addresses: self.next_address_refresh_at <= now,
-            send_advert: self.next_advert_at <= now,
-            send_announcement: self.next_announcement_at <= now && !announcing,
+            send_advert: self.advert_due_at() <= now,
+            send_announcement: self.announcement_due_at() <= now && !announcing,
         };
         if due.refresh_addresses {
             self.has_refreshed_addresses = true;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::input::{Link, LocalAddresses};
 use super::peers::Peers;
+use super::route_progress::RouteProgress;
 use crate::failover::{Penalty, Posture};
 use crate::model::internal::SetName;
 use crate::model::{NodeId, Vip};
@@ -79,6 +80,7 @@ pub(super) struct NodeSettings {
     pub(super) found_groups: BTreeSet<String>,
     /// The requests that have arrived with the configuration that is being installed.
     pub(super) hand_back_requests: HandBacks,
+    pub(super) routes: RouteProgress,
 }
 
 impl NodeSettings {
@@ -100,6 +102,7 @@ impl NodeSettings {
             has_local_vrrp_daemon: false,
             found_groups: BTreeSet::new(),
             hand_back_requests: BTreeMap::new(),
+            routes: RouteProgress::default(),
         }
     }
 

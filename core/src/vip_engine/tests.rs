@@ -7,6 +7,7 @@ mod many_addresses;
 mod named_sets;
 mod other_routers;
 mod pauses;
+mod routes;
 mod states;
 mod strangers;
 

@@ -51,6 +51,7 @@ impl LeaseThread {
                 self.step(Input::LocalVrrpDaemon(is_running));
             }
             LeaseCommand::FoundGroups(groups) => self.step(Input::FoundGroups(groups)),
+            LeaseCommand::RoutesInstalled(groups) => self.step(Input::RoutesInstalled(groups)),
             LeaseCommand::OtherMaster => self.step(Input::OtherMaster),
             LeaseCommand::SegmentRepaired(groups) => self.step(Input::SegmentRepaired(groups)),
             LeaseCommand::LinkMoved(interface) => {

@@ -10,6 +10,7 @@ use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, GroupEffect};
 use crate::vip_engine::pacing::Pacing;
+use crate::vip_engine::route_progress::MAX_ROUTE_DELAY;
 use crate::vip_engine::schedule::Schedule;
 use crate::vrrp::{Advert, PRIORITY_GOODBYE};
 
@@ -134,6 +135,15 @@ impl Group {
         }
     }
 
+    /// Makes a delayed first announcement due, if the group's failover set now has its routes.
+    pub(in crate::vip_engine) fn end_wait_for_routes(&mut self, context: &mut Context<'_>) {
+        if let Claim::Serving(sending) = &mut self.claim
+            && !context.settings.routes.is_pending(&self.vip.failover_set)
+        {
+            sending.schedule.end_delay(context.now);
+        }
+    }
+
     fn new_reach_test(&self, now: Mono) -> Option<ReachTest> {
         self.link
             .filter(|link| link.has_arbiters)
@@ -200,8 +210,12 @@ impl Group {
                 self.survey.postpone(now, is_renewal);
                 let needs_refresh = self.vip.attach != Attach::Responder;
                 self.is_partial = needs_refresh && (self.is_partial || !is_renewal);
-                let schedule =
+                let mut schedule =
                     Schedule::new(now, self.vip.vrrp.advert_interval, self.vip.garp, needs_refresh);
+                if !is_renewal && context.settings.routes.is_pending(&self.vip.failover_set) {
+                    // An advert from a virtual MAC moves the traffic too.
+                    schedule.delay_until(now.after(MAX_ROUTE_DELAY), self.vip.vrrp.virtual_mac);
+                }
                 Sending {
                     schedule,
                     refresh: None,
