@@ -29,6 +29,7 @@ mod egress_filter;
 mod failover_timing;
 mod handle;
 mod interface;
+mod kept_prefixes;
 mod listening_sockets;
 mod persisted_lease_promise;
 mod probe_inbox;

@@ -54,6 +54,7 @@ mod many_addresses;
 mod named_set;
 mod pacing;
 mod peers;
+mod prefixes;
 pub(crate) mod reconfiguration;
 mod route_progress;
 mod schedule;
@@ -78,6 +79,7 @@ pub mod internal {
         FENCED_LIFETIME, fenced_ipv6_lifetime, needs_egress_filter, slow_release_warning,
     };
     pub use super::named_set::SetStatus;
+    pub use super::prefixes::{prefix_candidates, remove_overlapping};
     pub use super::set_move::MoveError;
     pub use super::tenure::Tenure;
 }

@@ -26,6 +26,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::error::{Errno, KernelError};
+use crate::interface::prefixed_vips::{as_prefixed_vip, reported_prefix_len};
 use crate::{PROTOCOL_MARK, TIMEOUT};
 
 /// <linux/netlink.h>: the set changed during the dump, so the dump may lack entries.
@@ -138,7 +139,7 @@ impl Addresses {
                         addresses.insert(Address {
                             interface,
                             address,
-                            prefix: message.header.prefix_len,
+                            prefix: reported_prefix_len(&message),
                             marked: has_lvsmesh_protocol_mark(&message),
                         });
                     }
@@ -182,7 +183,7 @@ impl Addresses {
         self.request_with_ack(OPERATION, &format!("{address} on {interface}"), request, flags).await
     }
 
-    /// Removes an address, /32 or /128.
+    /// Removes a /32 or /128 address, or a VIP that has kept its prefix.
     ///
     /// # Errors
     ///
@@ -190,10 +191,24 @@ impl Addresses {
     pub async fn remove(&self, interface: &str, address: IpAddr) -> Result<(), KernelError> {
         const OPERATION: &str = "remove address";
 
-        let message = self.address_message(OPERATION, interface, address).await?;
-        let request = RouteNetlinkMessage::DelAddress(message);
-        let flags = NLM_F_REQUEST | NLM_F_ACK;
-        self.request_with_ack(OPERATION, &format!("{address} on {interface}"), request, flags).await
+        let mut message = self.address_message(OPERATION, interface, address).await?;
+        let object = format!("{address} on {interface}");
+        let delete = |message| {
+            let request = RouteNetlinkMessage::DelAddress(message);
+            self.request_with_ack(OPERATION, &object, request, NLM_F_REQUEST | NLM_F_ACK)
+        };
+        let error = match delete(message.clone()).await {
+            Err(error) if error.errno() == Some(Errno::EADDRNOTAVAIL) => error,
+            outcome => return outcome,
+        };
+        let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+        let prefixed = self.dump("list", "addresses", request).await?.iter().find_map(|listed| {
+            let RouteNetlinkMessage::NewAddress(listed) = listed else { return None };
+            as_prefixed_vip(listed)
+                .filter(|it| it.addr() == address && listed.header.index == message.header.index)
+        });
+        message.header.prefix_len = prefixed.ok_or(error)?.prefix_len();
+        delete(message).await
     }
 
     async fn address_message(

@@ -6,6 +6,7 @@ pub(crate) mod host_addresses;
 pub(crate) mod ipv6_uplinks;
 pub(crate) mod machine_addresses;
 pub(crate) mod machine_macs;
+pub(crate) mod prefixed_vips;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +33,8 @@ pub struct Interface {
     pub index: u32,
     /// Hardware address, if the interface has a six-byte one.
     pub mac: Option<[u8; 6]>,
-    /// All addresses regardless of label, in the kernel's order.
+    /// All addresses regardless of label, in the kernel's order. A VIP that lvsmesh has added is a host address here,
+    /// even if it has kept its prefix.
     pub addresses: Vec<IpNet>,
 }
 
@@ -157,7 +159,7 @@ fn local_address(message: &AddressMessage) -> Option<IpNet> {
             address = Some(*ip);
         }
     }
-    IpNet::new(local.or(address)?, message.header.prefix_len).ok()
+    IpNet::new(local.or(address)?, prefixed_vips::reported_prefix_len(message)).ok()
 }
 
 /// Sends a request and returns its response, or all responses if `dump_flag` is `NLM_F_DUMP`.

@@ -3,6 +3,7 @@
 pub use crate::interface::host_addresses::host_addresses;
 pub use crate::interface::machine_addresses::{machine_addresses, machine_interfaces};
 pub use crate::interface::machine_macs::machine_macs;
+pub use crate::interface::prefixed_vips::prefixed_vips;
 pub use crate::nft::exclusion::{
     TABLE as EXCLUSION_TABLE, delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
 };

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use nix::errno::Errno;
 use nix::sys::socket::{
     self, AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, sockopt,
@@ -15,6 +16,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use crate::PROTOCOL_MARK;
+use crate::interface::prefixed_vips::prefixed_vips;
 
 // <linux/rtnetlink.h>, <linux/netlink.h>, <linux/if_addr.h>
 const RTM_NEWADDR: u16 = 20;
@@ -49,7 +51,7 @@ const ACK_TIMEOUT: Duration = Duration::from_millis(200);
 pub struct PreparedAddress {
     claim_request: Message<MAX_CLAIM_LEN>,
     release_request: Message<MAX_RELEASE_LEN>,
-    address: IpAddr,
+    address: IpNet,
     ifindex: u32,
     label: Option<String>,
 }
@@ -94,6 +96,19 @@ impl PreparedAddress {
         lifetime: Duration,
         label: Option<&str>,
     ) -> Self {
+        Self::with_prefix(ifindex, address.into(), lifetime, label)
+    }
+
+    /// Like [`Self::with_label`], with any prefix length. The kernel treats each length as a separate IPv4 address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_prefix(
+        ifindex: u32,
+        network: IpNet,
+        lifetime: Duration,
+        label: Option<&str>,
+    ) -> Self {
+        let address = network.addr();
         let round_up = u64::from(lifetime.subsec_nanos() > 0);
         let seconds = u32::try_from(lifetime.as_secs().saturating_add(round_up))
             // `u32::MAX` is an infinite lifetime.
@@ -103,7 +118,7 @@ impl PreparedAddress {
             RTM_NEWADDR,
             NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE,
         );
-        claim.put_address(ifindex, address);
+        claim.put_address(ifindex, network);
         // struct ifa_cacheinfo: preferred and valid lifetime, then two timestamps that only the kernel sets.
         let mut cacheinfo = [0; 16];
         let preferred = if address.is_ipv4() { seconds } else { 0 };
@@ -118,12 +133,12 @@ impl PreparedAddress {
         }
 
         let mut release = Encoder::<MAX_RELEASE_LEN>::new(RTM_DELADDR, NLM_F_REQUEST | NLM_F_ACK);
-        release.put_address(ifindex, address);
+        release.put_address(ifindex, network);
 
         Self {
             claim_request: claim.finish(),
             release_request: release.finish(),
-            address,
+            address: network,
             ifindex,
             label: label.map(str::to_owned),
         }
@@ -136,6 +151,13 @@ impl PreparedAddress {
 
     #[must_use]
     pub fn address(&self) -> IpAddr {
+        self.address.addr()
+    }
+
+    /// Returns the address with its prefix length.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn network(&self) -> IpNet {
         self.address
     }
 
@@ -195,6 +217,23 @@ impl RouteSocket {
         }
     }
 
+    /// Deletes the selected VIPs that have kept their prefix, for a caller that does not know the lengths.
+    ///
+    /// # Errors
+    ///
+    /// If the interface's addresses cannot be listed, and as for [`release`](Self::release).
+    #[doc(hidden)]
+    pub fn release_prefixed(
+        &mut self,
+        ifindex: u32,
+        is_selected: impl Fn(IpAddr) -> bool,
+    ) -> std::io::Result<()> {
+        for vip in prefixed_vips(ifindex)?.into_iter().filter(|it| is_selected(it.addr())) {
+            self.release(&mut PreparedAddress::with_prefix(ifindex, vip, Duration::ZERO, None))?;
+        }
+        Ok(())
+    }
+
     /// Sends an encoded `NLM_F_ACK` request with a new sequence number, and waits for the ACK.
     pub(crate) fn send_and_wait_for_ack(&mut self, message: &mut [u8]) -> Result<(), Errno> {
         self.sequence = self.sequence.wrapping_add(1);
@@ -249,14 +288,15 @@ impl<const N: usize> Encoder<N> {
         encoder
     }
 
-    /// Writes `struct ifaddrmsg` (host prefix, no flags, global scope) and the address attributes. For IPv6 the kernel
+    /// Writes `struct ifaddrmsg` (no flags, global scope) and the address attributes. For IPv6 the kernel
     /// derives the scope from the address.
-    fn put_address(&mut self, ifindex: u32, address: IpAddr) {
+    fn put_address(&mut self, ifindex: u32, network: IpNet) {
         const AF_INET: u8 = 2;
         const AF_INET6: u8 = 10;
         const RT_SCOPE_UNIVERSE: u8 = 0;
-        let (family, prefix) = if address.is_ipv4() { (AF_INET, 32) } else { (AF_INET6, 128) };
-        self.put(&[family, prefix, 0, RT_SCOPE_UNIVERSE]);
+        let address = network.addr();
+        let family = if address.is_ipv4() { AF_INET } else { AF_INET6 };
+        self.put(&[family, network.prefix_len(), 0, RT_SCOPE_UNIVERSE]);
         self.put(&ifindex.to_ne_bytes());
         for kind in [IFA_LOCAL, IFA_ADDRESS] {
             match address {

@@ -2,6 +2,7 @@
 
 mod egress_filter;
 mod guard;
+mod prefix;
 mod responder;
 mod tcx;
 mod watcher;

@@ -25,7 +25,7 @@ fn wait_until_answered_by(lab: &Lab, address: impl Into<IpAddr>, name: &str) {
 }
 
 /// Returns the standard output of a script.
-fn output_of(lab: &Lab, name: &str, script: &str) -> String {
+pub(crate) fn output_of(lab: &Lab, name: &str, script: &str) -> String {
     let run = || Command::new("sh").args(["-c", script]).output();
     let output = lab.node(name).namespace.run_inside(run).expect("the shell starts");
     String::from_utf8_lossy(&output.stdout).into_owned()

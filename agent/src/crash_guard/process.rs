@@ -408,6 +408,14 @@ fn remove_vips(registered: &RegisteredState, routes: &mut RouteSocket) -> usize 
             tracing::error!(%address, ifindex, %error, "the guard could not remove a VIP");
         }
     }
+    let ipv4 = registered.vips.iter().filter(|vip| vip.address.is_ipv4());
+    for ifindex in ipv4.map(|vip| vip.ifindex).collect::<BTreeSet<_>>() {
+        let is_registered = |address| registered.vips.contains(&Vip { ifindex, address });
+        if let Err(error) = routes.release_prefixed(ifindex, is_registered) {
+            not_removed += 1;
+            tracing::error!(ifindex, %error, "the guard could not remove the VIPs that have a prefix");
+        }
+    }
     not_removed
 }
 

@@ -12,7 +12,7 @@ use crate::transport::lease_hmac::LeaseKey;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Vip {
     pub ifindex: u32,
-    /// The address, configured as /32 or /128.
+    /// The address, whatever its prefix length.
     pub address: IpAddr,
 }
 

@@ -32,9 +32,9 @@ impl FencedAddress {
     fn new(address: &PreparedAddress, ipv6_lifetime: Duration) -> Self {
         let lifetime = if address.address().is_ipv6() { ipv6_lifetime } else { FENCED_LIFETIME };
         Self {
-            prepared: PreparedAddress::with_label(
+            prepared: PreparedAddress::with_prefix(
                 address.ifindex(),
-                address.address(),
+                address.network(),
                 lifetime,
                 address.label(),
             ),
@@ -195,6 +195,29 @@ impl AddressManager {
     pub(super) fn release(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
         self.stop_renewing((address.ifindex(), address.address()));
         self.socket.release(address)
+    }
+
+    /// Gives a VIP another prefix length. The new address comes first, so that the VIP stays reachable and keeps the
+    /// routes that have it as their source.
+    pub(super) fn replace(
+        &mut self,
+        old: &mut PreparedAddress,
+        new: &mut PreparedAddress,
+        fenced: bool,
+    ) -> Result<(), Errno> {
+        let key = (old.ifindex(), old.address());
+        self.stop_renewing(key);
+        let outcome = self.claim(new, fenced).and_then(|()| self.socket.release(old));
+        if outcome.is_err() {
+            // The caller keeps `old`, and tries again. Should this fail too, the new address expires.
+            let _expires = self.release(new);
+        }
+        outcome
+    }
+
+    /// Removes the selected VIPs that a previous run has added with their prefix.
+    pub(super) fn release_prefixed(&mut self, ifindex: u32, vips: &[IpAddr]) -> io::Result<()> {
+        self.socket.release_prefixed(ifindex, |address| vips.contains(&address))
     }
 }
 

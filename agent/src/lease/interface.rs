@@ -10,12 +10,14 @@ use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::plan::forwarding::DUMMY;
-use lvsmesh_core::vip_engine::internal::Link;
+use lvsmesh_core::vip_engine::internal::{Link, prefix_candidates};
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::{self, look_up};
 use lvsmesh_kernel::internal::machine_addresses;
 use lvsmesh_kernel::sysctl;
 use nix::errno::Errno;
+
+use super::kept_prefixes::KeptPrefixes;
 
 /// The properties of a network interface that a VIP group depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +37,7 @@ pub(super) struct Interface {
     /// For each arbiter, this node's address from which to probe it. A probe without a sender address would make an
     /// arbiter that is starting take its own address for a duplicate (RFC 4862 §5.4.3, RFC 5227 §2.1.1).
     pub(super) probe_sources: BTreeMap<IpAddr, IpAddr>,
+    pub(super) prefixes: KeptPrefixes,
 }
 
 impl Interface {
@@ -78,11 +81,20 @@ pub(super) fn resolve_interfaces(
     let all_vips = vips.iter().flat_map(|vip| &vip.addresses).chain(other_vips).copied().collect();
     let mut lookups: BTreeMap<&str, Lookup> = BTreeMap::new();
     let (mut interfaces, machine) = (Vec::new(), MachineAddresses::default());
+    let mut candidates = prefix_candidates(vips);
     for vip in vips {
         let name = vip.interface.as_str();
         let lookup =
             lookups.entry(name).or_insert_with(|| Lookup { found: look_up(name), gateways: None });
-        interfaces.push(resolve_interface(vip, &all_vips, lookup, &machine));
+        let resolved = resolve_interface(vip, &all_vips, lookup, &machine).and_then(|interface| {
+            let candidates = candidates.remove(&vip.name).unwrap_or_default();
+            let addresses = lookup.found.as_ref().map_or(&[][..], |found| &found.addresses);
+            let list_all = || machine.get(&vip.name);
+            let prefixes =
+                KeptPrefixes::select(candidates, (name, addresses), &all_vips, list_all)?;
+            Ok(Interface { prefixes, ..interface })
+        });
+        interfaces.push(resolved);
     }
     interfaces
 }
@@ -96,12 +108,12 @@ struct Lookup {
 
 /// The addresses of all interfaces, read when the first group needs them.
 #[derive(Default)]
-struct MachineAddresses(OnceCell<Result<Vec<IpAddr>, String>>);
+struct MachineAddresses(OnceCell<Result<Vec<IpNet>, String>>);
 
 impl MachineAddresses {
-    fn get(&self, group: &str) -> Result<&[IpAddr], ResolveError> {
+    fn get(&self, group: &str) -> Result<&[IpNet], ResolveError> {
         let listed = self.0.get_or_init(|| match machine_addresses() {
-            Ok(all) => Ok(all.iter().map(|(_, own)| own.addr()).collect()),
+            Ok(all) => Ok(all.iter().map(|(_, own)| *own).collect()),
             Err(error) => Err(error.to_string()),
         });
         listed.as_deref().map_err(|error| {
@@ -126,7 +138,8 @@ fn configured_source(
     let is_link_local =
         |source: &IpAddr| matches!(source, IpAddr::V6(it) if it.is_unicast_link_local());
     let all = machine.get(&vip.name)?;
-    Ok(sources().find(|source| !is_link_local(source) && all.contains(source)))
+    Ok(sources()
+        .find(|source| !is_link_local(source) && all.iter().any(|own| own.addr() == *source)))
 }
 
 /// The fleet's VIPs (`all_vips`) do not count as the interface's own addresses.
@@ -164,7 +177,7 @@ fn resolve_interface(
         let is_usable = |own: &IpAddr| {
             own.is_ipv4() && !own.is_loopback() && *own != DUMMY && !all_vips.contains(own)
         };
-        source = machine.get(group)?.iter().copied().find(is_usable);
+        source = machine.get(group)?.iter().map(IpNet::addr).find(is_usable);
     }
     let mac = mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
     let kind = match (over_ipv6, link_local) {
@@ -191,7 +204,16 @@ fn resolve_interface(
         Some((*arbiter, source.addr()))
     };
     let probe_sources = arbiters.iter().filter_map(probe_source).collect();
-    Ok(Interface { index, mac, advert_source, own_address, is_router, arbiters, probe_sources })
+    Ok(Interface {
+        index,
+        mac,
+        advert_source,
+        own_address,
+        is_router,
+        arbiters,
+        probe_sources,
+        prefixes: KeptPrefixes::default(),
+    })
 }
 
 /// Whether the interface forwards IPv6 (`forwarding` in ip-sysctl.rst). The sysctl is missing if there is no IPv6.
@@ -244,6 +266,7 @@ mod tests {
             is_router: false,
             arbiters: vec![],
             probe_sources: BTreeMap::new(),
+            prefixes: KeptPrefixes::default(),
         };
         let directors = [
             addresses(&["192.168.3.101"]),

@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{NodeId, Vip, VipRoute, VipRule};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
+use lvsmesh_kernel::internal::prefixed_vips;
 use lvsmesh_kernel::macvlan::{self, Device};
 use lvsmesh_kernel::{Errno, KernelError, chain, routing};
 use tokio::sync::watch;
@@ -224,6 +226,15 @@ async fn sync_devices(
     Ok(())
 }
 
+/// Returns the addresses on a group's interface for whose subnets the kernel adds a route itself.
+fn connected_subnets(vip: &Vip) -> Vec<IpNet> {
+    let Ok(mut interface) = look_up(&vip.interface) else { return Vec::new() };
+    if !vip.prefixes.is_empty() {
+        interface.addresses.extend(prefixed_vips(interface.index).unwrap_or_default());
+    }
+    interface.addresses
+}
+
 async fn sync_routes(
     kernel: &Addresses,
     groups: &[(Vip, bool)],
@@ -232,9 +243,7 @@ async fn sync_routes(
 ) -> Result<(), KernelError> {
     let (mut routes, mut rules) = (Vec::<VipRoute>::new(), Vec::new());
     for (vip, _) in groups.iter().filter(|(_, claimed)| *claimed) {
-        let interface_addresses =
-            look_up(&vip.interface).map(|found| found.addresses).unwrap_or_default();
-        routes.extend(vip.holder_routes(&interface_addresses));
+        routes.extend(vip.holder_routes(&connected_subnets(vip)));
         rules.extend(vip.rules.iter().cloned());
     }
     // A gateway may be in another group's network, and groups may name the same route.

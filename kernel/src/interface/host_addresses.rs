@@ -11,7 +11,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use super::{list_addresses, local_address};
 use crate::PROTOCOL_MARK;
 
-/// Lists the /32 and /128 addresses of the interface with this index.
+/// Lists the /32 and /128 addresses of the interface with this index, and the VIPs that have kept their prefix.
 ///
 /// # Errors
 ///

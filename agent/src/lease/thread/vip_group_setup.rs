@@ -191,6 +191,10 @@ impl LeaseThread {
         let found = host_addresses(ifindex)
             .map_err(|error| format!("cannot list its addresses: {error}"))?;
         let Cleanup { remove, wait_for } = self.previous_run.cleanup(&found, vips);
+        self.kernel
+            .address_manager
+            .release_prefixed(ifindex, &remove)
+            .map_err(|error| format!("cannot remove its VIPs: {error}"))?;
         for address in remove {
             let mut request = PreparedAddress::new(ifindex, address, Duration::ZERO);
             self.kernel

@@ -125,25 +125,45 @@ impl VipGroup {
             self.remove_addresses(|index, added| (index, added) == key, context);
         }
         self.relabelled.remove(&address);
+        let network = self.interface.as_ref().map_or(address.into(), |it| it.prefixes.of(address));
+        let prepare = || {
+            PreparedAddress::with_prefix(
+                ifindex,
+                network,
+                ADDRESS_LIFETIME,
+                self.vip.label(address),
+            )
+        };
         // The guard must know the address before the kernel has it.
         self.added_addresses.entry(key).or_insert_with(|| {
             context
                 .guard
                 .inspect(|guard| guard.register_vips([crash_guard::Vip { ifindex, address }]));
-            PreparedAddress::with_label(ifindex, address, ADDRESS_LIFETIME, self.vip.label(address))
+            prepare()
         });
         let started_at = context.clock.now();
         if !self.may_emit(context) {
             return Err(Withheld);
         }
         let Some(prepared) = self.added_addresses.get_mut(&key) else { return Ok(()) };
-        let outcome = context.address_manager.claim(prepared, is_filtered);
+        let has_outdated_prefix = prepared.network() != network;
+        let outcome = if has_outdated_prefix {
+            // Publish the replacement first, so that the reconciler does not report the removal as drift.
+            context.status_tx.send_modify(|status| _ = status.relabelled.insert(address));
+            let mut new = prepare();
+            context
+                .address_manager
+                .replace(prepared, &mut new, is_filtered)
+                .map(|()| *prepared = new)
+        } else {
+            context.address_manager.claim(prepared, is_filtered)
+        };
         context.budget.spend(Work::Addresses, context.clock.now().since(started_at));
         match outcome {
             Ok(()) => {
                 context.counters.address_refreshes.add();
                 self.errors.remove(&Operation::AddAddress(address));
-                if has_outdated_label {
+                if has_outdated_label || has_outdated_prefix {
                     self.relabelled.insert(address);
                     context.status_tx.send_modify(|status| {
                         status.attached.insert(address);

@@ -206,6 +206,7 @@ impl VipGroup {
                     .to_owned(),
             );
         }
+        lines.extend(interface.prefixes.fault.clone());
         lines.extend(shared_vrid_warning(group));
         lines.extend(
             group.strangers(now).map(|it| format!("{}; {STRANGER_REMEDY}", describe_stranger(it))),
