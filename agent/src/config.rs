@@ -219,8 +219,10 @@ impl Config {
     /// If the file cannot be read, is not valid TOML, or has invalid values. The error lists all invalid values.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let file_table = read_table(path)?;
+        // A unit test must not take the name of the node that it runs on.
+        let default_dir = if cfg!(test) { "/nonexistent" } else { DEFAULT_DATA_DIR };
         let data_dir =
-            file_table.get("data_dir").and_then(toml::Value::as_str).unwrap_or(DEFAULT_DATA_DIR);
+            file_table.get("data_dir").and_then(toml::Value::as_str).unwrap_or(default_dir);
         let mut merged = read_table(&derived_keys_path(data_dir.as_ref())).unwrap_or_default();
         merged.extend(file_table);
         Self::from_table(merged)

@@ -126,6 +126,11 @@ pub(crate) fn load(
     }
 }
 
+/// Returns `HOME`. Unit tests have none, so that they cannot use the developer's logins.
+pub(crate) fn home_directory() -> Option<PathBuf> {
+    std::env::var_os("HOME").filter(|_| !cfg!(test)).map(PathBuf::from)
+}
+
 pub(crate) fn is_local_socket(endpoint: &str) -> bool {
     endpoint.starts_with(UNIX_PREFIX)
 }

@@ -1,7 +1,5 @@
 //! Global options: endpoints, credentials and output format.
 
-use std::path::PathBuf;
-
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::config::local_agent::LocalAgent;
@@ -65,15 +63,14 @@ impl Options {
 
     /// Builds a client from the configuration file and the certificates. Does not connect.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let home = std::env::var_os("HOME").map(PathBuf::from);
+        let home = config::home_directory();
         let config = config::load(&self.connection, home.as_deref(), &LocalAgent::default())?;
         Client::new(config, self.connection.timeout)
     }
 
     /// Returns the name and configuration of the context in use, or `None` if `--cert` overrides its certificate.
     pub(crate) fn active_login(&self) -> Option<(String, config::file::ConfigFile)> {
-        let contexts =
-            config::contexts::Contexts::in_home(&PathBuf::from(std::env::var_os("HOME")?));
+        let contexts = config::contexts::Contexts::in_home(&config::home_directory()?);
         let requested = self.connection.context.clone().filter(|name| !name.is_empty());
         let name = requested.or_else(|| contexts.current_name().ok())?;
         let file = contexts.read(&name).ok().filter(|_| self.connection.tls.cert.is_none())?;

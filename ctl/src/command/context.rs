@@ -1,7 +1,5 @@
 //! `lvsctl context`: switches between the saved logins of several fleets.
 
-use std::path::PathBuf;
-
 use serde::Serialize;
 
 use crate::completion_argument_kinds::Names;
@@ -33,7 +31,7 @@ pub(crate) enum Context {
 
 /// Returns the contexts in the current user's home directory.
 pub(super) fn user_contexts() -> Result<Contexts, Failure> {
-    let home = std::env::var_os("HOME").map(PathBuf::from);
+    let home = crate::config::home_directory();
     let no_home_error = || Failure::new(Exit::Failed, "cannot store contexts: HOME is not set");
     home.as_deref().map(Contexts::in_home).ok_or_else(no_home_error)
 }

@@ -1,7 +1,6 @@
 //! Completion candidates for each kind of argument.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use clap::{Command, CommandFactory as _};
 use clap_complete::engine::CompletionCandidate;
@@ -119,7 +118,7 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
             OperatorRole::ALL.into_iter().map(|it| candidate(it.name(), "")).collect()
         }
         Names::Contexts => {
-            let home = std::env::var_os("HOME").map(PathBuf::from);
+            let home = crate::config::home_directory();
             let Some(contexts) = home.as_deref().map(Contexts::in_home) else { return vec![] };
             let fleet = |name| contexts.read(name).map(|file| file.fleet).unwrap_or_default();
             let names = contexts.names().unwrap_or_default();

@@ -22,7 +22,10 @@ pub(crate) struct LocalAgent {
 
 impl Default for LocalAgent {
     fn default() -> Self {
-        Self { socket: DEFAULT_SOCKET_PATH.into(), agent_toml: DEFAULT_AGENT_TOML.into() }
+        Self {
+            socket: machine_path(DEFAULT_SOCKET_PATH),
+            agent_toml: machine_path(DEFAULT_AGENT_TOML),
+        }
     }
 }
 
@@ -47,7 +50,8 @@ impl LocalAgent {
             return Failure::usage("this machine's agent does not use the default `run_dir`")
                 .with_hint(format!("add --endpoint {UNIX_PREFIX}{}", socket.display()));
         }
-        let data_dir = directory("data_dir").unwrap_or(Path::new(DEFAULT_DATA_DIR));
+        let data_dir =
+            directory("data_dir").map_or_else(|| machine_path(DEFAULT_DATA_DIR), Path::to_owned);
         match fs::metadata(data_dir.join(IDENTITY_FILE)).err().map(|error| error.kind()) {
             Some(ErrorKind::PermissionDenied) => root_required_error(),
             Some(ErrorKind::NotFound) => Failure::usage("this machine is not in a fleet yet").with_hint(
@@ -59,6 +63,11 @@ impl LocalAgent {
             ),
         }
     }
+}
+
+/// Returns one of the agent's default paths. A unit test must not find the agent of the machine that it runs on.
+fn machine_path(path: &str) -> PathBuf {
+    if cfg!(test) { "/nonexistent" } else { path }.into()
 }
 
 fn root_required_error() -> Failure {

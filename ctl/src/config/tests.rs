@@ -6,11 +6,7 @@ use crate::error::Exit;
 
 /// Loads the configuration as on a machine without an agent.
 fn load(connection: &ConnectionArgs, home: Option<&Path>) -> Result<Config, Failure> {
-    super::load(
-        connection,
-        home,
-        &LocalAgent { socket: "/nonexistent".into(), ..LocalAgent::default() },
-    )
+    super::load(connection, home, &LocalAgent::default())
 }
 
 fn insecure_connection(endpoints: &[&str], environment: &[&str]) -> ConnectionArgs {

@@ -32,6 +32,7 @@ const AGENT_CONFIG: &str = "\
 name = \"lvs-1\"
 roles = [\"director\"]
 addresses = [\"192.0.2.1\"]
+data_dir = \"/nonexistent\"
 [telemetry]
 log = \"warn\"
 ";

@@ -217,8 +217,10 @@ fn local_doctor_works_without_an_agent_or_a_fleet() {
     let hint = refused.split("hint: ").nth(1).unwrap_or_default().trim().to_owned();
     assert!(!hint.is_empty() && run.out.contains(&hint), "{refused}\n{}", run.out);
 
-    // A future director, which has no configuration file yet.
-    let director = "exec $LVSCTL doctor --local --config $CONFIG.none --roles director -o json";
+    // A future director, which has no configuration file yet. The default directories may belong to a real node.
+    let director =
+        "for it in /var/lib/lvsmesh /run/lvsmesh; do [ ! -d $it ] || mount -t tmpfs tmpfs $it; done
+         exec $LVSCTL doctor --local --config $CONFIG.none --roles director -o json";
     let run = run_local_script(&node.namespace, &config, director);
     let module = parse_findings(&run).iter().any(|line| line.ends_with(" module"));
     assert_eq!(module, !Lab::has_ipvs(), "{}{}", run.out, run.err);
