@@ -4,6 +4,7 @@ mod client_effects;
 mod documents;
 mod drift;
 mod file_encodings;
+mod history;
 mod member_addresses;
 mod parallel_edits;
 mod plans;

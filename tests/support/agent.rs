@@ -344,8 +344,18 @@ impl Agent {
     /// Delays the given system calls of one thread until the returned process is dropped. Needs strace.
     #[must_use]
     pub fn delay_system_calls(&self, thread: &str, calls: &str, delay: Duration) -> Process {
+        self.inject_into_system_calls(thread, calls, &format!("delay_enter={}", delay.as_micros()))
+    }
+
+    /// Applies one of strace's injections, such as `error=EIO`, until the returned process is dropped.
+    pub(crate) fn inject_into_system_calls(
+        &self,
+        thread: &str,
+        calls: &str,
+        injection: &str,
+    ) -> Process {
         let thread = self.thread_proc_path(thread);
-        let inject = format!("inject={calls}:delay_enter={}", delay.as_micros());
+        let inject = format!("inject={calls}:{injection}");
         let mut command = Command::new("strace");
         command.args(["-o", "/dev/null", "-e", &format!("trace={calls}"), "-e", &inject, "-p"]);
         command.args(thread.file_name());

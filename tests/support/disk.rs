@@ -1,4 +1,4 @@
-//! Disks that are small, full, slow or frozen.
+//! Disks that are small, full, slow, frozen or failing.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -69,4 +69,30 @@ impl Drop for SmallDisk {
 #[must_use]
 pub fn delay_syncs(agent: &Agent, delay: Duration) -> Process {
     agent.delay_system_calls("raft", "fsync,fdatasync", delay)
+}
+
+/// Fails each write and sync of an agent's Raft log with `error`, such as `EIO`, until the returned process is dropped.
+/// Needs strace.
+#[must_use]
+pub fn fail_writes(agent: &Agent, error: &str) -> Process {
+    agent.inject_into_system_calls("raft", "pwrite64,fsync,fdatasync", &format!("error={error}"))
+}
+
+/// Like [`fail_writes`] with `EIO`, but the data reaches the file, and only the sync fails.
+#[must_use]
+pub fn fail_syncs(agent: &Agent) -> Process {
+    agent.inject_into_system_calls("raft", "fsync,fdatasync", "error=EIO")
+}
+
+/// Whether an agent has written `text` to its Raft log, synced or not.
+#[must_use]
+pub fn raft_log_contains(agent: &Agent, text: &str) -> bool {
+    // An unoptimised search of the file would take longer than a delayed sync.
+    let log = agent.data_directory().join("raft.redb");
+    Command::new("grep")
+        .args(["-qaF", text])
+        .arg(log)
+        .status()
+        .expect("grep is installed")
+        .success()
 }

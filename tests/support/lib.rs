@@ -32,6 +32,7 @@ pub mod disk;
 pub mod document;
 mod failover;
 pub mod fleet;
+pub mod history;
 pub mod lab;
 pub mod link;
 pub mod machine;
