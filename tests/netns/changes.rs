@@ -5,6 +5,7 @@ mod documents;
 mod drift;
 mod file_encodings;
 mod history;
+mod lagging_director;
 mod member_addresses;
 mod parallel_edits;
 mod plans;
