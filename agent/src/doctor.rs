@@ -9,6 +9,7 @@ pub mod disk;
 mod firewall;
 mod forwarding;
 pub mod listen_addresses;
+mod other_agents;
 pub(crate) mod own_addresses;
 mod routes;
 pub(crate) mod state_consistency;

@@ -17,6 +17,7 @@ pub mod modules;
 pub mod network;
 mod node_roles;
 mod operator_expiry;
+mod other_agents;
 pub mod ports;
 pub mod process_privileges;
 mod ruleset;
@@ -51,6 +52,7 @@ pub mod internal {
     pub use super::former_member::former_member_hint;
     pub use super::leftovers::check_leftovers;
     pub use super::operator_expiry::LongLivedCertificate;
+    pub use super::other_agents::AgentIntroduction;
     pub use super::service_packets::PacketRoutes;
 
     pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";

@@ -3,6 +3,7 @@
 mod bonds;
 mod ipv6_only;
 mod link_local;
+mod obstacles;
 mod rhel8;
 mod router_advertisements;
 mod standby_gateway;

@@ -62,6 +62,7 @@ pub async fn run(prober: Prober, shutdown: CancellationToken) {
         () = monitor_addresses(&prober) => {}
         () = monitor_script_availability(&prober) => {}
         () = monitor_other_vrrp_daemon(&prober), if is_director => {}
+        () = prober.doctor.monitor_other_agents() => {}
         () = monitor_firewall(&prober), if is_director => {}
         () = count_single_points_of_failure(&prober) => {}
     }

@@ -140,6 +140,7 @@ impl Doctor {
         findings.extend(self.strict_pair_warning(&state));
         findings.extend(self.readiness_findings());
         findings.extend(self.failover_readiness.borrow().paths.findings.clone());
+        findings.extend(self.failover_readiness.borrow().other_agents.clone());
         for problem in self.fleet.lease.counters.lossy_link_warnings(&state) {
             let remedy = "check the cables, switch ports and error counters (`ip -s link`) of both machines; if all of \
                  this node's links are lossy, move the VIPs with `lvsctl failover`";

@@ -27,6 +27,8 @@ pub struct FailoverReadiness {
     /// How this director's firewall certainly drops packets of services.
     pub(crate) firewall_drops: Vec<String>,
     pub(crate) is_conntrack_full: bool,
+    /// One finding for each conflicting agent in this network namespace.
+    pub(crate) other_agents: Vec<Finding>,
     pub(crate) paths: PathStatus,
     pub(crate) interfaces: Vec<OwnInterface>,
 }

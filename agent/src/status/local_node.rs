@@ -194,6 +194,7 @@ impl LocalStatus for LocalNode {
                 readiness.paths.warnings().collect(),
                 self.lease.counters.lossy_link_warnings(&applied),
                 readiness.firewall_drops.clone(),
+                readiness.other_agents.iter().map(|it| it.what.clone()).collect(),
                 Vec::from_iter(
                     readiness.is_conntrack_full.then(|| FULL_CONNTRACK_TABLE.to_owned()),
                 ),

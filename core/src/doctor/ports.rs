@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::finding::{Check, Finding};
 
 /// The remedy for a port that another program uses.
-pub const TAKEN: &str = "stop the program that uses it, or set another port in agent.toml; a second agent on one machine needs its own addresses and directories";
+pub const TAKEN: &str = "stop the program that uses it, or set another port in agent.toml; a second agent on one machine needs its own network namespace and directories";
 /// The remedy for a listen address that the machine does not have.
 pub const NO_ADDRESS: &str = "check `listen` in agent.toml, and that the network is up";
 
