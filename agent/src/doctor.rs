@@ -8,6 +8,7 @@ mod capabilities;
 pub mod disk;
 mod firewall;
 mod forwarding;
+mod large_packets;
 pub mod listen_addresses;
 mod other_agents;
 pub(crate) mod own_addresses;

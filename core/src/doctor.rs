@@ -12,6 +12,7 @@ pub mod disk;
 mod finding;
 mod firewall;
 mod former_member;
+mod large_packets;
 mod leftovers;
 pub mod modules;
 pub mod network;
@@ -50,6 +51,7 @@ pub mod internal {
     pub use super::connection_tables::check_conntrack_table;
     pub use super::firewall::{FirewallReport, check_firewall};
     pub use super::former_member::former_member_hint;
+    pub use super::large_packets::check_large_packets;
     pub use super::leftovers::check_leftovers;
     pub use super::operator_expiry::LongLivedCertificate;
     pub use super::other_agents::AgentIntroduction;

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::large_packets::large_packet_finding;
 use super::own_addresses::own_interfaces;
 use super::{read, routes, state_consistency};
 use crate::config::Config;
@@ -64,11 +65,12 @@ impl Doctor {
         let filter_fault =
             lease_status.gate_faults.iter().find(|it| matches!(it, FilterFault::Failed(_)));
         machine.process.ungated = filter_fault.map(ToString::to_string);
-        let (clocks, diverged, firewall_findings, directors) = tokio::join!(
+        let (clocks, diverged, firewall_findings, directors, large_packets) = tokio::join!(
             self.clock_offsets(&state),
             state_consistency::compare_with_voters(&self.fleet),
             self.firewall_findings(),
-            self.fleet.query_directors()
+            self.fleet.query_directors(),
+            large_packet_finding(&self.fleet, &state)
         );
         machine.clocks = clocks;
         let report = self.report.borrow().clone();
@@ -155,6 +157,7 @@ impl Doctor {
         ));
         findings.extend(self.redundancy_findings(&state).await);
         findings.extend(self.addressing_findings(&state).await);
+        findings.extend(large_packets);
         findings.extend(diverged);
         findings.extend(firewall_findings);
         doctor::sort(&mut findings);

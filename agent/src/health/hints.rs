@@ -106,7 +106,9 @@ fn send_hint(fleet: &FleetHandle, hint: ListenerHint, calls: &mut JoinSet<bool>)
     for member in others.filter(|it| it.is_director() || Some(it.id) == leader) {
         let (mut peer, patience) = (fleet.channels.peer_client(member), fleet.timeouts.answer);
         calls.spawn(async move {
-            timeout(patience, peer.ping(PingRequest { hint: Some(hint) })).await.is_ok()
+            timeout(patience, peer.ping(PingRequest { hint: Some(hint), padding: Vec::new() }))
+                .await
+                .is_ok()
         });
     }
 }

@@ -65,6 +65,11 @@ impl Channels {
             .max_decoding_message_size(MAX_RESPONSE_LEN)
     }
 
+    /// Like [`Self::peer_client`], with a new connection that no other call uses.
+    pub(crate) fn unshared_client(&self, callee: impl Into<Callee>) -> PeerClient<PeerChannel> {
+        PeerClient::new(self.connector.peer_channel(callee.into()))
+    }
+
     /// Returns a client with a new connection to the member's spare `address`.
     pub(crate) fn spare_test_client(
         &self,

@@ -85,7 +85,7 @@ checks! {
     Drift "drift",
     /// Reverse-path filtering.
     RpFilter "rp-filter",
-    /// Whether the MTU leaves room for tunnel headers.
+    /// Whether the MTU leaves room for tunnel headers, and full-size packets reach the voters.
     Mtu "mtu",
     /// Whether a director can forward to the real servers.
     Forwarding "forwarding",

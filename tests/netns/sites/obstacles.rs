@@ -1,10 +1,10 @@
 //! Sites in which the fleet cannot work as intended, and whose fault `doctor` names.
 
 use lvsmesh_tests::agent::{Agent, Settings};
-use lvsmesh_tests::document::{Document, FLEET, LVS_2};
+use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::lab::Node;
-use lvsmesh_tests::{Fleet, Lab, timing};
+use lvsmesh_tests::{Fleet, Lab, eventually, timing};
 use nix::sys::signal::Signal;
 
 use super::TIMEOUT;
@@ -60,4 +60,45 @@ fn second_agent_in_a_network_namespace_is_named_while_it_runs() {
     wait_for_conflict(&fleet, "another lvs-agent (second of fleet other)", true);
     second.stop_with(Signal::SIGKILL);
     wait_for_conflict(&fleet, "another lvs-agent", false);
+}
+
+#[test]
+fn switch_with_a_smaller_mtu_is_named_and_the_remedy_unblocks_changes() {
+    let fleet = Fleet::start_on(reference_lab(), &Options::default());
+    let members = [LVS_1.0, LVS_2.0, RS_1.0];
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_converged();
+    wait_for_output(&fleet, &["doctor", "--all"], "large packets", false);
+    for name in members {
+        // A veth pair does not compare the segments of an offloaded packet with the MTU.
+        fleet.lab.run_on(name, "ip link set eth0 gso_max_size 1500 gso_max_segs 1");
+        let port = fleet.lab.node(name).switch_port_index;
+        fleet.lab.run_on_switch(&format!(
+            "ip link set $(ip -o link | sed -n 's/^{port}: \\([^@]*\\)@.*/\\1/p') mtu 1450"
+        ));
+    }
+    let routes: Vec<String> =
+        (0..200).map(|it| format!("{{ to: 10.1.{it}.0/24, via: {} }}", CLIENT.1)).collect();
+    let document = format!(
+        "fleet: {{ name: {FLEET} }}
+vips: [{{ name: web, addresses: [{VIP}], interface: eth0, vrrp: {{ vrid: 51 }}, routes: [{}] }}]",
+        routes.join(", ")
+    );
+    // The client's request must arrive, and so must the responses to it.
+    fleet.lab.run_on(CLIENT.0, "ip link set eth0 mtu 1450");
+    assert_ne!(fleet.ctl.apply(&document, &["--timeout", "3s"]).code, 0);
+    wait_for_output(
+        &fleet,
+        &["doctor", LVS_1.0],
+        "the path to lvs-2, rs-1 loses large packets",
+        true,
+    );
+
+    for name in members {
+        fleet.lab.run_on(name, "ip link set eth0 mtu 1450");
+    }
+    eventually("the change is applied", TIMEOUT * 2, || {
+        (fleet.ctl.apply(&document, &[]).code == 0).then_some(())
+    });
+    wait_for_output(&fleet, &["doctor", "--all"], "large packets", false);
 }
