@@ -14,6 +14,7 @@ mod firewall;
 mod former_member;
 mod large_packets;
 mod leftovers;
+mod masquerade;
 pub mod modules;
 pub mod network;
 mod node_roles;
@@ -53,6 +54,7 @@ pub mod internal {
     pub use super::former_member::former_member_hint;
     pub use super::large_packets::check_large_packets;
     pub use super::leftovers::check_leftovers;
+    pub use super::masquerade::{MasqueradeTrap, check_masquerade};
     pub use super::operator_expiry::LongLivedCertificate;
     pub use super::other_agents::AgentIntroduction;
     pub use super::service_packets::PacketRoutes;

@@ -160,6 +160,7 @@ impl Doctor {
         findings.extend(large_packets);
         findings.extend(diverged);
         findings.extend(firewall_findings);
+        findings.extend(self.masquerade_findings().await);
         doctor::sort(&mut findings);
         findings
     }

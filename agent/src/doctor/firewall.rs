@@ -7,7 +7,8 @@ use std::sync::Arc;
 use lvsmesh_core::data_path::{Diagnosis, listeners};
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::doctor::internal::{
-    FirewallReport, PacketRoutes, check_conntrack_table, check_firewall,
+    FirewallReport, MasqueradeTrap, PacketRoutes, check_conntrack_table, check_firewall,
+    check_masquerade,
 };
 use lvsmesh_core::model::{Forwarding, Member, Vip};
 use lvsmesh_core::plan::Sysctl;
@@ -19,6 +20,7 @@ use lvsmesh_kernel::{conntrack, macvlan, sysctl};
 use nix::net::if_::if_nametoindex;
 
 use super::Doctor;
+use super::own_addresses::own_interfaces;
 use crate::config::Config;
 
 /// Documentation addresses, whose route is that of a distant client. Nothing is sent to them.
@@ -48,6 +50,26 @@ impl Doctor {
     pub(crate) async fn translated_listeners(&self) -> BTreeMap<(String, IpAddr), Diagnosis> {
         let report = if may_translate() { self.firewall_report().await } else { None };
         report.unwrap_or_default().translated
+    }
+
+    /// Reports VIPs that `masquerade` would not use if this director held them, also those on trial.
+    pub(super) async fn masquerade_findings(&self) -> Vec<Finding> {
+        let (state, config) = (self.fleet.applied_state(), Arc::clone(&self.config));
+        let id = self.fleet.identity.id;
+        let find = move || {
+            let own = state.member(id).filter(|it| it.is_director())?;
+            let document = state.declared_document();
+            let groups = document.vips.iter().filter(|it| document.may_hold(&it.failover_set, own));
+            let interfaces = own_interfaces(&config, document);
+            Some(MasqueradeTrap::find(document, groups, &interfaces, &config.interfaces))
+        };
+        let traps = tokio::task::spawn_blocking(find).await.ok().flatten().unwrap_or_default();
+        if traps.is_empty() {
+            return Vec::new();
+        }
+        let listings = list_firewall_rules().await;
+        let check = move || check_masquerade(&traps, &listings);
+        tokio::task::spawn_blocking(check).await.unwrap_or_default()
     }
 
     /// Returns `None` unless this node is a director with services.

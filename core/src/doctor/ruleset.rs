@@ -75,6 +75,8 @@ enum Action {
     Untrack,
     /// Changes the destination. The new address is `None` for a redirect, or if it is not understood.
     Translate(Option<IpAddr>),
+    /// Changes the source to this address, or with `None` masquerades.
+    TranslateSource(Option<IpAddr>),
     /// A verdict that the listing does not show, as from a queue or a named map.
     Unknown,
 }
@@ -190,7 +192,7 @@ impl<'a> Walk<'a> {
                 Action::Return => Exits { returns: true, ..Exits::default() },
                 Action::Jump(chain) | Action::Goto(chain) => self.exits(chain, depth + 1),
                 Action::Unknown => Exits::ANY,
-                Action::Untrack => continue,
+                Action::Untrack | Action::TranslateSource(_) => continue,
             };
             let resumes = taken.returns && matches!(rule.action, Action::Jump(_));
             exits.accepts |= taken.accepts;
@@ -251,12 +253,28 @@ impl Ruleset {
         });
         targets.collect()
     }
+
+    /// Returns the new source of each SNAT rule that may match `packet`, in any chain. `None` is `masquerade`.
+    pub(super) fn translated_sources(&self, packet: &Packet<'_>) -> BTreeSet<Option<IpAddr>> {
+        let rules = self.tables_for(packet).flat_map(|table| table.chains.values().flatten());
+        let sources = rules.filter_map(|rule| {
+            let Action::TranslateSource(source) = rule.action else { return None };
+            (rule.matches(packet) != Match::No).then_some(source)
+        });
+        sources.collect()
+    }
 }
 
 /// Reads the target of a DNAT rule, which is an address with an optional port.
 fn parse_translation(target: &str) -> Action {
     let without_port = || Some(target.parse::<SocketAddr>().ok()?.ip());
     Action::Translate(target.parse().ok().or_else(without_port))
+}
+
+/// Reads the first IPv4 address of an SNAT rule's target, which may be a range and have ports.
+fn parse_source_translation(target: &str) -> Option<Action> {
+    let address = target.split(['-', ':']).next()?.parse().ok()?;
+    Some(Action::TranslateSource(Some(address)))
 }
 
 /// Splits a line at spaces. Each character of `punctuation` is a token, and so is quoted text, with its quotes.

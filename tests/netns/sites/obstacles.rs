@@ -102,3 +102,36 @@ vips: [{{ name: web, addresses: [{VIP}], interface: eth0, vrrp: {{ vrid: 51 }}, 
     });
     wait_for_output(&fleet, &["doctor", "--all"], "large packets", false);
 }
+
+#[test]
+fn masquerade_that_misses_a_vip_is_named_until_a_remedy_is_applied() {
+    let lab = reference_lab();
+    lab.add_network("eth1", [10, 255, 0]);
+    let fleet = start_pair(lab);
+    let apply = |keys: &str| {
+        let document = format!(
+            "fleet: {{ name: {FLEET} }}
+vips: [{{ name: wan, addresses: [203.0.113.5/29], interface: eth1, vrrp: {{ vrid: 52 }}, attach: address, {keys}
+         routes: [{{ to: 0.0.0.0/0, via: 203.0.113.1 }}] }}]"
+        );
+        let _applied = fleet.ctl.apply(&document, &[]).expect_success();
+    };
+    let wait_for_trap = |is_expected| {
+        let text = "`masquerade` on eth1 does not use 203.0.113.5";
+        wait_for_output(&fleet, &["doctor", LVS_2.0], text, is_expected);
+    };
+    let nft = |command: &str| fleet.lab.run_on(LVS_2.0, &format!("nft '{command}'"));
+    apply("");
+    fleet.wait_until_converged();
+    wait_for_trap(false);
+    nft(
+        "table ip nat { chain c { type nat hook postrouting priority srcnat; oifname eth1 masquerade; }; }",
+    );
+    wait_for_trap(true);
+    apply("keep_prefix: true,");
+    wait_for_trap(false);
+    apply("");
+    wait_for_trap(true);
+    nft("insert rule ip nat c oifname eth1 snat to 203.0.113.5");
+    wait_for_trap(false);
+}

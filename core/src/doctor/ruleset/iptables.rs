@@ -1,7 +1,10 @@
 //! Reads the output of `iptables-save` and `ip6tables-save`.
 
 use super::condition::{Condition, Field};
-use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, parse_translation, tokenize};
+use super::{
+    Action, BaseChain, Family, Hook, Lister, Rule, Table, parse_source_translation,
+    parse_translation, tokenize,
+};
 
 /// Match extensions that test nothing but their options.
 const PLAIN_MATCHES: [&str; 10] = [
@@ -111,6 +114,8 @@ fn parse_target(target: &str, options: &[&str]) -> Option<Action> {
             ["--to-destination", target, ..] => parse_translation(target),
             _ => Action::Translate(None),
         },
+        "MASQUERADE" => Action::TranslateSource(None),
+        "SNAT" => parse_source_translation(options.get(1)?)?,
         "RETURN" => Action::Return,
         "NOTRACK" => Action::Untrack,
         "CT" if options.contains(&"--notrack") => Action::Untrack,

@@ -1,7 +1,10 @@
 //! Reads the output of `nft list ruleset`.
 
 use super::condition::{Condition, Field};
-use super::{Action, BaseChain, Family, Hook, Lister, Rule, Table, parse_translation, tokenize};
+use super::{
+    Action, BaseChain, Family, Hook, Lister, Rule, Table, parse_source_translation,
+    parse_translation, tokenize,
+};
 
 const PUNCTUATION: [char; 4] = ['{', '}', ',', ';'];
 /// Tokens after a field that make it part of a larger expression, or compare it in another way than for equality.
@@ -139,6 +142,10 @@ fn parse_action(tokens: Tokens<'_>) -> Option<Action> {
             parse_translation(target)
         }
         ["dnat", "ip" | "ip6", ..] | ["redirect", ..] => Action::Translate(None),
+        ["masquerade", ..] => Action::TranslateSource(None),
+        ["snat", "to", target, ..] | ["snat", "ip", "to", target, ..] => {
+            parse_source_translation(target)?
+        }
         ["notrack", ..] => Action::Untrack,
         ["vmap", map, ..] if map.starts_with('@') => Action::Unknown,
         // The last two are how different versions print an extension of iptables.
