@@ -20,6 +20,7 @@
 
 mod address_renewal;
 mod advert_mismatch;
+mod advert_socket;
 mod arp_responder;
 mod clock;
 mod commands;

@@ -15,6 +15,7 @@ use crate::packet::arp::Mac;
 use crate::time::Mono;
 use crate::vip_engine::internal::{Packet, ReceivedAdvert};
 use crate::vrrp::advert_comparison::{rejection, shares_only_vrid};
+use crate::vrrp::virtual_router::share_adverts;
 use crate::vrrp::{PRIORITY_GOODBYE, TTL};
 
 /// Minimum interval between the probes of one group.
@@ -74,6 +75,8 @@ pub struct TrialObserver {
 #[derive(Debug)]
 struct Group {
     vip: Vip,
+    /// The addresses of all groups of its virtual router.
+    router_addresses: Vec<IpAddr>,
     interface: InterfaceState,
     /// Since when the absence of adverts means that no router sends any.
     listening_since: Mono,
@@ -101,17 +104,30 @@ impl TrialObserver {
     /// Replaces the groups and the state of their interfaces. A group keeps its evidence while it is the same virtual
     /// router with the same addresses.
     pub fn set_groups(&mut self, now: Mono, groups: Vec<(Vip, InterfaceState)>) {
-        let identity = |vip: &Vip| (vip.interface.clone(), vip.vrrp.vrid, vip.addresses.clone());
+        let identity = |vip: &Vip| {
+            (
+                vip.interface.clone(),
+                vip.advert_interface().to_owned(),
+                vip.vrrp.vrid,
+                vip.addresses.clone(),
+            )
+        };
+        let addresses_of_router = |vip: &Vip| -> Vec<IpAddr> {
+            let router = groups.iter().filter(|(other, _)| share_adverts(vip, other));
+            router.flat_map(|(other, _)| &other.addresses).copied().collect()
+        };
+        let routers: Vec<_> = groups.iter().map(|(vip, _)| addresses_of_router(vip)).collect();
         let mut previous = std::mem::take(&mut self.groups);
-        for (vip, interface) in groups {
+        for ((vip, interface), router_addresses) in groups.into_iter().zip(routers) {
             let old = previous
                 .remove(&vip.name)
                 .filter(|old| identity(&old.vip) == identity(&vip) && old.interface == interface);
             let name = vip.name.clone();
             let group = match old {
-                Some(old) => Group { vip, ..old },
+                Some(old) => Group { vip, router_addresses, ..old },
                 None => Group {
                     vip,
+                    router_addresses,
                     interface,
                     listening_since: now,
                     master: None,
@@ -177,7 +193,7 @@ impl Group {
         let advert = &received.advert;
         // Unicast peers may be several hops away.
         let is_routed = packet.ttl != TTL && self.vip.vrrp.peers == Peers::Multicast;
-        if is_routed || shares_only_vrid(&self.vip, advert) {
+        if is_routed || shares_only_vrid(&self.router_addresses, advert) {
             return;
         }
         let source = packet.source;

@@ -38,6 +38,7 @@
 //!
 //! Only the default failover set follows the lease. The groups of a named set are always held without one:
 //! `named_set.rs` derives the set's tenure and heartbeats from them, and `set_move.rs` hands the set over (ADR 0016).
+//! `shared_routers.rs` merges the adverts of groups that are one virtual router.
 //!
 //! The engine only schedules emissions. The caller must read the clock and ask
 //! [`Engine::may_emit_until`](internal::Engine::may_emit_until) immediately before each (ADR 0002 rule 4).
@@ -60,6 +61,7 @@ mod route_progress;
 mod schedule;
 mod set_move;
 mod settings;
+mod shared_routers;
 mod tenure;
 #[cfg(test)]
 mod tests;

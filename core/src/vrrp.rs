@@ -18,6 +18,8 @@ pub mod hand_back_requests;
 mod master;
 pub mod no_quorum_fallback;
 pub mod packet;
+#[doc(hidden)]
+pub mod virtual_router;
 
 pub use crate::released_paths::aliases::vrrp::*;
 

@@ -1,5 +1,6 @@
 //! VRRP adverts, and other VRRP routers on the segment.
 
+mod advert_link;
 mod coexistence;
 mod groups;
 mod invalid_adverts;

@@ -78,6 +78,7 @@ const GROUP_CASES: &[(&str, &str, Edit, Edit)] = &[
     ("Vrrp", "virtual_mac",     |_| {},      |it| it.vrrp.virtual_mac = true),
     ("Vrrp", "sources",         |_| {},      |it| it.vrrp.sources = vec![address_like(it, 50)]),
     ("Vrrp", "interface",       |_| {},      |it| it.vrrp.interface = Some(it.interface.clone())),
+    ("Vrrp", "interface",       |_| {},      |it| it.vrrp.interface = Some("private".into())),
 ];
 
 type DocumentEdit = fn(&mut Document);

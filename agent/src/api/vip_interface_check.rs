@@ -68,7 +68,8 @@ fn needed_interfaces<'a>(state: &State, document: &'a Document) -> BTreeSet<(Nod
     let mut needed = BTreeSet::new();
     for vip in document.held() {
         let directors = state.members().filter(|it| document.may_hold(&vip.failover_set, it));
-        needed.extend(directors.map(|it| (it.id, vip.interface.as_str())));
+        let names = [vip.interface.as_str(), vip.advert_interface()];
+        needed.extend(directors.flat_map(|it| names.map(|name| (it.id, name))));
     }
     needed
 }
@@ -95,19 +96,32 @@ fn format_missing_interfaces(
     document: &Document,
 ) -> Vec<String> {
     let vips = document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed());
-    vips.filter_map(|(index, vip)| {
+    let mut warnings = Vec::new();
+    for (index, vip) in vips {
         let reported = reported_interfaces(state, reports, document, vip);
-        let without = reported.iter().filter(|(_, names_on_node)| !names_on_node.contains(&vip.interface));
-        let names: Vec<&str> = without.map(|(name, _)| *name).collect();
-        let (verb, interface) = (if names.len() == 1 { "has" } else { "have" }, &vip.interface);
-        (!names.is_empty()).then(|| {
-            format!(
-                "vips[{index}].interface: {} {verb} no interface `{interface}` and cannot serve this group until there is one",
-                names.join(", ")
-            )
-        })
-    })
-    .collect()
+        let needs = [
+            ("interface", Some(vip.interface.as_str()), "serve this group"),
+            (
+                "vrrp.interface",
+                vip.separate_advert_interface(),
+                "send or receive this group's adverts",
+            ),
+        ];
+        for (key, interface, purpose) in needs {
+            let Some(interface) = interface else { continue };
+            let without =
+                reported.iter().filter(|(_, on_node)| !on_node.iter().any(|it| it == interface));
+            let names: Vec<&str> = without.map(|(name, _)| *name).collect();
+            let verb = if names.len() == 1 { "has" } else { "have" };
+            warnings.extend((!names.is_empty()).then(|| {
+                format!(
+                    "vips[{index}].{key}: {} {verb} no interface `{interface}` and cannot {purpose} until there is one",
+                    names.join(", ")
+                )
+            }));
+        }
+    }
+    warnings
 }
 
 #[cfg(test)]

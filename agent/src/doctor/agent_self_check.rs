@@ -454,7 +454,7 @@ fn foreign_routers(state: &State, lease_status: &LeaseStatus) -> Vec<Foreign> {
             Some(Foreign {
                 group: group.name.clone(),
                 vrid: group.vrrp.vrid,
-                interface: group.interface.clone(),
+                interface: group.advert_interface().to_owned(),
                 source: foreign.source,
                 priority: foreign.priority,
                 misfit: foreign.misfit.clone(),

@@ -1,9 +1,9 @@
-//! Looks up the network interface of a VIP group.
+//! Looks up the network interfaces of a VIP group.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 use lvsmesh_core::model::{Peers, Vip};
@@ -17,6 +17,7 @@ use lvsmesh_kernel::internal::machine_addresses;
 use lvsmesh_kernel::sysctl;
 use nix::errno::Errno;
 
+use super::advert_socket::AdvertKey;
 use super::kept_prefixes::KeptPrefixes;
 
 /// The properties of a network interface that a VIP group depends on.
@@ -24,11 +25,9 @@ use super::kept_prefixes::KeptPrefixes;
 pub(super) struct Interface {
     pub(super) index: u32,
     pub(super) mac: Mac,
-    /// Source address of adverts: the first of `vrrp.sources` that this machine has, or else `own_address`.
-    pub(super) advert_source: IpAddr,
-    /// The interface's first IPv4 address that is not a VIP. For IPv6 adverts it is the first link-local address, or
-    /// with unicast peers the first that is not link-local. `None` if there is none.
-    pub(super) own_address: Option<IpNet>,
+    /// The error is a one-line reason why a separate advert interface cannot be used. The group is then served without
+    /// adverts, because a pair that is joined by a cable loses that link whenever one machine fails.
+    pub(super) advert_link: Result<AdvertLink, String>,
     /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
     pub(super) is_router: bool,
     /// The configured arbiters, or else the interface's gateways. Their replies show that this node reaches the
@@ -40,18 +39,44 @@ pub(super) struct Interface {
     pub(super) prefixes: KeptPrefixes,
 }
 
+/// The interface that carries a group's adverts. It is the group's own, unless `vrrp.interface` names another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct AdvertLink {
+    pub(super) index: u32,
+    /// Whether its packets have the Ethernet header that the egress filter expects.
+    is_ethernet: bool,
+    /// Source address of adverts: the first of `vrrp.sources` that this machine has, or else `own_address`.
+    pub(super) source: IpAddr,
+    /// The interface's first IPv4 address that is not a VIP. For IPv6 adverts it is the first link-local address, or
+    /// with unicast peers the first that is not link-local. `None` if there is none.
+    own_address: Option<IpNet>,
+}
+
 impl Interface {
     pub(super) fn link(&self) -> Link {
+        let adverts = self.advert_link.as_ref().ok();
         Link {
             ifindex: self.index,
-            advert_source: self.advert_source,
-            is_numbered: self.own_address.is_some(),
+            advert_source: adverts.map_or(Ipv4Addr::UNSPECIFIED.into(), |link| link.source),
+            is_numbered: adverts.is_some_and(|link| link.own_address.is_some()),
             has_arbiters: !self.arbiters.is_empty(),
         }
     }
 
+    pub(super) fn advert_key(&self) -> Option<AdvertKey> {
+        self.advert_link.as_ref().ok().map(|link| (link.index, link.source))
+    }
+
+    /// Returns the index of the advert interface if it is another one, and the egress filter can protect it.
+    pub(super) fn filtered_advert_index(&self) -> Option<u32> {
+        let link = self.advert_link.as_ref().ok()?;
+        (link.is_ethernet && link.index != self.index).then_some(link.index)
+    }
+}
+
+impl AdvertLink {
     /// Whether `address` is in the subnet of the interface's own address.
-    pub(super) fn is_in_subnet(&self, address: IpAddr) -> bool {
+    fn is_in_subnet(&self, address: IpAddr) -> bool {
         self.own_address.is_some_and(|own| own.contains(&address))
     }
 }
@@ -83,15 +108,18 @@ pub(super) fn resolve_interfaces(
     let (mut interfaces, machine) = (Vec::new(), MachineAddresses::default());
     let mut candidates = prefix_candidates(vips);
     for vip in vips {
-        let name = vip.interface.as_str();
-        let lookup =
-            lookups.entry(name).or_insert_with(|| Lookup { found: look_up(name), gateways: None });
-        let resolved = resolve_interface(vip, &all_vips, lookup, &machine).and_then(|interface| {
+        let look_up_once = |name| Lookup { found: look_up(name), gateways: OnceCell::new() };
+        let names = [vip.interface.as_str(), vip.advert_interface()];
+        for name in names {
+            lookups.entry(name).or_insert_with(|| look_up_once(name));
+        }
+        let both @ [lookup, _] = names.map(|name| &lookups[name]);
+        let resolved = resolve_interface(vip, &all_vips, both, &machine).and_then(|interface| {
             let candidates = candidates.remove(&vip.name).unwrap_or_default();
             let addresses = lookup.found.as_ref().map_or(&[][..], |found| &found.addresses);
             let list_all = || machine.get(&vip.name);
             let prefixes =
-                KeptPrefixes::select(candidates, (name, addresses), &all_vips, list_all)?;
+                KeptPrefixes::select(candidates, (&vip.interface, addresses), &all_vips, list_all)?;
             Ok(Interface { prefixes, ..interface })
         });
         interfaces.push(resolved);
@@ -103,7 +131,23 @@ pub(super) fn resolve_interfaces(
 struct Lookup {
     found: io::Result<interface::Interface>,
     /// Read when the first group needs them.
-    gateways: Option<Vec<IpAddr>>,
+    gateways: OnceCell<Vec<IpAddr>>,
+}
+
+impl Lookup {
+    fn interface(&self, group: &str, name: &str) -> Result<&interface::Interface, ResolveError> {
+        self.found.as_ref().map_err(|error| {
+            if error.raw_os_error() == Some(Errno::ENODEV as i32) {
+                ResolveError::Unusable(format!(
+                    "vips/{group}: this machine has no interface {name}"
+                ))
+            } else {
+                ResolveError::LookupFailed(format!(
+                    "vips/{group}: cannot list the addresses of {name}: {error}"
+                ))
+            }
+        })
+    }
 }
 
 /// The addresses of all interfaces, read when the first group needs them.
@@ -142,24 +186,14 @@ fn configured_source(
         .find(|source| !is_link_local(source) && all.iter().any(|own| own.addr() == *source)))
 }
 
-/// The fleet's VIPs (`all_vips`) do not count as the interface's own addresses.
-fn resolve_interface(
+fn resolve_advert_link(
     vip: &Vip,
     all_vips: &BTreeSet<IpAddr>,
-    lookup: &mut Lookup,
+    lookup: &Lookup,
     machine: &MachineAddresses,
-) -> Result<Interface, ResolveError> {
-    let (group, name) = (&vip.name, vip.interface.as_str());
-    let found = lookup.found.as_ref().map_err(|error| {
-        if error.raw_os_error() == Some(Errno::ENODEV as i32) {
-            ResolveError::Unusable(format!("vips/{group}: this machine has no interface {name}"))
-        } else {
-            ResolveError::LookupFailed(format!(
-                "vips/{group}: cannot list the addresses of {name}: {error}"
-            ))
-        }
-    })?;
-    let (index, mac) = (found.index, found.mac);
+) -> Result<AdvertLink, ResolveError> {
+    let (group, name) = (&vip.name, vip.advert_interface());
+    let found = lookup.interface(group, name)?;
     let over_ipv6 = vip.is_ipv6_only();
     let link_local = vip.vrrp.peers == Peers::Multicast;
     let is_valid_source = |address: IpAddr| match address {
@@ -179,18 +213,37 @@ fn resolve_interface(
         };
         source = machine.get(group)?.iter().map(IpNet::addr).find(is_usable);
     }
-    let mac = mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
     let kind = match (over_ipv6, link_local) {
         (false, _) => "IPv4",
         (true, true) => "link-local IPv6",
         (true, false) => "IPv6",
     };
-    let advert_source = source.ok_or_else(|| {
+    let source = source.ok_or_else(|| {
         format!("vips/{group}: interface {name} has no {kind} address of its own")
     })?;
+    Ok(AdvertLink { index: found.index, is_ethernet: found.mac.is_some(), source, own_address })
+}
+
+/// The fleet's VIPs (`all_vips`) do not count as the interfaces' own addresses.
+fn resolve_interface(
+    vip: &Vip,
+    all_vips: &BTreeSet<IpAddr>,
+    [lookup, advert_lookup]: [&Lookup; 2],
+    machine: &MachineAddresses,
+) -> Result<Interface, ResolveError> {
+    let (group, name) = (&vip.name, vip.interface.as_str());
+    let found = lookup.interface(group, name)?;
+    let mac =
+        found.mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
+    let advert_link = match resolve_advert_link(vip, all_vips, advert_lookup, machine) {
+        Err(ResolveError::Unusable(fault)) if vip.separate_advert_interface().is_some() => {
+            Err(fault)
+        }
+        other => Ok(other?),
+    };
     let is_router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards_ipv6(name);
     let arbiters = if vip.arbiters.is_empty() {
-        lookup.gateways.get_or_insert_with(|| gateways(name)).clone()
+        lookup.gateways.get_or_init(|| gateways(name)).clone()
     } else {
         vip.arbiters.clone()
     };
@@ -205,10 +258,9 @@ fn resolve_interface(
     };
     let probe_sources = arbiters.iter().filter_map(probe_source).collect();
     Ok(Interface {
-        index,
+        index: found.index,
         mac,
-        advert_source,
-        own_address,
+        advert_link,
         is_router,
         arbiters,
         probe_sources,
@@ -225,18 +277,18 @@ fn forwards_ipv6(interface: &str) -> bool {
 /// Returns the destinations of unicast adverts: the `listed` addresses, and each director's addresses in this subnet.
 /// A director with none there contributes all its addresses of the adverts' family.
 pub(super) fn unicast_destinations(
-    interface: &Interface,
+    link: &AdvertLink,
     directors: &[BTreeSet<IpAddr>],
     listed: impl IntoIterator<Item = IpAddr>,
 ) -> BTreeSet<IpAddr> {
-    let source = interface.advert_source;
+    let source = link.source;
     let is_usable = |address: &&IpAddr| match address {
         IpAddr::V4(_) => source.is_ipv4(),
         IpAddr::V6(address) => source.is_ipv6() && !address.is_unicast_link_local(),
     };
     let mut destinations: BTreeSet<IpAddr> = listed.into_iter().collect();
     for director in directors {
-        let in_subnet = |address: &&IpAddr| interface.is_in_subnet(**address);
+        let in_subnet = |address: &&IpAddr| link.is_in_subnet(**address);
         let usable = || director.iter().filter(is_usable);
         if usable().any(|address| in_subnet(&address)) {
             destinations.extend(usable().filter(in_subnet));
@@ -258,15 +310,11 @@ mod tests {
 
     #[test]
     fn unicast_adverts_prefer_director_addresses_in_the_same_subnet() {
-        let mut interface = Interface {
+        let mut link = AdvertLink {
             index: 2,
-            mac: [2, 0, 0, 0, 0, 1],
-            advert_source: "192.168.3.101".parse().unwrap(),
+            is_ethernet: true,
+            source: "192.168.3.101".parse().unwrap(),
             own_address: Some("192.168.3.101/24".parse().unwrap()),
-            is_router: false,
-            arbiters: vec![],
-            probe_sources: BTreeMap::new(),
-            prefixes: KeptPrefixes::default(),
         };
         let directors = [
             addresses(&["192.168.3.101"]),
@@ -275,11 +323,11 @@ mod tests {
         ];
         let listed = addresses(&["192.168.3.9", "192.168.3.101"]);
         let over_ipv4 = addresses(&["192.168.3.9", "192.168.3.102", "10.0.0.4", "10.1.0.4"]);
-        assert_eq!(unicast_destinations(&interface, &directors, listed), over_ipv4);
+        assert_eq!(unicast_destinations(&link, &directors, listed), over_ipv4);
 
-        interface.advert_source = "fd00:3::101".parse().unwrap();
-        interface.own_address = Some("fd00:3::101/64".parse().unwrap());
-        assert_eq!(unicast_destinations(&interface, &directors, []), addresses(&["fd00:3::102"]));
-        assert_eq!(unicast_destinations(&interface, &directors[..1], []), BTreeSet::new());
+        link.source = "fd00:3::101".parse().unwrap();
+        link.own_address = Some("fd00:3::101/64".parse().unwrap());
+        assert_eq!(unicast_destinations(&link, &directors, []), addresses(&["fd00:3::102"]));
+        assert_eq!(unicast_destinations(&link, &directors[..1], []), BTreeSet::new());
     }
 }

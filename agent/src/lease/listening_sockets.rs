@@ -7,6 +7,7 @@ use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::trial_observer::InterfaceState;
 use lvsmesh_core::vip_engine::internal::Packet;
 
+use super::advert_socket::{AdvertKey, AdvertSocket, AdvertSocketSpec};
 use super::interface::{Interface, resolve_interfaces};
 use super::segment::{Segment, SegmentKey, SegmentSpec, segment_key};
 use super::thread::interface_poller::local_addresses;
@@ -17,9 +18,10 @@ const MAX_BATCHES: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct ListeningSockets {
     segments: BTreeMap<SegmentKey, Segment>,
-    /// The interface of each group that has open sockets.
-    interfaces: BTreeMap<String, Interface>,
-    groups_by_vrid: BTreeMap<(SegmentKey, u8), String>,
+    advert_sockets: BTreeMap<AdvertKey, AdvertSocket>,
+    /// The segment and the interface of each group that has open sockets.
+    interfaces: BTreeMap<String, (SegmentKey, Interface)>,
+    groups_by_vrid: BTreeMap<(AdvertKey, u8), Vec<String>>,
     groups_by_address: BTreeMap<(SegmentKey, IpAddr), String>,
 }
 
@@ -44,6 +46,14 @@ impl ListeningSockets {
 
         let mut previous = std::mem::take(self);
         let mut open_errors = BTreeMap::new();
+        let mut advert_errors = BTreeMap::new();
+        for (key, spec) in AdvertSocketSpec::for_groups(usable.clone()) {
+            let open = previous.advert_sockets.remove(&key).filter(|socket| socket.spec == spec);
+            match open.map_or_else(|| AdvertSocket::open(key, spec), Ok) {
+                Ok(socket) => drop(self.advert_sockets.insert(key, socket)),
+                Err(error) => drop(advert_errors.insert(key, error)),
+            }
+        }
         for (key, spec) in SegmentSpec::for_groups(usable) {
             let open = previous.segments.remove(&key).filter(|segment| segment.spec == spec);
             match open.map_or_else(|| Segment::open(key, spec), Ok) {
@@ -55,15 +65,20 @@ impl ListeningSockets {
         let local = local_addresses(&vips);
         let mut states = Vec::new();
         for (vip, resolved) in vips.iter().zip(resolved) {
-            let opened =
-                resolved.map_err(|error| error.to_string()).and_then(|interface| match open_errors
-                    .get(&segment_key(&interface))
-                {
-                    Some(error) => {
-                        Err(format!("vips/{}: {} cannot be used: {error}", vip.name, vip.interface))
+            let opened = resolved.map_err(|error| error.to_string()).and_then(|interface| {
+                let link = interface.advert_link.clone()?;
+                let segment_error =
+                    open_errors.get(&segment_key(vip, &interface)).map(|it| (&*vip.interface, it));
+                let advert_error = advert_errors
+                    .get(&(link.index, link.source))
+                    .map(|it| (vip.advert_interface(), it));
+                match segment_error.or(advert_error) {
+                    Some((name, error)) => {
+                        Err(format!("vips/{}: {name} cannot be used: {error}", vip.name))
                     }
                     None => Ok(interface),
-                });
+                }
+            });
             let has_address = vip.served().any(|it| local.contains(&(vip.interface.clone(), it)));
             let fault = opened.map(|interface| self.add_group(vip, interface)).err();
             states.push(InterfaceState { fault, has_address });
@@ -72,30 +87,27 @@ impl ListeningSockets {
     }
 
     fn add_group(&mut self, vip: &Vip, interface: Interface) {
-        let key = segment_key(&interface);
-        self.groups_by_vrid.insert((key, vip.vrrp.vrid), vip.name.clone());
+        if let Some(key) = interface.advert_key() {
+            self.groups_by_vrid.entry((key, vip.vrrp.vrid)).or_default().push(vip.name.clone());
+        }
+        let key = segment_key(vip, &interface);
         self.groups_by_address.extend(vip.served().map(|it| ((key, it), vip.name.clone())));
-        self.interfaces.insert(vip.name.clone(), interface);
+        self.interfaces.insert(vip.name.clone(), (key, interface));
     }
 
     /// Passes each queued packet to `deliver`, with the name of its group.
     pub(crate) fn receive(&mut self, mut deliver: impl FnMut(&str, &Packet)) {
-        for (key, segment) in &mut self.segments {
-            for _ in 0..MAX_BATCHES {
-                let adverts = segment.receive_adverts();
-                let claims = segment.receive_address_claims();
-                if adverts.is_empty() && claims.is_empty() {
-                    break;
-                }
-                for (vrid, advert) in adverts {
-                    if let Some(group) = vrid.and_then(|it| self.groups_by_vrid.get(&(*key, it))) {
-                        deliver(group, &Packet::Advert(advert));
-                    }
-                }
-                for claim in claims {
-                    if let Some(group) = self.groups_by_address.get(&(*key, claim.address)) {
-                        deliver(group, &Packet::AddressClaim(claim));
-                    }
+        for (key, socket) in &mut self.advert_sockets {
+            for (vrid, advert) in read_batches(|| socket.receive_adverts()) {
+                let groups = vrid.and_then(|it| self.groups_by_vrid.get(&(*key, it)));
+                let packet = Packet::Advert(advert);
+                groups.into_iter().flatten().for_each(|group| deliver(group, &packet));
+            }
+        }
+        for (key, segment) in &self.segments {
+            for claim in read_batches(|| segment.receive_address_claims()) {
+                if let Some(group) = self.groups_by_address.get(&(*key, claim.address)) {
+                    deliver(group, &Packet::AddressClaim(claim));
                 }
             }
         }
@@ -103,11 +115,16 @@ impl ListeningSockets {
 
     /// Sends an ARP request or a neighbour solicitation for one of the group's addresses.
     pub(crate) fn probe(&self, group: &str, address: IpAddr) {
-        let Some(interface) = self.interfaces.get(group) else { return };
-        let Some(segment) = self.segments.get(&segment_key(interface)) else { return };
+        let Some((key, interface)) = self.interfaces.get(group) else { return };
+        let Some(segment) = self.segments.get(key) else { return };
         let source = interface.probe_sources.get(&address).copied();
         if let Err(error) = segment.send_probe(address, source) {
             tracing::debug!(%error, group, "cannot probe a VIP group on trial");
         }
     }
+}
+
+/// Returns the packets that `read` yields before its first empty batch.
+fn read_batches<T>(read: impl FnMut() -> Vec<T>) -> impl Iterator<Item = T> {
+    std::iter::repeat_with(read).take(MAX_BATCHES).take_while(|batch| !batch.is_empty()).flatten()
 }

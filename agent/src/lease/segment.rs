@@ -1,4 +1,4 @@
-//! The sockets that all VIP groups with the same interface and advert source share.
+//! The ARP and NDP sockets that VIP groups on the same interface share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,38 +7,46 @@ use std::os::fd::{AsFd, BorrowedFd};
 use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::packet::arp::{self, Mac};
 use lvsmesh_core::packet::ndp;
-use lvsmesh_core::vip_engine::internal::{AddressClaim, ReceivedAdvert};
-use lvsmesh_core::vrrp::Advert;
-use lvsmesh_kernel::raw::{
-    FrameListener, FrameSender, LinkTarget, Received, VrrpSocket, VrrpSocketV6,
-};
+use lvsmesh_core::vip_engine::internal::AddressClaim;
+use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 use lvsmesh_kernel::{Errno, KernelError, chain};
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 use super::arp_responder::{Responder, by_family};
 use super::interface::Interface;
 
-/// Receive buffer size: fits an advert with 255 IPv6 addresses, or 255 IPv4 addresses and the longest IP header.
-const MAX_ADVERT_LEN: usize = 8 + 255 * 16;
-
 /// Limit on packets read from a socket in one loop iteration, so that a flood cannot delay this node's own packets.
 /// It grows by two for each group.
 const MIN_PACKETS_PER_ITERATION: usize = 32;
 
-/// Socket buffer space for each address, because all groups may advertise, announce or probe at the same moment.
-const BUFFER_BYTES_PER_ADDRESS: usize = 4096;
+/// Socket buffer space for each packet, because all groups may advertise, announce or probe at the same moment.
+const BUFFER_BYTES_PER_PACKET: usize = 4096;
 
-/// An interface index, and the source address of the adverts.
-pub(super) type SegmentKey = (u32, IpAddr);
+/// An interface index, and whether the groups are IPv6-only.
+pub(super) type SegmentKey = (u32, bool);
 
-pub(super) const fn segment_key(interface: &Interface) -> SegmentKey {
-    (interface.index, interface.advert_source)
+pub(super) fn segment_key(vip: &Vip, interface: &Interface) -> SegmentKey {
+    (interface.index, vip.is_ipv6_only())
+}
+
+/// Returns how many packets are read from a socket for these groups in one loop iteration.
+pub(super) const fn packet_limit(group_count: usize) -> usize {
+    MIN_PACKETS_PER_ITERATION + 2 * group_count
+}
+
+pub(super) fn enlarge_receive_buffer(socket: BorrowedFd<'_>, packet_count: usize) {
+    let size = packet_count * BUFFER_BYTES_PER_PACKET;
+    // Forcing the size needs CAP_NET_ADMIN on the host. Without it, `net.core.rmem_max` is the limit.
+    if getsockopt(&socket, sockopt::RcvBuf).is_ok_and(|current| current < size)
+        && setsockopt(&socket, sockopt::RcvBufForce, &size).is_err()
+    {
+        let _best_effort = setsockopt(&socket, sockopt::RcvBuf, &size);
+    }
 }
 
 /// What a segment's sockets are opened for. They are reopened when it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SegmentSpec {
-    interface_name: String,
     mac: Mac,
     group_count: usize,
     /// The VIPs and arbiters, whose ARP packets and neighbour advertisements are received.
@@ -54,8 +62,7 @@ impl SegmentSpec {
     ) -> BTreeMap<SegmentKey, Self> {
         let mut specs: BTreeMap<SegmentKey, Self> = BTreeMap::new();
         for (vip, interface) in groups {
-            let spec = specs.entry(segment_key(interface)).or_default();
-            spec.interface_name.clone_from(&vip.interface);
+            let spec = specs.entry(segment_key(vip, interface)).or_default();
             spec.mac = interface.mac;
             spec.group_count += 1;
             spec.watched.extend(vip.addresses.iter().chain(&interface.arbiters));
@@ -71,51 +78,6 @@ impl SegmentSpec {
     }
 }
 
-/// A VRRP socket for the address family of the adverts.
-#[derive(Debug)]
-enum AdvertSocket {
-    V4(VrrpSocket),
-    V6(VrrpSocketV6),
-}
-
-impl AdvertSocket {
-    fn open(name: &str, (ifindex, source): SegmentKey) -> Result<Self, KernelError> {
-        Ok(match source {
-            IpAddr::V4(source) => Self::V4(VrrpSocket::open(name, ifindex, Some(source))?),
-            IpAddr::V6(source) => Self::V6(VrrpSocketV6::open(name, ifindex, source)?),
-        })
-    }
-
-    /// Sends an advert to one router, or by multicast if `to` is `None`.
-    fn send(&self, advert: &[u8], to: Option<IpAddr>) -> Result<(), Errno> {
-        match (self, to) {
-            (Self::V4(socket), None) => socket.send(advert),
-            (Self::V4(socket), Some(IpAddr::V4(router))) => socket.send_to(advert, router),
-            (Self::V6(socket), None) => socket.send(advert),
-            (Self::V6(socket), Some(IpAddr::V6(router))) => socket.send_to(advert, router),
-            (Self::V4(_), Some(IpAddr::V6(_))) | (Self::V6(_), Some(IpAddr::V4(_))) => {
-                Err(Errno::EAFNOSUPPORT)
-            }
-        }
-    }
-
-    fn receive<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Option<Received<'a>>, Errno> {
-        match self {
-            Self::V4(socket) => socket.receive(buffer),
-            Self::V6(socket) => socket.receive(buffer),
-        }
-    }
-}
-
-impl AsFd for AdvertSocket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Self::V4(socket) => socket.as_fd(),
-            Self::V6(socket) => socket.as_fd(),
-        }
-    }
-}
-
 /// The open sockets of one segment.
 #[derive(Debug)]
 pub(super) struct Segment {
@@ -125,7 +87,6 @@ pub(super) struct Segment {
     arp_target: LinkTarget,
     ipv4_target: LinkTarget,
     ipv6_target: LinkTarget,
-    advert_socket: AdvertSocket,
     /// Receives ARP from the watched addresses. Also used to read the interface's MAC address.
     arp_listener: FrameListener,
     /// Receives neighbour advertisements for the watched IPv6 addresses, if there are any.
@@ -145,7 +106,6 @@ impl Segment {
             arp_target: target(LinkTarget::new)?,
             ipv4_target: target(LinkTarget::ipv4)?,
             ipv6_target: target(LinkTarget::ipv6)?,
-            advert_socket: AdvertSocket::open(&spec.interface_name, key).map_err(describe)?,
             arp_listener: FrameListener::arp_from(key.0, &v4).map_err(describe)?,
             ndp_listener: (!v6.is_empty())
                 .then(|| FrameListener::neighbours(key.0, &v6))
@@ -154,25 +114,15 @@ impl Segment {
             responder: Responder::open(key.0, spec.answered.clone()).map_err(describe)?,
             spec,
         };
-        segment.enlarge_receive_buffers();
-        Ok(segment)
-    }
-
-    fn enlarge_receive_buffers(&self) {
-        let size = self.spec.watched.len() * BUFFER_BYTES_PER_ADDRESS;
-        for socket in self.listener_fds().chain(self.responder.socket_fds()) {
-            // Forcing the size needs CAP_NET_ADMIN on the host. Without it, `net.core.rmem_max` is the limit.
-            if getsockopt(&socket, sockopt::RcvBuf).is_ok_and(|current| current < size)
-                && setsockopt(&socket, sockopt::RcvBufForce, &size).is_err()
-            {
-                let _best_effort = setsockopt(&socket, sockopt::RcvBuf, &size);
-            }
+        for socket in segment.listener_fds().chain(segment.responder.socket_fds()) {
+            enlarge_receive_buffer(socket, segment.spec.watched.len());
         }
+        Ok(segment)
     }
 
     fn listener_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let neighbours = self.ndp_listener.as_ref().map(AsFd::as_fd);
-        [self.advert_socket.as_fd(), self.arp_listener.as_fd()].into_iter().chain(neighbours)
+        [self.arp_listener.as_fd()].into_iter().chain(neighbours)
     }
 
     /// Returns the sockets to poll.
@@ -182,22 +132,7 @@ impl Segment {
     }
 
     pub(super) const fn packet_limit(&self) -> usize {
-        MIN_PACKETS_PER_ITERATION + 2 * self.spec.group_count
-    }
-
-    /// Returns the queued VRRP packets, each with its VRID unless it is too short to have one.
-    pub(super) fn receive_adverts(&mut self) -> Vec<(Option<u8>, ReceivedAdvert)> {
-        let (mut buffer, mut adverts) = ([0; MAX_ADVERT_LEN], Vec::new());
-        for _ in 0..self.packet_limit() {
-            let Ok(Some(packet)) = self.advert_socket.receive(&mut buffer) else { break };
-            let Received { source, destination, ttl, marked, payload } = packet;
-            let decoded = Advert::decode(payload, source, destination);
-            adverts.push((
-                payload.get(1).copied(),
-                ReceivedAdvert { source, destination, ttl, marked, decoded },
-            ));
-        }
-        adverts
+        packet_limit(self.spec.group_count)
     }
 
     /// Returns the senders of the queued ARP packets and neighbour advertisements from other hosts.
@@ -274,16 +209,9 @@ impl Segment {
         }
     }
 
-    /// Sends an encoded advert to one router, or by multicast if `to` is `None`.
-    pub(super) fn send_advert(&self, advert: &[u8], to: Option<IpAddr>) -> Result<(), Errno> {
-        self.advert_socket.send(advert, to)
-    }
-
-    /// Sends an advert that is encoded as a whole Ethernet frame.
-    pub(super) fn send_advert_frame(&self, frame: &[u8]) -> Result<(), Errno> {
-        match self.advert_socket {
-            AdvertSocket::V4(_) => self.frame_sender.send(&self.ipv4_target, frame),
-            AdvertSocket::V6(_) => self.frame_sender.send(&self.ipv6_target, frame),
-        }
+    /// Sends an advert from `source` that is encoded as a whole Ethernet frame.
+    pub(super) fn send_advert_frame(&self, source: IpAddr, frame: &[u8]) -> Result<(), Errno> {
+        let target = if source.is_ipv4() { &self.ipv4_target } else { &self.ipv6_target };
+        self.frame_sender.send(target, frame)
     }
 }

@@ -25,7 +25,7 @@ mod state;
 mod vip_group_setup;
 
 use std::io;
-use std::os::fd::AsFd as _;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 use std::thread::JoinHandle;
@@ -213,6 +213,7 @@ impl LeaseThread {
             PollFd::new(self.command_receiver.wake.as_fd(), PollFlags::POLLIN),
         ];
         let sockets = self.segments.values().flat_map(Segment::socket_fds);
+        let sockets = sockets.chain(self.advert_sockets.values().map(AsFd::as_fd));
         fds.extend(sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)));
         let ready_count = poll::until(&mut fds, Some(deadline)).unwrap_or_else(|error| {
             tracing::error!(%error, "the lease thread cannot poll its sockets");

@@ -19,6 +19,7 @@ pub(super) use self::context::GroupContext;
 pub(super) use self::removals::PendingRemovals;
 pub(crate) use self::warnings::DisplayMac;
 use super::advert_mismatch::Mismatches;
+use super::advert_socket::AdvertKey;
 use super::egress_filter::FilterRegistration;
 use super::interface::{Interface, ResolveError};
 use super::segment::{SegmentKey, segment_key};
@@ -78,7 +79,9 @@ impl VipGroup {
         interface: Result<Interface, String>,
         context: &mut GroupContext<'_>,
     ) {
-        if (&vip.interface, vip.vrrp.vrid) != (&self.vip.interface, self.vip.vrrp.vrid) {
+        if (vip.advert_interface(), vip.vrrp.vrid)
+            != (self.vip.advert_interface(), self.vip.vrrp.vrid)
+        {
             (self.advert_mismatches, self.logged_foreign_masters) = Default::default();
         }
         (self.vip, self.interface) = (vip, interface);
@@ -102,7 +105,17 @@ impl VipGroup {
     }
 
     pub(super) fn segment_key(&self) -> Option<SegmentKey> {
-        self.interface.as_ref().ok().map(segment_key)
+        self.interface.as_ref().ok().map(|interface| segment_key(&self.vip, interface))
+    }
+
+    pub(super) fn advert_key(&self) -> Option<AdvertKey> {
+        self.interface.as_ref().ok()?.advert_key()
+    }
+
+    /// Returns the indexes of the interfaces on which the group needs the egress filter.
+    pub(super) fn filtered_ifindexes(&self) -> impl Iterator<Item = u32> + use<> {
+        let for_adverts = self.interface.as_ref().ok().and_then(Interface::filtered_advert_index);
+        self.ifindex().into_iter().chain(for_adverts)
     }
 
     pub(super) fn perform(&mut self, effect: GroupEffect, context: &mut GroupContext<'_>) {
@@ -112,6 +125,10 @@ impl VipGroup {
         let mut outcome = Ok(());
         match effect {
             GroupEffect::Claim => self.claim(context),
+            GroupEffect::UpdateAdvertiser => {
+                self.errors.remove(&Operation::Advertise);
+                self.claim(context);
+            }
             GroupEffect::Release => self.release(context),
             GroupEffect::Mute => self.mute(context),
             GroupEffect::UpdateAdvertDestinations => self.register_priority_zero_adverts(context),

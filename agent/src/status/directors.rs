@@ -68,9 +68,10 @@ pub(super) fn add_vip_group_warnings(
         for member in missing_adverts.filter_map(|(other, _)| state.member(other)) {
             warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));
             let line = format!(
-                "VIP group {name}: {} receives no VRRP adverts from {holder}; one of them may be cut off from the \
-                 clients",
-                member.name
+                "VIP group {name}: {} receives no VRRP adverts from {holder}; one of them may be cut off from {}",
+                member.name,
+                vip.separate_advert_interface()
+                    .map_or("the clients".to_owned(), |it| format!("the network on {it}"))
             );
             warnings.push_about(Topic::Node(member.name.clone()), line);
         }

@@ -96,6 +96,7 @@ fn lack_of_adverts(state: &State, vip: &Vip, responses: &NodeResponses) -> Optio
     Some(format!(
         "{user}, but no director receives adverts for VRID {} on {}; the master may use AH, other peers, another \
          multicast group or another link",
-        vip.vrrp.vrid, vip.interface
+        vip.vrrp.vrid,
+        vip.advert_interface()
     ))
 }

@@ -37,7 +37,7 @@ const CLASSES: &[Class] = &[
         ("Fleet",        "failback"),
         ("Vip",          "name attach preference labels failover_set"),
         ("AddressLabel", "address label"),
-        ("Vrrp",         "vrid virtual_mac coexist"),
+        ("Vrrp",         "vrid virtual_mac coexist interface"),
     ]),
     unpredictable("the effect depends on the directors' other routes and on the network", &[
         ("Vip",      "routes rules keep_prefix"),
@@ -48,7 +48,7 @@ const CLASSES: &[Class] = &[
         ("Vip", "arbiters unnumbered"),
     ]),
     unpredictable("a VRRP router outside the fleet, if there is one, may become master", &[
-        ("Vrrp", "version advert_interval priority auth checksum peers unicast_peers sources interface"),
+        ("Vrrp", "version advert_interval priority auth checksum peers unicast_peers sources"),
         ("Auth", "pass"),
     ]),
     unpredictable("the routers decide where connections go", &[

@@ -125,6 +125,16 @@ pub(super) fn check_vips(
                 "change `vips[].interface`, or map the name in `interfaces` of agent.toml; `ip link` lists the interfaces",
             )),
         }
+        if let Some(name) = vip.separate_advert_interface()
+            && !interfaces.iter().any(|interface| interface.name == name && interface.usable)
+        {
+            findings.push(Finding::warning(
+                Check::Interface,
+                format!("interface {name}, which carries the VRRP adverts of vips/{group}, is missing, down or \
+                     has no carrier"),
+                "check the link, change `vips[].vrrp.interface`, or map the name in `interfaces` of agent.toml",
+            ));
+        }
     }
     let director_vips = plan.vips.iter().flat_map(|vip| &vip.addresses);
     let vips: BTreeSet<&IpAddr> = director_vips.chain(&plan.real_server.addresses).collect();

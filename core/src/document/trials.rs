@@ -9,8 +9,9 @@ use super::grammar::{Fault, Faults, Findings};
 use super::vip::{groups_by_address, groups_by_scoped_address};
 use crate::model::{Coexist, Document, Vip};
 use crate::version::Feature;
+use crate::vrrp::virtual_router::shared_routers;
 
-/// A key by which one VIP group depends on an address of another.
+/// A key by which one VIP group depends on an address of another, or shares its adverts.
 struct Link<'a> {
     path: String,
     groups: [&'a Vip; 2],
@@ -34,6 +35,14 @@ fn links(document: &Document) -> Vec<Link<'_>> {
                 let path = format!("vips[{index}].routes[{position}].source");
                 links.push(Link { path, groups: [vip, owner] });
             }
+        }
+    }
+    for groups in shared_routers(document.vips.iter().enumerate()) {
+        for ((_, earlier), (index, vip)) in groups.iter().zip(&groups[1..]) {
+            links.push(Link {
+                path: format!("vips[{index}].vrrp.interface"),
+                groups: [vip, earlier],
+            });
         }
     }
     links

@@ -1,4 +1,4 @@
-//! Rules for VIP groups that have the same VRID on the same advert interface.
+//! Rules for VIP groups that have the same VRID on the same advert interface. `trials.rs` has the rule for `trial`.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,6 @@ impl<'a> VirtualRouters<'a> {
         let differences = [
             ("vrrp", vip.vrrp != other.vrrp),
             ("failover_set", vip.failover_set != other.failover_set),
-            ("trial", vip.trial != other.trial),
         ];
         for (key, _) in differences.into_iter().filter(|(_, differs)| *differs) {
             findings
@@ -58,7 +57,7 @@ impl<'a> VirtualRouters<'a> {
                         "differs from that of vips[{other_index}], which is the same virtual router"
                     ),
                 )
-                .hint("use the same value, or another VRID")
+                .hint("change both groups at once, for example with `lvsctl edit`, or use another VRID")
                 .depends_on(identity.clone())
                 .depends_on(in_both(key));
         }

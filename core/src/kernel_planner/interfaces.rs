@@ -32,7 +32,9 @@ impl Interfaces {
             let mut vip = vip.clone();
             let routes = vip.routes.iter_mut().flat_map(|route| &mut route.interface);
             let rules = vip.rules.iter_mut().flat_map(|rule| &mut rule.interface);
-            for name in routes.chain(rules).chain([&mut vip.interface]) {
+            for name in
+                routes.chain(rules).chain([&mut vip.interface]).chain(&mut vip.vrrp.interface)
+            {
                 *name = self.local(name).to_owned();
             }
             for (_, label) in &mut vip.labels {

@@ -196,6 +196,13 @@ impl Vip {
         self.vrrp.interface.as_deref().unwrap_or(&self.interface)
     }
 
+    /// Returns the advert interface if it is not the group's own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn separate_advert_interface(&self) -> Option<&str> {
+        self.vrrp.interface.as_deref().filter(|name| *name != self.interface)
+    }
+
     /// Returns the VIPs that are probed with ARP or NDP before a claim. If empty, only adverts reveal another master.
     #[must_use]
     pub fn probed(&self) -> &[IpAddr] {
@@ -260,7 +267,7 @@ impl Attach {
 /// A group's VRRP settings (RFC 9568, or RFC 3768 for version 2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vrrp {
-    /// Virtual router ID, 1 to 255, unique per interface and IP version.
+    /// Virtual router ID, 1 to 255, unique per advert interface and IP version, except as [`Self::interface`] allows.
     pub vrid: u8,
     /// Default 2, as in keepalived. An IPv6-only group must set 3.
     pub version: VrrpVersion,

@@ -139,3 +139,18 @@ fn many_groups_take_turns_at_five_probes_a_second() {
     probed.dedup();
     assert_eq!(probed.len(), 255);
 }
+
+#[test]
+fn advert_for_another_group_of_the_virtual_router_shows_the_master() {
+    let mut inside = web();
+    inside.vrrp.interface = Some("eth0".into());
+    let public = Vip {
+        name: "public".into(),
+        interface: "eth1".into(),
+        addresses: vec![ip(200)],
+        ..inside.clone()
+    };
+    let mut director = Director::new([inside, public.clone()]);
+    director.receive_advert(1, Advert::from_vip(&public));
+    assert_eq!(director.observation().server, Server::Router(ip(1)));
+}

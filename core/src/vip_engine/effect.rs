@@ -48,6 +48,9 @@ pub enum GroupEffect {
     UpdateFence,
     /// [`Group::may_multicast`](super::group::Group::may_multicast) has changed on a claimed group.
     UpdateAdvertDestinations,
+    /// [`Group::is_advertiser`](super::group::Group::is_advertiser) or the virtual router's addresses have changed on a
+    /// claimed group.
+    UpdateAdvertiser,
     /// Add the address to the interface, where it may be missing. Needs permission to emit.
     AddAddress(IpAddr),
     /// Like [`Self::AddAddress`], but only to extend the lifetime. It may be skipped while enough of that is left.

@@ -10,6 +10,7 @@ use super::input::{GroupId, Input, Link};
 use super::named_set::NamedSets;
 use super::pacing::Pacing;
 use super::settings::NodeSettings;
+use super::shared_routers::SharedRouters;
 use super::tenure::TenureState;
 use crate::lease::{self, Lease, LeaseConfig, Standing};
 use crate::model::{Attach, Vip};
@@ -35,6 +36,7 @@ pub struct Engine {
     pub(super) settings: NodeSettings,
     pub(super) tenure: TenureState,
     pub(super) named: NamedSets,
+    pub(super) shared_routers: SharedRouters,
     /// This node's eligibility and election rank, before the engine adjusts them.
     pub(super) reported_standing: Standing,
     /// When the caller should next run the engine. A much later step shows a stall.
@@ -61,6 +63,7 @@ impl Engine {
             settings: NodeSettings::initial(config.timing.longest().promise),
             tenure: TenureState::default(),
             named: NamedSets::default(),
+            shared_routers: SharedRouters::default(),
             reported_standing: Standing::default(),
             next_step_due_at: Mono(u64::MAX),
             last_timer_at: Mono(0),
@@ -124,6 +127,7 @@ impl Engine {
     /// Processes one input, and appends the effects to `out`.
     pub fn step(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
         self.cached_deadline = None;
+        let first_effect = out.len();
         self.notice_stall(now, out);
         self.notice_lease_expiry(now, &input, out);
         let is_timer = matches!(input, Input::Timer { .. });
@@ -140,8 +144,8 @@ impl Engine {
             Input::Lease(input) => self.handle_lease_input(now, input, out),
             // The timer input that follows updates the tenure.
             Input::Packet(id, packet) => {
-                return self
-                    .with_group(id, now, out, |group, context| group.receive(packet, context));
+                self.with_group(id, now, out, |group, context| group.receive(packet, context));
+                return self.merge_shared_adverts(now, first_effect, out);
             }
             Input::SetGroup { id, vip, link } => self.set_group(now, id, *vip, link, out),
             Input::RemoveGroup(id) => {
@@ -251,6 +255,7 @@ impl Engine {
         self.update_tenure(now, out);
         self.update_named_tenures(now, out);
         self.update_election_rank(now, out);
+        self.merge_shared_adverts(now, first_effect, out);
         if is_timer {
             debug_assert!(
                 self.groups().all(Group::is_consistent),
@@ -344,6 +349,7 @@ impl Engine {
         } else {
             self.groups.insert(id, Group::new(vip, link, &self.settings, now));
         }
+        self.index_shared_routers();
         // The margin must be set before any of the new VIPs is added to an interface.
         self.update_release_margin(now, out);
         self.place_in_named_set(now, id, old_set.as_ref(), out);
@@ -384,6 +390,7 @@ impl Engine {
         self.step_lease(now, lease::Input::Timer, out);
         if std::mem::take(&mut self.have_groups_changed) {
             pace_surveys(&mut self.groups);
+            self.index_shared_routers();
             self.settings.vips =
                 self.groups().flat_map(|it| &it.vip().addresses).copied().collect();
             self.settings.routes.set_groups(self.groups.values());

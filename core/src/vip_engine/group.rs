@@ -11,6 +11,7 @@
 //! | `survey.rs` | the holder's probes for such hosts |
 //! | `learning.rs` | a starting standby's probes for what the holder serves |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
+//! | `shared_router.rs` | the other groups of the same virtual router |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
 //! | `first_claim.rs` | waiting for the VRRP daemon that the fleet is to replace |
 //! | `unadvertised_master.rs` | the same for a master whose adverts do not arrive |
@@ -27,6 +28,7 @@ mod learning;
 mod leased;
 mod named_set;
 mod routers;
+mod shared_router;
 mod shared_vrid;
 mod status;
 mod strangers;
@@ -40,6 +42,7 @@ use self::first_claim::History;
 use self::learning::Learning;
 use self::routers::Routers;
 pub use self::routers::UnrelatedRouter;
+use self::shared_router::SharedRouter;
 use self::shared_vrid::VridUse;
 pub use self::status::GroupState;
 use self::strangers::Strangers;
@@ -74,6 +77,8 @@ pub struct Group {
     survey: Survey,
     learning: Learning,
     vrid_use: VridUse,
+    /// `None` if the group is a virtual router by itself.
+    shared_router: Option<SharedRouter>,
     history: History,
     unadvertised_master: Option<UnadvertisedMaster>,
     /// Since when this node has had the lease for this group.
@@ -110,6 +115,7 @@ impl Group {
         let mut group = Self {
             routers: Routers::new(now, *advert_interval),
             vrid_use: VridUse::new(&vip, now),
+            shared_router: None,
             vip,
             link,
             claim: Claim::Released,
@@ -157,6 +163,7 @@ impl Group {
             (old.claim, old.leased_since, old.is_fenced);
         self.is_partial = old.is_partial;
         self.survey = old.survey;
+        self.shared_router = old.shared_router.take();
         self.routers.other_masters = old.routers.other_masters;
         // Under `strict` a standby may claim without probes, although the holder has left an address to another host.
         let may_skip_probes = !matches!(old.claim, Claim::Released)

@@ -113,8 +113,9 @@ pub enum Input {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
     pub ifindex: u32,
+    /// Unspecified if the group has a separate advert interface that cannot be used.
     pub advert_source: IpAddr,
-    /// Whether the interface has an address of its own.
+    /// Whether the advert interface has an address of its own.
     pub is_numbered: bool,
     /// Whether there are arbiters or gateways to probe.
     pub has_arbiters: bool,

@@ -20,6 +20,7 @@ pub(crate) enum Interruption {
 /// Whether what was observed about the other routers of `old` also holds for `new`.
 pub(super) fn is_same_virtual_router(old: &Vip, new: &Vip) -> bool {
     old.interface == new.interface
+        && old.advert_interface() == new.advert_interface()
         && old.vrrp.vrid == new.vrrp.vrid
         && old.is_ipv6_only() == new.is_ipv6_only()
 }

@@ -8,6 +8,7 @@ mod named_sets;
 mod other_routers;
 mod pauses;
 mod routes;
+mod shared_routers;
 mod states;
 mod strangers;
 

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use super::{Advert, Mismatch};
 use crate::model::{Peers, Vip};
 
-/// Whether the advert shares the group's VRID but none of its addresses. An empty list does not count, because
-/// keepalived lists no addresses in version 2 over IPv6.
-pub(crate) fn shares_only_vrid(vip: &Vip, advert: &Advert) -> bool {
+/// Whether the advert shares a virtual router's VRID but none of its `addresses`. An empty list does not count,
+/// because keepalived lists no addresses in version 2 over IPv6.
+pub(crate) fn shares_only_vrid(addresses: &[IpAddr], advert: &Advert) -> bool {
     !advert.addresses.is_empty()
-        && !advert.addresses.iter().any(|address| vip.addresses.contains(address))
+        && !advert.addresses.iter().any(|address| addresses.contains(address))
 }
 
 /// Describes a setting of the advert's sender with which no keepalived accepts the group's adverts. Addresses, checksum

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::virtual_router::share_adverts;
 use crate::model::{Coexist, Vip};
 use crate::released_text::internal::RevisionIntent;
 use crate::state::State;
@@ -81,7 +82,8 @@ fn request_for(
     }
     let is_takeover_undone = match intent {
         RevisionIntent::HandBack(group) => {
-            return (group == vip.name).then_some(HandBack::Requested);
+            let named = state.document().vip(group)?;
+            return share_adverts(named, vip).then_some(HandBack::Requested);
         }
         // It undoes all unconfirmed revisions as one change.
         RevisionIntent::AutomaticRollback => is_takeover(vip, earlier(1)?),

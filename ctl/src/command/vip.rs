@@ -6,6 +6,7 @@ mod take;
 
 use lvsmesh_core::model::{self, Coexist, Document, NoQuorum};
 use lvsmesh_core::vrrp::hand_back_requests::YIELD_MESSAGE;
+use lvsmesh_core::vrrp::virtual_router::share_adverts;
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Remove, Set, VIP};
@@ -109,7 +110,7 @@ pub(super) fn is_left_to_external_master(vip: &v1::VipStatus) -> bool {
     !vip.failover_set.is_empty() && vip.lacks_holder() && vip.external_priority > 0
 }
 
-/// Submits a revision that sets the group's `vrrp.coexist` and `vrrp.priority`.
+/// Submits a revision that sets `vrrp.coexist` and `vrrp.priority` in all groups of the group's virtual router.
 async fn submit_coexistence(
     client: &Client,
     desired: &DesiredState,
@@ -210,14 +211,24 @@ fn find_vrrp_group<'a>(document: &'a Document, group: &str) -> Result<&'a model:
     })
 }
 
+/// Returns the groups of the virtual router of `group`, starting with that one.
+fn find_router_groups<'a>(
+    document: &'a Document,
+    group: &str,
+) -> Result<Vec<&'a model::Vip>, Failure> {
+    let named = find_vrrp_group(document, group)?;
+    let others = document.held().filter(|vip| vip.name != group && share_adverts(vip, named));
+    Ok(std::iter::once(named).chain(others).collect())
+}
+
 fn set_coexistence(
     document: &mut Document,
     group: &str,
     coexist: Coexist,
     priority: u8,
 ) -> Result<(), Failure> {
-    find_vrrp_group(document, group)?;
-    for vip in document.vips.iter_mut().filter(|vip| vip.name == group) {
+    let named = find_vrrp_group(document, group)?.clone();
+    for vip in document.vips.iter_mut().filter(|vip| share_adverts(vip, &named)) {
         vip.vrrp.coexist = coexist;
         vip.vrrp.priority = priority;
     }
@@ -278,6 +289,19 @@ mod tests {
         assert_eq!((vrrp.coexist, vrrp.priority), (Coexist::Contest, 254));
         set_coexistence(&mut taken, "web", Coexist::Yield, 200).unwrap();
         assert_eq!(taken, before);
+    }
+
+    #[test]
+    fn all_groups_of_a_virtual_router_are_taken_together() {
+        let group = |name: &str, advert_interface: Option<&str>| {
+            let mut vip = model::Vip::new(name, name, 51, Vec::new());
+            vip.vrrp.interface = advert_interface.map(str::to_owned);
+            vip
+        };
+        let vips = vec![group("a", Some("a")), group("b", Some("a")), group("c", None)];
+        let mut document = Document { vips, ..Document::default() };
+        set_coexistence(&mut document, "b", Coexist::Contest, 254).unwrap();
+        assert!(document.vips.iter().map(|vip| vip.vrrp.priority).eq([254, 254, 200]));
     }
 
     #[test]

@@ -190,6 +190,7 @@ impl World {
         match effect {
             GroupEffect::UpdateFence
             | GroupEffect::UpdateAdvertDestinations
+            | GroupEffect::UpdateAdvertiser
             | GroupEffect::Report(_) => {}
             GroupEffect::Claim | GroupEffect::Mute if kernel.has_egress_filter => {
                 let deadline = kernel.filter.entry(group).or_default();

@@ -11,6 +11,7 @@ use lvsmesh_core::peer_paths::internal::open_copy;
 use lvsmesh_core::vip_engine::internal::{AddressClaim, Group, GroupId, GroupState, Input, Packet};
 
 use super::state::LeaseThread;
+use crate::lease::advert_socket::AdvertKey;
 use crate::lease::segment::SegmentKey;
 use crate::lease::vip_group::VipGroup;
 use crate::transport::lease_hmac::DatagramError;
@@ -23,7 +24,7 @@ const MAX_DATAGRAM_LEN: usize = 1500;
 /// Finds the groups that a packet concerns.
 #[derive(Debug, Default)]
 pub(super) struct Dispatch {
-    by_vrid: BTreeMap<(SegmentKey, u8), Vec<GroupId>>,
+    by_vrid: BTreeMap<(AdvertKey, u8), Vec<GroupId>>,
     by_vip: BTreeMap<(SegmentKey, IpAddr), GroupId>,
     by_arbiter: BTreeMap<(SegmentKey, IpAddr), Vec<GroupId>>,
 }
@@ -35,7 +36,9 @@ impl Dispatch {
             let (Some(key), Ok(interface)) = (group.segment_key(), &group.interface) else {
                 continue;
             };
-            dispatch.by_vrid.entry((key, group.vip.vrrp.vrid)).or_default().push(group.id);
+            if let Some(key) = interface.advert_key() {
+                dispatch.by_vrid.entry((key, group.vip.vrrp.vrid)).or_default().push(group.id);
+            }
             dispatch
                 .by_vip
                 .extend(group.vip.addresses.iter().map(|address| ((key, *address), group.id)));
@@ -46,8 +49,8 @@ impl Dispatch {
         dispatch
     }
 
-    /// Returns the groups with this VRID, or all groups of the segment for a packet that is too short to have one.
-    fn groups_with_vrid(&self, key: SegmentKey, vrid: Option<u8>) -> impl Iterator<Item = GroupId> {
+    /// Returns the groups with this VRID, or all groups of the socket for a packet that is too short to have one.
+    fn groups_with_vrid(&self, key: AdvertKey, vrid: Option<u8>) -> impl Iterator<Item = GroupId> {
         let range = (key, vrid.unwrap_or(u8::MIN))..=(key, vrid.unwrap_or(u8::MAX));
         self.by_vrid.range(range).flat_map(|(_, ids)| ids.iter().copied())
     }
@@ -134,9 +137,11 @@ impl LeaseThread {
     /// Passes the queued ARP packets, neighbour advertisements and adverts to the groups that they concern.
     pub(super) fn receive_packets(&mut self) {
         let (mut packets, mut claims) = (Vec::new(), Vec::new());
-        for (&key, segment) in &mut self.segments {
+        for (&key, segment) in &self.segments {
             claims.extend(segment.receive_address_claims().into_iter().map(|claim| (key, claim)));
-            for (vrid, advert) in segment.receive_adverts() {
+        }
+        for (&key, socket) in &mut self.advert_sockets {
+            for (vrid, advert) in socket.receive_adverts() {
                 packets.extend(
                     self.dispatch
                         .groups_with_vrid(key, vrid)

@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use lvsmesh_core::model::Vip;
 
+use crate::lease::advert_socket::{AdvertKey, AdvertSocket, AdvertSocketSpec};
 use crate::lease::commands::{LeaseCommand, LeaseInputs};
 use crate::lease::interface::{Interface, ResolveError, resolve_interfaces};
 use crate::lease::segment::{Segment, SegmentKey, SegmentSpec};
@@ -19,12 +20,14 @@ pub(super) struct SetupRequest {
     pub(super) trial_vips: BTreeSet<IpAddr>,
     /// The segments that are already open.
     pub(super) open_segments: BTreeMap<SegmentKey, SegmentSpec>,
+    pub(super) open_advert_sockets: BTreeMap<AdvertKey, AdvertSocketSpec>,
 }
 
 /// The groups with their interfaces, and the sockets that they need in addition to the open ones.
 pub(super) struct Setup {
     pub(super) groups: Vec<(Vip, Result<Interface, ResolveError>)>,
     pub(super) new_segments: BTreeMap<SegmentKey, Result<Segment, String>>,
+    pub(super) new_advert_sockets: BTreeMap<AdvertKey, Result<AdvertSocket, String>>,
 }
 
 impl SetupRequest {
@@ -33,11 +36,17 @@ impl SetupRequest {
         let groups: Vec<_> = self.vips.into_iter().zip(interfaces).collect();
         let usable =
             groups.iter().filter_map(|(vip, interface)| Some((vip, interface.as_ref().ok()?)));
+        let new_advert_sockets = AdvertSocketSpec::for_groups(usable.clone())
+            .into_iter()
+            .filter(|(key, spec)| self.open_advert_sockets.get(key) != Some(spec))
+            .map(|(key, spec)| (key, AdvertSocket::open(key, spec)))
+            .collect();
         let changed = SegmentSpec::for_groups(usable)
             .into_iter()
             .filter(|(key, spec)| self.open_segments.get(key) != Some(spec));
         Setup {
             new_segments: changed.map(|(key, spec)| (key, Segment::open(key, spec))).collect(),
+            new_advert_sockets,
             groups,
         }
     }

@@ -25,6 +25,7 @@ use super::receive::Dispatch;
 use super::socket_opener::SocketOpener;
 use crate::crash_guard::{Credentials, Guard, SharedMemory};
 use crate::lease::address_renewal::AddressManager;
+use crate::lease::advert_socket::{AdvertKey, AdvertSocket};
 use crate::lease::clock::Clock;
 use crate::lease::commands::LeaseReceiver;
 use crate::lease::config::{LeaseStartError, LeaseThreadConfig};
@@ -56,6 +57,7 @@ pub(super) struct LeaseThread {
     pub(super) transport: LeaseTransport,
     pub(super) groups: BTreeMap<GroupId, VipGroup>,
     pub(super) segments: BTreeMap<SegmentKey, Segment>,
+    pub(super) advert_sockets: BTreeMap<AdvertKey, AdvertSocket>,
     pub(super) dispatch: Dispatch,
     /// The arbiters that have been probed for the current step's effects.
     pub(super) probed_arbiters: BTreeSet<(SegmentKey, IpAddr)>,
@@ -193,6 +195,7 @@ impl LeaseThread {
             },
             groups: BTreeMap::new(),
             segments: BTreeMap::new(),
+            advert_sockets: BTreeMap::new(),
             dispatch: Dispatch::default(),
             probed_arbiters: BTreeSet::new(),
             withheld: Vec::new(),
@@ -267,6 +270,7 @@ impl LeaseThread {
             engine: &self.engine,
             clock: &self.clock,
             segments: &self.segments,
+            advert_sockets: &self.advert_sockets,
             address_manager: &mut self.kernel.address_manager,
             egress_filter: &mut self.kernel.egress_filter,
             removals: &mut self.kernel.removals,

@@ -16,9 +16,18 @@ use super::interface_poller::local_addresses;
 use super::receive::Dispatch;
 use super::socket_opener::{Setup, SetupRequest, close_in_background};
 use super::state::{FILTER_REATTACH_INTERVAL, LeaseThread, PERIODIC_CHECK_INTERVAL};
+use crate::lease::advert_socket::AdvertKey;
 use crate::lease::interface::{Interface, ResolveError};
 use crate::lease::segment::{SegmentKey, segment_key};
 use crate::lease::vip_group::VipGroup;
+
+/// Why sockets could not be opened.
+#[derive(Default)]
+struct OpenErrors {
+    segments: BTreeMap<SegmentKey, String>,
+    /// Only for the keys without an older socket.
+    advert_sockets: BTreeMap<AdvertKey, String>,
+}
 
 impl LeaseThread {
     /// Checks for changes that cause no event: new or changed interfaces, and routers that have timed out.
@@ -98,7 +107,10 @@ impl LeaseThread {
     /// outgoing packets while it adds the filter's qdisc.
     fn is_filter_deferred(&self, ifindex: u32) -> bool {
         let groups = || {
-            let on_interface = self.groups.values().filter(|it| it.ifindex() == Some(ifindex));
+            let on_interface = self
+                .groups
+                .values()
+                .filter(|it| it.filtered_ifindexes().any(|index| index == ifindex));
             on_interface.filter_map(|it| self.engine.group(it.id))
         };
         !self.kernel.egress_filter.is_desired_on(ifindex)
@@ -107,7 +119,7 @@ impl LeaseThread {
     }
 
     fn group_ifindexes(&self) -> BTreeSet<u32> {
-        self.groups.values().filter_map(VipGroup::ifindex).collect()
+        self.groups.values().flat_map(VipGroup::filtered_ifindexes).collect()
     }
 
     fn attach_deferred_filters(&mut self) {
@@ -149,8 +161,14 @@ impl LeaseThread {
             .filter(|(_, segment)| !segment.responder.has_fault())
             .map(|(key, segment)| (*key, segment.spec.clone()))
             .collect();
-        let request =
-            SetupRequest { vips, trial_vips: self.fleet.trial_vips.clone(), open_segments };
+        let open_advert_sockets =
+            self.advert_sockets.iter().map(|(key, socket)| (*key, socket.spec.clone())).collect();
+        let request = SetupRequest {
+            vips,
+            trial_vips: self.fleet.trial_vips.clone(),
+            open_segments,
+            open_advert_sockets,
+        };
         if self.engine.is_holding() {
             let Err(error) = self.socket_opener.start(request.clone()) else { return };
             tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");
@@ -173,16 +191,22 @@ impl LeaseThread {
         let vips: Vec<IpAddr> =
             setup.groups.iter().flat_map(|(vip, _)| vip.addresses.clone()).collect();
         let mut outcomes: BTreeMap<u32, Result<(), String>> =
-            self.groups.values().filter_map(|group| Some((group.ifindex()?, Ok(())))).collect();
+            self.group_ifindexes().into_iter().map(|index| (index, Ok(()))).collect();
         for (vip, found) in &mut setup.groups {
-            let Ok(Interface { index, .. }) = *found else { continue };
-            if let Err(reason) =
-                outcomes.entry(index).or_insert_with(|| self.remove_leftovers(index, &vips))
+            let Ok(interface) = found else { continue };
+            let mut fault = |index: u32, name: &str| {
+                let outcome =
+                    outcomes.entry(index).or_insert_with(|| self.remove_leftovers(index, &vips));
+                let reason = outcome.as_ref().err()?;
+                Some(format!("vips/{}: {name} cannot be used yet: {reason}", vip.name))
+            };
+            if let Some(fault) =
+                interface.filtered_advert_index().and_then(|it| fault(it, vip.advert_interface()))
             {
-                *found = Err(ResolveError::Unusable(format!(
-                    "vips/{}: {} cannot be used yet: {reason}",
-                    vip.name, vip.interface
-                )));
+                interface.advert_link = Err(fault);
+            }
+            if let Some(fault) = fault(interface.index, &vip.interface) {
+                *found = Err(ResolveError::Unusable(fault));
             }
         }
     }
@@ -230,11 +254,19 @@ impl LeaseThread {
         }
         // Nothing that is queued in the old sockets may be lost.
         self.receive_packets();
-        let (mut open_errors, mut closed) = (BTreeMap::new(), Vec::new());
+        let (mut open_errors, mut closed) = (OpenErrors::default(), Vec::new());
         for (key, outcome) in setup.new_segments {
             match outcome {
                 Ok(segment) => closed.extend(self.segments.insert(key, segment)),
-                Err(error) => open_errors.extend([(key, error)]),
+                Err(error) => open_errors.segments.extend([(key, error)]),
+            }
+        }
+        let mut closed_advert_sockets = Vec::new();
+        for (key, outcome) in setup.new_advert_sockets {
+            match outcome {
+                Ok(socket) => closed_advert_sockets.extend(self.advert_sockets.insert(key, socket)),
+                Err(_) if self.advert_sockets.contains_key(&key) => {}
+                Err(error) => open_errors.advert_sockets.extend([(key, error)]),
             }
         }
         self.kernel.egress_filter.clear_registration_errors();
@@ -248,8 +280,12 @@ impl LeaseThread {
         closed.extend(
             self.segments.extract_if(.., |key, _| !used.contains(key)).map(|(_, segment)| segment),
         );
-        if !closed.is_empty() {
-            close_in_background(closed);
+        let used: BTreeSet<AdvertKey> =
+            self.groups.values().filter_map(VipGroup::advert_key).collect();
+        let unused = self.advert_sockets.extract_if(.., |key, _| !used.contains(key));
+        closed_advert_sockets.extend(unused.map(|(_, socket)| socket));
+        if !closed.is_empty() || !closed_advert_sockets.is_empty() {
+            close_in_background((closed, closed_advert_sockets));
         }
         self.dispatch = Dispatch::new(self.groups.values());
         // A VIP that is still on an interface belongs to a continuing group or to another program.
@@ -268,7 +304,7 @@ impl LeaseThread {
         &mut self,
         vip: Vip,
         found: Result<Interface, ResolveError>,
-        open_errors: &BTreeMap<SegmentKey, String>,
+        open_errors: &OpenErrors,
     ) -> Option<GroupId> {
         let existing = self.groups.values().find(|group| group.vip.name == vip.name);
         let unchanged = existing.filter(|group| group.vip == vip);
@@ -276,11 +312,21 @@ impl LeaseThread {
             // The old sockets still work if the lookup has failed, or if the new ones cannot be opened.
             Err(ResolveError::LookupFailed(_)) if unchanged.is_some() => return None,
             Err(error) => Err(error.to_string()),
-            Ok(interface) => {
-                let key = segment_key(&interface);
+            Ok(mut interface) => {
+                let advert_error =
+                    interface.advert_key().and_then(|key| open_errors.advert_sockets.get(&key));
+                let advert_error = match (advert_error, vip.separate_advert_interface()) {
+                    (Some(error), Some(name)) => {
+                        interface.advert_link =
+                            Err(format!("vips/{}: {name} cannot be used: {error}", vip.name));
+                        None
+                    }
+                    (error, _) => error,
+                };
+                let key = segment_key(&vip, &interface);
                 let is_covered =
                     self.segments.get(&key).is_some_and(|segment| segment.spec.covers(&vip));
-                match open_errors.get(&key).filter(|_| !is_covered) {
+                match open_errors.segments.get(&key).filter(|_| !is_covered).or(advert_error) {
                     None => Ok(interface),
                     Some(_)
                         if unchanged

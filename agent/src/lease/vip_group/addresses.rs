@@ -228,19 +228,22 @@ impl VipGroup {
         }
     }
 
-    /// Registers the group's addresses, and its virtual router if it is claimed. A standby may have to send adverts.
+    /// Registers the group's addresses, and its virtual router if it advertises. A standby may have to send adverts.
     fn register_in_filter(&mut self, context: &mut GroupContext<'_>) {
-        let Some((ifindex, source)) = self.segment_key() else { return };
-        let router = Guarded::Router { ifindex, vrid: self.vip.vrrp.vrid, ipv6: source.is_ipv6() };
+        let Some(ifindex) = self.ifindex() else { return };
+        let router = self.advert_key().filter(|_| self.holder_advert(context).is_some());
+        let router = router.map(|(ifindex, source)| Guarded::Router {
+            ifindex,
+            vrid: self.vip.vrrp.vrid,
+            ipv6: source.is_ipv6(),
+        });
         let addresses = self.vip.addresses.iter().map(|address| address_entry(ifindex, *address));
         let until = context
             .clock
             .now_unless_suspended()
             .and_then(|now| context.engine.may_emit_until(self.id, now));
-        let (previous, entries) = (
-            self.filter_registration.take(),
-            addresses.chain(self.is_claimed(context).then_some(router)).collect(),
-        );
+        let (previous, entries) =
+            (self.filter_registration.take(), addresses.chain(router).collect());
         self.filter_registration =
             context.egress_filter.register_group(previous, until, ifindex, entries, context.guard);
     }

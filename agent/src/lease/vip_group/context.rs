@@ -5,11 +5,13 @@ use std::net::IpAddr;
 
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::{Engine, Group, GroupEffect, GroupId};
+use lvsmesh_core::vrrp::Advert;
 use tokio::sync::watch;
 
 use super::{PendingRemovals, VipGroup};
 use crate::crash_guard::Guard;
 use crate::lease::address_renewal::AddressManager;
+use crate::lease::advert_socket::{AdvertKey, AdvertSocket};
 use crate::lease::clock::Clock;
 use crate::lease::counters::Counters;
 use crate::lease::egress_filter::FilterManager;
@@ -22,6 +24,7 @@ pub(in crate::lease) struct GroupContext<'a> {
     pub(in crate::lease) engine: &'a Engine,
     pub(in crate::lease) clock: &'a Clock,
     pub(in crate::lease) segments: &'a BTreeMap<SegmentKey, Segment>,
+    pub(in crate::lease) advert_sockets: &'a BTreeMap<AdvertKey, AdvertSocket>,
     pub(in crate::lease) address_manager: &'a mut AddressManager,
     pub(in crate::lease) egress_filter: &'a mut FilterManager,
     pub(in crate::lease) removals: &'a mut PendingRemovals,
@@ -46,6 +49,12 @@ impl VipGroup {
 
     pub(super) fn is_claimed(&self, context: &GroupContext<'_>) -> bool {
         context.engine.group(self.id).is_some_and(Group::is_claimed)
+    }
+
+    /// Returns the virtual router's advert, if this group is claimed and is the one that sends it.
+    pub(super) fn holder_advert(&self, context: &GroupContext<'_>) -> Option<Advert> {
+        let group = context.engine.group(self.id)?;
+        (group.is_claimed() && group.is_advertiser()).then(|| group.advert())
     }
 
     /// Whether a packet that claims an address may be sent now. Reads the clock and asks the engine (ADR 0002 rule 4).

@@ -11,25 +11,26 @@ use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, group};
 use super::{GroupContext, Operation, VipGroup, Withheld};
 use crate::crash_guard::Goodbye;
 use crate::lease::arp_responder::Request;
-use crate::lease::interface::unicast_destinations;
+use crate::lease::interface::{Interface, unicast_destinations};
 use crate::lease::work_budget::Work;
 
 impl VipGroup {
     /// Returns the destinations of the group's adverts. `None` is the multicast group.
     pub(super) fn advert_destinations(&self, context: &GroupContext<'_>) -> Vec<Option<IpAddr>> {
-        let Ok(interface) = &self.interface else { return Vec::new() };
+        let Ok(Interface { advert_link: Ok(link), .. }) = &self.interface else {
+            return Vec::new();
+        };
         match &self.vip.vrrp.peers {
             Peers::Multicast if !self.is_diverted() => vec![None],
             // Members receive IPv6 adverts only at their link-local addresses, which are not known.
             Peers::Multicast if self.vip.is_ipv6_only() => Vec::new(),
-            Peers::Multicast => unicast_destinations(interface, context.directors, [])
-                .into_iter()
-                .map(Some)
-                .collect(),
+            Peers::Multicast => {
+                unicast_destinations(link, context.directors, []).into_iter().map(Some).collect()
+            }
             Peers::Unicast(peers) => {
                 // Over IPv6, a director receives unicast adverts only at its source address.
                 let listed = peers.iter().chain(&self.vip.vrrp.sources).copied();
-                unicast_destinations(interface, context.directors, listed)
+                unicast_destinations(link, context.directors, listed)
                     .into_iter()
                     .map(Some)
                     .collect()
@@ -49,15 +50,15 @@ impl VipGroup {
 
     /// Gives the guard the priority-0 adverts that it sends if the agent dies, if the group is claimed.
     pub(in crate::lease) fn register_priority_zero_adverts(&self, context: &GroupContext<'_>) {
-        let (Some(guard), Some((ifindex, source)), true) =
-            (context.guard, self.segment_key(), self.is_claimed(context))
+        let Some(guard) = context.guard.filter(|_| self.is_claimed(context)) else { return };
+        let Some(((ifindex, source), advert)) = self.advert_key().zip(self.holder_advert(context))
         else {
-            return;
+            return guard.unregister_priority_zero_adverts(&self.vip.name);
         };
-        let advert = Advert::from_vip(&self.vip).goodbye();
+        let advert = advert.goodbye();
         let goodbye = |to: Option<IpAddr>| Goodbye {
             group: self.vip.name.clone(),
-            interface: self.vip.interface.clone(),
+            interface: self.vip.advert_interface().to_owned(),
             ifindex,
             source,
             to,
@@ -75,7 +76,10 @@ impl VipGroup {
         kind: AdvertKind,
         context: &mut GroupContext<'_>,
     ) {
-        let (Some(segment), Some((_, source))) = (self.segment(context), self.segment_key()) else {
+        let Some(key @ (_, source)) = self.advert_key() else { return };
+        let (Some(segment), Some(socket)) =
+            (self.segment(context), context.advert_sockets.get(&key))
+        else {
             return;
         };
         // Only a holder's adverts come from the virtual MAC, because others would draw traffic to this node.
@@ -96,16 +100,19 @@ impl VipGroup {
             }
             // An unreachable router must not keep the advert from the others.
             outcome = outcome.and(match whole_frame {
-                Some(whole_frame) => segment.send_advert_frame(&whole_frame),
-                None => segment.send_advert(&message, destination),
+                Some(whole_frame) => segment.send_advert_frame(source, &whole_frame),
+                None => socket.send(&message, destination),
             });
         }
         match outcome {
             Ok(()) if advert.priority == PRIORITY_GOODBYE => {}
             Ok(()) => {
                 context.counters.adverts_sent.add();
-                // The interface works, and the next announcement may be far off.
-                self.errors.retain(|operation, _| matches!(operation, Operation::AddAddress(_)));
+                self.errors.remove(&Operation::Advertise);
+                if self.vip.separate_advert_interface().is_none() {
+                    // The interface works, and the next announcement may be far off.
+                    self.errors.remove(&Operation::SendFrame);
+                }
             }
             // A director may have no address on this network.
             Err(error) if kind == AdvertKind::Holder && !self.is_diverted() => {
@@ -144,7 +151,10 @@ impl VipGroup {
             return Err(Withheld);
         }
         match segment.send_announcement(address, mac, interface.is_router) {
-            Ok(()) => context.counters.garps_sent.add(),
+            Ok(()) => {
+                context.counters.garps_sent.add();
+                self.record_frame_sent();
+            }
             Err(error) => self.record_error(
                 Operation::SendFrame,
                 format!("announcing {address}: {error}"),
@@ -168,13 +178,23 @@ impl VipGroup {
             && self.may_emit(context)
         {
             match segment.responder.send(&reply) {
-                Ok(()) => context.counters.answers_sent.add(),
+                Ok(()) => {
+                    context.counters.answers_sent.add();
+                    self.record_frame_sent();
+                }
                 Err(error) => self.record_error(
                     Operation::SendFrame,
                     format!("answering for the VIPs: {error}"),
                     context,
                 ),
             }
+        }
+    }
+
+    /// Clears the error of a group that may send no adverts on its interface, which would otherwise clear it.
+    fn record_frame_sent(&mut self) {
+        if self.vip.vrrp.interface.is_some() {
+            self.errors.remove(&Operation::SendFrame);
         }
     }
 

@@ -45,11 +45,13 @@ impl VipGroup {
     ) {
         let Some(group) = context.engine.group(self.id) else { return };
         let name = || self.vip.name.clone();
-        if let Some(ifindex) = self.ifindex() {
+        if self.interface.is_ok() {
             // A group is not armed if it was claimed before the filter was attached, or if the filter is full.
             let unarmed = (group.is_claimed() && !self.is_registered_in_filter())
                 .then_some(FilterFault::Unarmed);
-            match context.egress_filter.interface_fault(ifindex).or(unarmed) {
+            let fault =
+                self.filtered_ifindexes().find_map(|it| context.egress_filter.interface_fault(it));
+            match fault.or(unarmed) {
                 Some(fault) => status.gate_faults.insert(fault),
                 None => status.gated.insert(name()),
             };
@@ -80,10 +82,13 @@ impl VipGroup {
             status.unserved_addresses.extend(group.is_claimed().then(|| (name(), fault)));
         }
         if let Ok(interface) = &self.interface {
-            status.senders.extend([
-                SenderId::of_mac(interface.mac),
-                SenderId::of_source(interface.advert_source),
-            ]);
+            status.senders.extend([SenderId::of_mac(interface.mac)]);
+            match &interface.advert_link {
+                Ok(link) => status.senders.extend([SenderId::of_source(link.source)]),
+                Err(fault) => status.faults.push(format!(
+                    "{fault}, so it sends and receives no VRRP adverts for the group"
+                )),
+            }
         }
         self.add_routers_to_status(group, now, status);
     }
@@ -193,13 +198,19 @@ impl VipGroup {
             return Vec::new();
         };
         let sources = &self.vip.vrrp.sources;
-        if !sources.is_empty() && !sources.contains(&interface.advert_source) {
+        if let Ok(link) = &interface.advert_link
+            && !sources.is_empty()
+            && !sources.contains(&link.source)
+        {
             lines.push(format!(
                 "this machine has none of the addresses in `vrrp.sources`, so its adverts come from {}",
-                interface.advert_source
+                link.source
             ));
         }
-        if self.vip.vrrp.peers != Peers::Multicast && self.advert_destinations(context).is_empty() {
+        if self.vip.vrrp.peers != Peers::Multicast
+            && interface.advert_link.is_ok()
+            && self.advert_destinations(context).is_empty()
+        {
             lines.push(
                 "unicast VRRP adverts have no recipient: no other director has an address in the same address family, \
                  and `unicast_peers` is empty"

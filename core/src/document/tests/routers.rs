@@ -59,10 +59,9 @@ fn only_groups_with_an_advert_interface_share_a_vrid() {
 
 #[test]
 fn groups_of_a_virtual_router_need_the_same_settings() {
-    let cases: [(&str, Value, &str); 3] = [
+    let cases: [(&str, Value, &str); 2] = [
         ("1.vrrp.priority", Value::Integer(100), "vrrp"),
         ("1.failover_set", "public".into(), "failover_set"),
-        ("1.trial", tree!(true), "trial"),
     ];
     for (path, value, key) in cases {
         let expected = format!(
@@ -70,6 +69,10 @@ fn groups_of_a_virtual_router_need_the_same_settings() {
         );
         assert!(faults_of_router(path, Some(value)).contains(&expected), "{path}");
     }
+    assert_eq!(
+        faults_of_router("1.trial", Some(tree!(true))),
+        ["vips[1].vrrp.interface: links VIP group `b`, which is on trial, with `a`, which is not"]
+    );
 }
 
 #[test]

@@ -36,8 +36,8 @@ impl Group {
             || (packet.marked && self.vip.vrrp.sources.contains(&source));
         let advert = packet.decoded.as_ref().ok().map(|received| &received.advert);
         let is_from_agent = packet.marked && (is_listed_member || self.is_learned_source(source));
-        if let Some(advert) =
-            advert.filter(|advert| !is_from_agent && shares_only_vrid(&self.vip, advert))
+        if let Some(advert) = advert
+            .filter(|advert| !is_from_agent && shares_only_vrid(self.router_addresses(), advert))
         {
             self.record_unrelated_advert(UnrelatedRouter {
                 source,
@@ -111,7 +111,8 @@ impl Group {
         context: &mut Context<'_>,
     ) {
         let advert = &received.advert;
-        let mismatch = Advert::from_vip(&self.vip)
+        let mismatch = self
+            .configured_advert()
             .mismatch(advert)
             .or_else(|| self.encoding_mismatch(source, received));
         if let Some((mismatch, description)) = mismatch {
@@ -178,7 +179,12 @@ impl Group {
             let proves_ownership = |advert: &Advert| {
                 advert.priority == self.vip.vrrp.priority && self.matches_own(advert)
             };
-            if is_strict && packet.marked && advert.is_some_and(proves_ownership) {
+            // The advert of a shared router does not show which of its groups the sender has.
+            if is_strict
+                && packet.marked
+                && self.shared_router.is_none()
+                && advert.is_some_and(proves_ownership)
+            {
                 self.coexist.record_member_ownership(now);
             }
         }
@@ -190,7 +196,7 @@ impl Group {
     }
 
     fn matches_own(&self, advert: &Advert) -> bool {
-        advert.mismatch(&Advert::from_vip(&self.vip)).is_none()
+        advert.mismatch(&self.configured_advert()).is_none()
     }
 
     fn is_from_unleased_holder(&self, advert: &Advert) -> bool {
@@ -238,7 +244,7 @@ impl Group {
         if !matches!(self.coexist.state(), State::NoLease | State::Checking) {
             return false;
         }
-        let own_advert = Advert::from_vip(&self.vip);
+        let own_advert = self.configured_advert();
         if *advert == own_advert || *advert == own_advert.goodbye() {
             self.learn_source(source);
             return true;

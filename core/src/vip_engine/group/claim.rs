@@ -160,7 +160,7 @@ impl Group {
     }
 
     /// Makes an advert due now, without announcements. Returns whether the group is served.
-    pub(super) fn advertise_now(&mut self, now: Mono) -> bool {
+    pub(in crate::vip_engine) fn advertise_now(&mut self, now: Mono) -> bool {
         let Claim::Serving(sending) = &mut self.claim else { return false };
         sending.schedule.advertise_now(now);
         true
@@ -169,7 +169,7 @@ impl Group {
     /// Returns the group's advert, with the priority that applies to its state.
     #[must_use]
     pub fn advert(&self) -> Advert {
-        Advert { priority: self.advert_priority(), ..Advert::from_vip(&self.vip) }
+        Advert { priority: self.advert_priority(), ..self.configured_advert() }
     }
 
     pub(super) fn advert_priority(&self) -> u8 {

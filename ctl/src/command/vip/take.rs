@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use super::end_trial::EndedTrial;
-use super::{fetch_status, find_vrrp_group, format_result, submit_coexistence};
+use super::{fetch_status, find_router_groups, find_vrrp_group, format_result, submit_coexistence};
 use crate::client::Client;
 use crate::command::get::{DesiredState, fetch_revision_to_change};
 use crate::error::{Exit, Failure};
@@ -62,19 +62,21 @@ struct Take<'a> {
 }
 
 impl Take<'_> {
-    /// Fails if the takeover cannot work, or would end a service.
+    /// Fails if the takeover of any group of the virtual router cannot work, or would end a service.
     async fn check(&self) -> Result<(), Failure> {
         let Self { client, group, priority, force, .. } = *self;
         let document = fetch_revision_to_change(client).await?.document;
-        let mut obstacle =
-            find_obstacle(client, find_vrrp_group(&document, group)?, priority).await?;
-        if obstacle.is_none() && !force {
-            obstacle = find_risk(client, group).await?;
+        for vip in find_router_groups(&document, group)? {
+            let mut obstacle = find_obstacle(client, vip, priority).await?;
+            if obstacle.is_none() && !force {
+                obstacle = find_risk(client, &vip.name).await?;
+            }
+            let Some(v1::Reason { message, fix, .. }) = obstacle else { continue };
+            let outcome = if self.ended_trial.is_none() { "; nothing was changed" } else { "" };
+            let message = format!("cannot take VIP group {}: {message}{outcome}", vip.name);
+            return Err(Failure { hint: fix, ..Failure::new(Exit::Failed, message) });
         }
-        let Some(v1::Reason { message, fix, .. }) = obstacle else { return Ok(()) };
-        let outcome = if self.ended_trial.is_none() { "; nothing was changed" } else { "" };
-        let message = format!("cannot take VIP group {group}: {message}{outcome}");
-        Err(Failure { hint: fix, ..Failure::new(Exit::Failed, message) })
+        Ok(())
     }
 
     /// Adds the state of the group to a failure that leaves it with its settings from before the contest.
@@ -109,14 +111,17 @@ impl Take<'_> {
             response.revision
         ))
         };
-        let (status, vip_status) = poll_status(client, vip, CLAIM_MARGIN, |_, it| is_claimed(it))
-            .await
-            .map_err(still_contesting)?;
-        if is_claimed(&vip_status) {
-            return format_result(format, &response, vip, settings);
+        for member in find_router_groups(&desired.document, group)? {
+            let (status, vip_status) =
+                poll_status(client, member, CLAIM_MARGIN, |_, it| is_claimed(it))
+                    .await
+                    .map_err(still_contesting)?;
+            if !is_claimed(&vip_status) {
+                restore_settings(client, vip, settings).await.map_err(still_contesting)?;
+                return Err(self.mention_ended_trial(unclaimed_failure(&status, &vip_status)));
+            }
         }
-        restore_settings(client, vip, settings).await.map_err(still_contesting)?;
-        Err(self.mention_ended_trial(unclaimed_failure(&status, &vip_status)))
+        format_result(format, &response, vip, settings)
     }
 }
 

@@ -1,0 +1,112 @@
+//! The VRRP socket that all VIP groups with the same advert interface and source address share.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::os::fd::{AsFd, BorrowedFd};
+
+use lvsmesh_core::model::Vip;
+use lvsmesh_core::vip_engine::internal::ReceivedAdvert;
+use lvsmesh_core::vrrp::Advert;
+use lvsmesh_kernel::raw::{Received, VrrpSocket, VrrpSocketV6};
+use lvsmesh_kernel::{Errno, chain};
+
+use super::interface::Interface;
+use super::segment::{enlarge_receive_buffer, packet_limit};
+
+/// Receive buffer size: fits an advert with 255 IPv6 addresses, or 255 IPv4 addresses and the longest IP header.
+const MAX_ADVERT_LEN: usize = 8 + 255 * 16;
+
+/// The index of the advert interface, and the source address of the adverts.
+pub(super) type AdvertKey = (u32, IpAddr);
+
+/// What an advert socket is opened for. It is reopened when that changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct AdvertSocketSpec {
+    interface_name: String,
+    group_count: usize,
+}
+
+impl AdvertSocketSpec {
+    /// Returns the sockets that these groups need.
+    pub(super) fn for_groups<'a>(
+        groups: impl Iterator<Item = (&'a Vip, &'a Interface)>,
+    ) -> BTreeMap<AdvertKey, Self> {
+        let mut specs: BTreeMap<AdvertKey, Self> = BTreeMap::new();
+        for (vip, key) in groups.filter_map(|(vip, it)| Some((vip, it.advert_key()?))) {
+            let spec = specs.entry(key).or_default();
+            vip.advert_interface().clone_into(&mut spec.interface_name);
+            spec.group_count += 1;
+        }
+        specs
+    }
+}
+
+#[derive(Debug)]
+enum Socket {
+    V4(VrrpSocket),
+    V6(VrrpSocketV6),
+}
+
+#[derive(Debug)]
+pub(super) struct AdvertSocket {
+    pub(super) spec: AdvertSocketSpec,
+    socket: Socket,
+}
+
+impl AdvertSocket {
+    /// Opens the socket, which can block for longer than a lease. The error is one line for operators.
+    pub(super) fn open(
+        (ifindex, source): AdvertKey,
+        spec: AdvertSocketSpec,
+    ) -> Result<Self, String> {
+        let name = &spec.interface_name;
+        let socket = match source {
+            IpAddr::V4(source) => VrrpSocket::open(name, ifindex, Some(source)).map(Socket::V4),
+            IpAddr::V6(source) => VrrpSocketV6::open(name, ifindex, source).map(Socket::V6),
+        };
+        let opened = Self { socket: socket.map_err(|error| chain(&error).to_string())?, spec };
+        enlarge_receive_buffer(opened.as_fd(), opened.spec.group_count);
+        Ok(opened)
+    }
+
+    /// Sends an encoded advert to one router, or by multicast if `to` is `None`.
+    pub(super) fn send(&self, advert: &[u8], to: Option<IpAddr>) -> Result<(), Errno> {
+        match (&self.socket, to) {
+            (Socket::V4(socket), None) => socket.send(advert),
+            (Socket::V4(socket), Some(IpAddr::V4(router))) => socket.send_to(advert, router),
+            (Socket::V6(socket), None) => socket.send(advert),
+            (Socket::V6(socket), Some(IpAddr::V6(router))) => socket.send_to(advert, router),
+            (Socket::V4(_), Some(IpAddr::V6(_))) | (Socket::V6(_), Some(IpAddr::V4(_))) => {
+                Err(Errno::EAFNOSUPPORT)
+            }
+        }
+    }
+
+    /// Returns the queued VRRP packets, each with its VRID unless it is too short to have one.
+    pub(super) fn receive_adverts(&mut self) -> Vec<(Option<u8>, ReceivedAdvert)> {
+        let (mut buffer, mut adverts) = ([0; MAX_ADVERT_LEN], Vec::new());
+        for _ in 0..packet_limit(self.spec.group_count) {
+            let received = match &mut self.socket {
+                Socket::V4(socket) => socket.receive(&mut buffer),
+                Socket::V6(socket) => socket.receive(&mut buffer),
+            };
+            let Ok(Some(packet)) = received else { break };
+            let Received { source, destination, ttl, marked, payload } = packet;
+            let decoded = Advert::decode(payload, source, destination);
+            adverts.push((
+                payload.get(1).copied(),
+                ReceivedAdvert { source, destination, ttl, marked, decoded },
+            ));
+        }
+        adverts
+    }
+}
+
+impl AsFd for AdvertSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match &self.socket {
+            Socket::V4(socket) => socket.as_fd(),
+            Socket::V6(socket) => socket.as_fd(),
+        }
+    }
+}
