@@ -43,7 +43,11 @@ fn row_to_entry(row: &ServiceRow, outcomes: &mut Outcomes) -> Option<Entry> {
     };
     let matches_name = |scheduler: &Scheduler| scheduler.name() == spec.scheduler;
     let Some(scheduler) = Scheduler::ALL.into_iter().find(matches_name) else {
-        skip_service(row, &format!("unknown scheduler `{}`", spec.scheduler), outcomes);
+        let reason = match spec.scheduler.as_str() {
+            "twos" => "lvsmesh does not offer the scheduler `twos`: use wlc".to_owned(),
+            other => format!("unknown scheduler `{other}`"),
+        };
+        skip_service(row, &reason, outcomes);
         return None;
     };
     let engine = match &spec.engine {

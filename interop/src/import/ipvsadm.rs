@@ -3,6 +3,10 @@
 mod shell_script;
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use lvsmesh_core::document::limits;
+use lvsmesh_core::model::Timeouts;
 
 use super::Import;
 use super::behaviour_differences::standby_remark;
@@ -23,9 +27,11 @@ pub fn import(name: &str, text: &str, settings: &ImportSettings) -> Import {
     let file: Arc<str> = name.into();
     let mut outcomes = Outcomes::default();
     let mut report = Report::default();
-    let rows = parse_rows(text, &mut outcomes);
-    let document =
-        assemble(build_draft(&rows, &mut outcomes), settings, &mut outcomes, &mut report);
+    let mut timeouts = Timeouts::default();
+    let rows = parse_rows(text, &mut timeouts, &mut outcomes);
+    let mut draft = build_draft(&rows, &mut outcomes);
+    draft.fleet.ipvs.timeouts = timeouts;
+    let document = assemble(draft, settings, &mut outcomes, &mut report);
     report.prepend_remarks(standby_remark(&document));
     for (number, line) in numbered_lines(text) {
         let (outcome, note) = outcomes.get(number).unwrap_or((Outcome::Taken, ""));
@@ -51,8 +57,26 @@ fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     numbered.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// Parses rules into services. Invalid lines are reported and skipped.
-fn parse_rows(text: &str, outcomes: &mut Outcomes) -> Vec<ServiceRow> {
+/// Applies the arguments of `--set TCP TCPFIN UDP`, which are seconds. As in ipvsadm, 0 keeps a timeout.
+fn set_timeouts(arguments: &str, timeouts: &mut Timeouts) -> Result<(), String> {
+    let max = limits::IPVS_TIMEOUT.end().as_secs();
+    let parse = |word: &str| word.parse().ok().filter(|seconds| *seconds <= max);
+    let values: Option<Vec<u64>> = arguments.split_whitespace().map(parse).collect();
+    let Some(&[tcp, tcp_fin, udp]) = values.as_deref() else {
+        return Err(format!("invalid `--set`: expected three timeouts of 0 to {max} seconds"));
+    };
+    for (timeout, seconds) in
+        [(&mut timeouts.tcp, tcp), (&mut timeouts.tcp_fin, tcp_fin), (&mut timeouts.udp, udp)]
+    {
+        if seconds > 0 {
+            *timeout = Some(Duration::from_secs(seconds));
+        }
+    }
+    Ok(())
+}
+
+/// Parses rules into services and `timeouts`. Invalid lines are reported and skipped.
+fn parse_rows(text: &str, timeouts: &mut Timeouts, outcomes: &mut Outcomes) -> Vec<ServiceRow> {
     let mut rules = Rules::default();
     // For each service, its line number and those of its destinations.
     let mut origins: Vec<(usize, Vec<usize>)> = Vec::new();
@@ -60,7 +84,13 @@ fn parse_rows(text: &str, outcomes: &mut Outcomes) -> Vec<ServiceRow> {
         shell_script::extract_rules(&numbered_lines(text).collect::<Vec<_>>(), outcomes)
     {
         let added = match normalize::rule(&line) {
-            Rule::Command(line) => rules.add(&line),
+            Rule::Command(line) => match line.strip_prefix("--set ") {
+                Some(arguments) => {
+                    let Err(reason) = set_timeouts(arguments, timeouts) else { continue };
+                    Err(reason)
+                }
+                None => rules.add(&line),
+            },
             Rule::Clear => {
                 outcomes.set(
                     number,

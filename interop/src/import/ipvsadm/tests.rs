@@ -183,3 +183,26 @@ fn line_may_start_with_sudo() {
         assert!(document.services.len() == 1 && !report.has_loss(), "{}", report.text());
     }
 }
+
+#[test]
+fn set_becomes_the_fleets_timeouts() {
+    let settings =
+        ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), ..Default::default() };
+    let import_script = |line: &str| {
+        import(
+            "script",
+            &format!("ipvsadm --set 30 120 300\n{line}\nipvsadm -A -t 192.0.2.1:80"),
+            &settings,
+        )
+    };
+    let imported = import_script("ipvsadm --set 0 60 0");
+    assert!(!imported.report.has_loss(), "{}", imported.report.text());
+    let Timeouts { tcp, tcp_fin, udp } = imported.document.fleet.ipvs.timeouts;
+    assert_eq!([tcp, tcp_fin, udp], [30, 60, 300].map(|it| Some(Duration::from_secs(it))));
+    for invalid in ["--set 1 2", "--set 1 2 x", "--set 1 2 99999999999"] {
+        assert!(
+            import_script(invalid).report.text().contains("expected three timeouts"),
+            "{invalid}"
+        );
+    }
+}

@@ -221,7 +221,10 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
 fn parse_scheduler(node: &Node, outcomes: &mut Outcomes) -> Option<Scheduler> {
     let name = node.value(1).unwrap_or_default();
     let parsed = Scheduler::ALL.into_iter().find(|scheduler| scheduler.name() == name);
-    if parsed.is_none() {
+    if name == "twos" {
+        outcomes
+            .mark_unsupported(node.id, "lvsmesh does not offer the scheduler `twos`: using wlc");
+    } else if parsed.is_none() {
         outcomes.mark_invalid(node.id, format!("unknown scheduler `{name}`: using wlc"));
     }
     parsed

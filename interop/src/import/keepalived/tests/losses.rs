@@ -308,3 +308,11 @@ fn repetitions_of_an_invalid_service_take_a_limited_number_of_passes() {
     let errors = import_conf(&services.concat()).report.errors;
     assert!(errors[0].starts_with("too many errors") && errors.len() < 100, "{errors:?}");
 }
+
+#[test]
+fn scheduler_twos_is_reported_as_unsupported() {
+    let report =
+        import_conf(&(INSTANCE_CONF.to_owned() + &service_conf("lb_algo twos", ""))).report;
+    let line = report.lines.iter().find(|line| line.words == "lb_algo twos").unwrap();
+    assert_eq!(line.fate, Outcome::Unsupported);
+}
