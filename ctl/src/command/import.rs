@@ -107,8 +107,8 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 
-    /// Exit with 3 if anything is not imported, or if the holder, a scheduler, a health check result or a script call
-    /// would differ.
+    /// Exit with 3 if anything is not imported, or if the holder, a route, a scheduler, a health check result or a
+    /// script call would differ.
     #[arg(long)]
     strict: bool,
 }

@@ -5,6 +5,7 @@ mod failover_sets;
 mod preemption;
 mod scripts;
 mod unnumbered;
+mod virtual_routers;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -344,13 +345,14 @@ impl Writer {
                             ));
                         }
                         let label = label.map(|label| format!(" label {label}"));
-                        let device =
-                            out.address_devices.get(&address).map(|name| format!(" dev {name}"));
-                        out.write_line(format_args!(
-                            "{address}/{prefix}{}{}",
-                            device.unwrap_or_default(),
-                            label.unwrap_or_default()
-                        ));
+                        let label = label.unwrap_or_default();
+                        let devices = out.address_devices.remove(&(vip.name.clone(), address));
+                        for device in devices.unwrap_or_else(|| vec![vip.interface.clone()]) {
+                            let device =
+                                (device != vip.interface).then(|| format!(" dev {device}"));
+                            let device = device.unwrap_or_default();
+                            out.write_line(format_args!("{address}/{prefix}{device}{label}"));
+                        }
                     }
                 });
             }

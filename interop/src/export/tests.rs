@@ -219,6 +219,7 @@ fn normalized_vip_groups(document: &Document) -> Vec<Vip> {
         vip.vrrp.coexist = lvsmesh_core::model::Coexist::default();
         vip.garp.interval = std::time::Duration::ZERO;
         vip.attach = lvsmesh_core::model::Attach::default();
+        vip.keep_prefix = false;
         // Without listed peers, keepalived uses multicast.
         if vip.vrrp.peers.listed().is_empty() {
             vip.vrrp.peers = Peers::Multicast;

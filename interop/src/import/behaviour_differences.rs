@@ -46,7 +46,8 @@ pub(super) fn standby_remark(document: &Document) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and a \
-             standby's own connections to them do not reach the holder, so its programs cannot rely on these services",
+             standby's own connections to them do not reach the holder, so its programs cannot rely on these services. \
+             `arp_ignore` is raised, so a link answers ARP only for its own addresses",
             abbreviate_list(&names)
         )
     })

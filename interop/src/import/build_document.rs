@@ -172,7 +172,7 @@ fn group_orphan_addresses(
 fn find_free_vrid(groups: &[Group], interface: &str, from: u8) -> u8 {
     let used: BTreeSet<u8> = groups
         .iter()
-        .filter(|group| group.interface == interface)
+        .filter(|group| group.advert_interface() == interface)
         .map(|group| group.vrrp.vrid)
         .collect();
     (from..=u8::MAX).chain(1..from).find(|vrid| !used.contains(vrid)).unwrap_or(from)
@@ -203,11 +203,11 @@ fn build_vips_and_services(
         {
             let mut vrrp = group.vrrp.clone();
             if index > 0 {
-                vrrp.vrid = find_free_vrid(&groups_with_vrids, &group.interface, vrrp.vrid);
+                vrrp.vrid = find_free_vrid(&groups_with_vrids, group.advert_interface(), vrrp.vrid);
                 // Only the VRID matters here; a copy of all addresses for each part would be quadratic.
                 groups_with_vrids.push(Group::with_defaults(
                     &group.name,
-                    &group.interface,
+                    group.advert_interface(),
                     vrrp.vrid,
                     group.origin,
                 ));

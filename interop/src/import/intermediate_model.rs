@@ -63,6 +63,10 @@ impl Group {
             origin,
         }
     }
+
+    pub(crate) fn advert_interface(&self) -> &str {
+        self.vrrp.interface.as_deref().unwrap_or(&self.interface)
+    }
 }
 
 /// One service on one address, or for one firewall mark.

@@ -1,5 +1,6 @@
 //! Imports keepalived configurations of any keepalived version.
 
+mod address_prefixes;
 mod agent_configs;
 mod behaviour_differences;
 mod check_sources;
@@ -13,6 +14,7 @@ mod lost_services;
 mod merge_director_configs;
 mod parser_rules;
 mod preprocess;
+mod routing_ties;
 mod script_contents;
 mod skipped_statements;
 mod source_positions;
@@ -139,9 +141,11 @@ fn import_trees(
         &mut report,
     );
     track_section::build_track_sections(&mut directors, &mut outcomes);
+    directors.iter().for_each(|director| routing_ties::report_ties(director, &mut outcomes));
     let mut document = assemble(draft, settings, &mut outcomes, &mut report);
     sources_and_labels::add_advert_sources(&directors, &mut document, &mut outcomes, &mut report);
     sources_and_labels::add_labels(&directors, &mut document, &mut outcomes, &mut report);
+    address_prefixes::keep_prefixes(&directors, &mut document, &mut outcomes, &mut report);
     report.prepend_remarks(behaviour_differences::keepalived_remarks(&directors, &document));
     script_contents::report_script_effects(trees, &document, files, &mut outcomes);
     let roles = director_roles::find_roles(trees, &document);

@@ -131,7 +131,7 @@ vrrp_instance INSIDE {
         (Dies(A), B, 0),
         (Returns(A), A, 0),
     ],
-    expected_difference: Some("the fleet advertises on eth2"),
+    expected_difference: None,
 };
 
 const KUBERNETES: Scenario = Scenario {

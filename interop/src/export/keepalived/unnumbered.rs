@@ -1,5 +1,5 @@
-//! Exports `unnumbered` VIP groups. keepalived cannot advertise on a link without an address, so their instances run on
-//! another link, and their addresses get `dev`.
+//! Exports `unnumbered` VIP groups without `vrrp.interface`. keepalived cannot advertise on a link without an address,
+//! so their instances run on another link, and their addresses get `dev`.
 
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{Document, Vip};
@@ -23,7 +23,9 @@ impl Writer {
             !vip.unnumbered || vip.is_ipv6_only() || numbered.contains(&vip.interface.as_str())
         };
         let groups = interfaces.vips(&document.vips).into_iter().filter(|vip| !vip.is_routed());
-        let (mut instances, unnumbered): (Vec<Vip>, Vec<Vip>) = groups.partition(can_advertise);
+        let groups = self.merge_virtual_routers(groups.collect());
+        let (mut instances, unnumbered): (Vec<Vip>, Vec<Vip>) =
+            groups.into_iter().partition(can_advertise);
         let links: Vec<Option<String>> = unnumbered
             .iter()
             .map(|vip| {
@@ -72,18 +74,17 @@ impl Writer {
 
     /// Adds `vip` to the instance of its set that has its VRID on `link`, or else as a new instance on that link.
     fn advertise_on(&mut self, link: String, mut vip: Vip, instances: &mut Vec<Vip>) {
-        self.address_devices.extend(vip.addresses.iter().map(|it| (*it, vip.interface.clone())));
         if std::mem::take(&mut vip.vrrp.virtual_mac) {
             self.add_note(format!("VIP group {}: the virtual MAC is omitted", vip.name));
         }
         let has_vrid =
             |it: &Vip, vrid: u8| it.interface == link && it.vrrp.vrid == vrid && !it.is_ipv6_only();
-        let has_scripts =
-            self.agent_file.notify.script.values().any(|it| it.vip.as_ref() == Some(&vip.name));
+        let has_scripts = self.has_notify_scripts(&vip);
         let host = instances
             .iter_mut()
             .find(|it| has_vrid(it, vip.vrrp.vrid) && it.failover_set == vip.failover_set);
         if let Some(host) = host.filter(|_| !has_scripts) {
+            self.record_devices(&host.name, &vip);
             // Excluded addresses keep the instance's adverts equal to the fleet's.
             host.excluded +=
                 if host.addresses.is_empty() { vip.excluded } else { vip.addresses.len() };
@@ -102,6 +103,7 @@ impl Writer {
              agents before you start keepalived",
             vip.name, vip.vrrp.vrid
         ));
+        self.record_devices(&vip.name, &vip);
         instances.push(Vip { interface: link, ..vip });
     }
 }

@@ -17,8 +17,9 @@ pub(super) struct Writer {
     pub(super) source_candidates: Vec<IpAddr>,
     /// Paths that file checks read. Their `track_file` blocks are numbered in this order.
     pub(super) file_check_paths: Vec<String>,
-    /// The interface of each VIP whose instance advertises on another one.
-    pub(super) address_devices: BTreeMap<IpAddr, String>,
+    /// The interfaces of the VIPs whose instance may advertise on another one, by the instance's group and the address.
+    /// Only a link-local address can have several.
+    pub(super) address_devices: BTreeMap<(String, IpAddr), Vec<String>>,
 }
 
 impl Writer {

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{CheckKind, Document, Forwarding, NoQuorum};
+use lvsmesh_core::model::{CheckKind, Document, Forwarding, NoQuorum, Peers, Vip};
 
+use super::address_prefixes;
 use super::interpret::DirectorConfig;
 use crate::agent_config::Section;
 use crate::import::behaviour_differences::{abbreviate_list, standby_remark};
@@ -65,6 +66,26 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
         ));
     }
     remarks.extend(standby_remark(document));
+    remarks.extend(address_prefixes::remarks(document));
+    if document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast) {
+        remarks.push(
+            "unicast adverts also go to the addresses with which the other directors have joined the fleet".to_owned(),
+        );
+    }
+    if document.vips.iter().any(|vip| vip.vrrp.virtual_mac) {
+        remarks.push(
+            "packets for a virtual MAC arrive on a device `lvsvr*`, and leave by the group's interface: adapt firewall \
+             rules that name keepalived's devices, such as `vrrp*`"
+                .to_owned(),
+        );
+    }
+    let is_mixed = |vip: &Vip| vip.addresses.iter().any(|it| it.is_ipv6() != vip.is_ipv6_only());
+    for vip in document.vips.iter().filter(|vip| vip.vrrp.virtual_mac && is_mixed(vip)) {
+        remarks.push(format!(
+            "{}: addresses of the other family get the virtual MAC too, where keepalived may use the interface's own",
+            vip.name
+        ));
+    }
     if document
         .pools
         .iter()

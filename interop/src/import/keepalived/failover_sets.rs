@@ -231,7 +231,7 @@ impl Sets<'_> {
         let units = self.units;
         for (index, unit) in units.iter().enumerate() {
             let routes = unit.instances.iter().flat_map(|(_, it)| &it.routes);
-            for source in routes.filter_map(|route| route.source) {
+            for source in routes.filter_map(|line| line.item.source) {
                 let Some(&owner) = owners.get(&source) else { continue };
                 let reason = format!("{source} is the source address of a route");
                 self.merge(owner, index, &reason, outcomes);

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use lvsmesh_core::document::faults;
 use lvsmesh_core::model::{Document, Vip, VipRoute, VipRule};
 
-use super::interpret::{DirectorConfig, VrrpInstance};
+use super::interpret::{DirectorConfig, RoutingLine, VrrpInstance};
 use crate::import::statement_results::Outcomes;
 
 /// An interface's name in the document, and in a director's file.
@@ -59,7 +59,7 @@ pub(super) fn interface_mapping(
 ) -> BTreeMap<String, String> {
     // Addresses come first, so that they win a conflict.
     let mut pairs: Vec<(NamePair<'_>, usize)> = Vec::new();
-    for pairs_of in [address_pairs, routing_pairs] {
+    for pairs_of in [address_pairs, advert_pairs, routing_pairs] {
         for instance in &director.instances {
             pairs.extend(
                 pairs_of(instance, document).into_iter().map(|it| (it, instance.statement_id)),
@@ -123,6 +123,11 @@ fn address_pairs<'a>(instance: &'a VrrpInstance, document: &'a Document) -> Vec<
     pairs
 }
 
+fn advert_pairs<'a>(instance: &'a VrrpInstance, document: &'a Document) -> Vec<NamePair<'a>> {
+    let name = find_vip_group(instance, document).and_then(|vip| vip.vrrp.interface.as_ref());
+    Vec::from_iter(name.map(|name| (name, &instance.interface)))
+}
+
 fn routing_pairs<'a>(instance: &'a VrrpInstance, document: &'a Document) -> Vec<NamePair<'a>> {
     let Some(vip) = find_vip_group(instance, document) else { return Vec::new() };
     let mut pairs = pair_equal_items(&vip.routes, &instance.routes, |route| {
@@ -137,10 +142,11 @@ fn routing_pairs<'a>(instance: &'a VrrpInstance, document: &'a Document) -> Vec<
 /// Pairs the interfaces of items that are otherwise equal. `split` returns an item's interface and the rest of it.
 fn pair_equal_items<'a, T: PartialEq>(
     in_document: &'a [T],
-    in_file: &'a [T],
+    in_file: &'a [RoutingLine<T>],
     split: impl Fn(&'a T) -> Option<(&'a String, T)>,
 ) -> Vec<NamePair<'a>> {
-    let mut unpaired: Vec<(&String, T)> = in_file.iter().filter_map(&split).collect();
+    let mut unpaired: Vec<(&String, T)> =
+        in_file.iter().filter_map(|line| split(&line.item)).collect();
     let pairs = in_document.iter().filter_map(&split).filter_map(|(name, item)| {
         let equal = unpaired.iter().enumerate().filter(|(_, (_, other))| *other == item);
         let (index, _) = equal.min_by_key(|(_, (local, _))| *local != name)?;
@@ -158,6 +164,7 @@ fn is_mappable(name: &str) -> bool {
 /// Whether two of the document's interfaces have groups with the same VRID and address family.
 fn share_vrid(first: &str, second: &str, document: &Document) -> bool {
     let key = |vip: &Vip| (vip.vrrp.vrid, vip.addresses.first().is_some_and(|it| it.is_ipv6()));
-    let keys: Vec<_> = document.held().filter(|vip| vip.interface == first).map(key).collect();
-    document.held().any(|vip| vip.interface == second && keys.contains(&key(vip)))
+    let advertised_on = |name| document.held().filter(move |vip| vip.advert_interface() == name);
+    let keys: Vec<_> = advertised_on(first).map(key).collect();
+    advertised_on(second).any(|vip| keys.contains(&key(vip)))
 }

@@ -18,6 +18,7 @@ mod script;
 mod takeover;
 mod track;
 mod value;
+mod virtual_mac_devices;
 mod virtual_server;
 mod vrrp;
 mod weight_rule;
@@ -31,6 +32,7 @@ pub(super) use listen::Listen;
 pub(super) use mail::MailSettings;
 pub(super) use notify::NotifyScript;
 pub(super) use real_server::RealServerConfig;
+pub(super) use routing::RoutingLine;
 pub(super) use script::insert_placeholders;
 pub(super) use track::{TrackedItem, Tracking, format_agent_duration};
 pub(super) use virtual_server::{Netmask, VirtualServerConfig};
@@ -92,6 +94,7 @@ pub(super) fn parse_director_config(
     nodes: &[Node],
     outcomes: &mut Outcomes,
 ) -> DirectorConfig {
+    let nodes = &*virtual_mac_devices::replace_names(nodes, outcomes);
     let mut director =
         DirectorConfig { name, main_file_name: label.to_string(), ..DirectorConfig::default() };
     let mut defaults = vrrp::InstanceDefaults::default();
@@ -99,10 +102,11 @@ pub(super) fn parse_director_config(
         parse_global_defs(node, &mut director, &mut defaults, outcomes);
     }
     let mut groups = listen::VirtualServerGroups::from_nodes(nodes);
+    let mut rule_counter = routing::RuleCounter::default();
     for node in nodes {
         match node.keyword() {
             "vrrp_instance" => {
-                let instance = vrrp::parse_instance(node, &defaults, outcomes);
+                let instance = vrrp::parse_instance(node, &defaults, &mut rule_counter, outcomes);
                 parse_legacy_sync_daemon(node, &mut director, outcomes);
                 director.instances.extend(instance);
             }

@@ -9,7 +9,7 @@ use lvsmesh_core::document::changes;
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
     Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, Pool, PoolSource, RealServer,
-    Scheduler, VipRoute, VipRule, Vrrp, text,
+    Scheduler, VipRoute, VipRule, Vrrp, VrrpVersion, text,
 };
 
 use super::failover_sets::{self, Instances, Placement};
@@ -286,11 +286,11 @@ fn merge_instance(
         let unless_own_interface = |name: Option<String>| {
             name.filter(|name| *name != vrrp_instance.interface).map(|_| String::new())
         };
-        let routes = vrrp_instance.routes.iter().map(|it| VipRoute {
+        let routes = vrrp_instance.routes.iter().map(|line| &line.item).map(|it| VipRoute {
             interface: unless_own_interface(it.interface.clone()),
             ..it.clone()
         });
-        let rules = vrrp_instance.rules.iter().map(|it| VipRule {
+        let rules = vrrp_instance.rules.iter().map(|line| &line.item).map(|it| VipRule {
             interface: it.interface.as_ref().map(|_| String::new()),
             ..it.clone()
         });
@@ -365,6 +365,8 @@ fn shared_settings(instance: &VrrpInstance) -> VrrpInstance {
     for address in &mut shared.addresses {
         address.statement_id = 0;
     }
+    shared.routes.iter_mut().for_each(|line| line.statement_id = 0);
+    shared.rules.iter_mut().for_each(|line| line.statement_id = 0);
     shared
 }
 
@@ -382,6 +384,9 @@ impl MergedGroup {
         let mut vrrp = self.instance.vrrp.clone();
         let highest = self.members.iter().map(|member| member.priority).max();
         vrrp.priority = highest.unwrap_or(vrrp.priority).min(254);
+        vrrp.interface =
+            self.instance.shares_advert_link().then(|| self.instance.interface.clone());
+        let is_ipv6 = self.instance.is_ipv6();
         let Placement { failover_set, directors, preference, .. } = self.placement;
         let VrrpInstance { name, interface, addresses, garp, statement_id, routes, rules, .. } =
             self.instance;
@@ -435,9 +440,38 @@ impl MergedGroup {
             }
         }
         if let Some(main) = groups.iter_mut().min_by_key(|group| group.unnumbered) {
-            (main.routes, main.rules) = (routes, rules);
+            main.routes = routes.into_iter().map(|line| line.item).collect();
+            main.rules = rules.into_iter().map(|line| line.item).collect();
         }
+        groups.iter_mut().for_each(|group| advertise_if_all_excluded(group, is_ipv6));
         groups
+    }
+}
+
+/// Prepares a group whose addresses are all excluded for advertising them, which the document requires. `is_ipv6` is
+/// the family of the instance's own adverts.
+fn advertise_if_all_excluded(group: &mut Group, is_ipv6: bool) {
+    let mut addresses = group.addresses.iter().map(|(address, _)| *address);
+    if group.excluded.is_empty() || !addresses.clone().all(|it| group.excluded.contains(&it)) {
+        return;
+    }
+    let mut is_ipv6_only = addresses.clone().all(|it| it.is_ipv6());
+    if group.vrrp.interface.is_some() {
+        // The groups of a virtual router share the room in its adverts, so each takes as little as it can.
+        let of_family = addresses.clone().find(|it| it.is_ipv6() == is_ipv6);
+        if let Some(address) = of_family.or_else(|| addresses.next()) {
+            group.excluded.remove(&address);
+            is_ipv6_only = address.is_ipv6();
+        }
+    }
+    if is_ipv6_only != is_ipv6 {
+        // The instance's peers and password belong to the other family.
+        group.vrrp.peers = Peers::Multicast;
+        group.vrrp.auth = None;
+        // The link of an IPv6 instance need not have an IPv4 address.
+        group.unnumbered |= is_ipv6;
+        group.vrrp.version = VrrpVersion::V3;
+        group.vrrp.advert_interval = group.vrrp.advert_interval.min(*limits::ADVERT_V3.end());
     }
 }
 

@@ -66,7 +66,7 @@ fn add_advert_source(
     result
 }
 
-/// Whether `vip` was built from the addresses on the instance's own interface.
+/// Whether `vip` was built from addresses of the instance, and is advertised on the instance's own interface.
 fn is_advertised_by(instance: &VrrpInstance, vip: &Vip) -> bool {
     if instance.addresses.is_empty() {
         return vip.addresses.is_empty() && vip.vrrp.vrid == instance.vrrp.vrid;
@@ -77,7 +77,8 @@ fn is_advertised_by(instance: &VrrpInstance, vip: &Vip) -> bool {
             && (vip.scoped(address).1.is_none()
                 || (vip.served().next().is_none() && vip.vrrp.vrid == instance.vrrp.vrid))
     };
-    instance.addresses.iter().any(|it| it.interface.is_none() && is_same(it.address))
+    let mut lines = instance.addresses.iter();
+    lines.any(|it| (it.interface.is_none() || vip.vrrp.interface.is_some()) && is_same(it.address))
 }
 
 /// Collects the address labels in `labels`. Where the files differ, the first label is used.

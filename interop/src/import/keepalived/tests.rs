@@ -1,3 +1,4 @@
+mod advert_links;
 mod check_sources;
 mod escapes;
 mod exact_tracking;
@@ -15,10 +16,13 @@ mod newer_keywords;
 mod omega;
 mod other_setups;
 mod parser_rules;
+mod prefixes;
 mod review;
 mod roles;
+mod routing;
 mod scripts;
 mod sources_and_labels;
+mod virtual_mac_devices;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -71,6 +75,29 @@ fn service_conf(settings: &str, body: &str) -> String {
 /// Returns `INSTANCE_CONF` with `settings` in place of `nopreempt`.
 fn instance_with(settings: &str) -> String {
     INSTANCE_CONF.replace("nopreempt", settings)
+}
+
+/// Returns the instance `v{vrid}` on `eth0`, with these lines of `virtual_ipaddress` and further `settings`.
+fn router_conf(vrid: u8, addresses: &str, settings: &str) -> String {
+    format!(
+        "vrrp_instance v{vrid} {{\ninterface eth0\nvirtual_router_id {vrid}\n\
+         virtual_ipaddress {{\n{addresses}\n}}\n{settings}\n}}\n"
+    )
+}
+
+fn block(keyword: &str, lines: &str) -> String {
+    format!("{keyword} {{\n{lines}\n}}\n")
+}
+
+/// Asserts that `--strict` passes, or else that it fails with a remark that contains `difference`.
+#[track_caller]
+fn assert_difference(import: &Import, difference: Option<&str>) {
+    let report = import.report.text();
+    assert!(!import.report.has_loss(), "{report}");
+    assert_eq!(import.report.differs, difference.is_some(), "{report}");
+    let mut differences =
+        import.report.remarks.iter().filter(|it| it.starts_with("behaves differently"));
+    assert!(difference.is_none_or(|words| differences.any(|it| it.contains(words))), "{report}");
 }
 
 fn import_two(first: &str, second: &str) -> Import {

@@ -52,7 +52,6 @@ vrrp_instance VI_1 {
         (Switch("ip link set eth1-lvs-1 down"), B, 0),
         (Switch("ip link set eth1-lvs-1 up"), A, 0),
     ],
-    expected_difference: Some("the fleet advertises on eth0"),
     ..DIRECT_CABLE
 };
 

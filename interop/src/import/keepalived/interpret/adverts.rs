@@ -53,7 +53,22 @@ pub(super) fn report_differences(
 
 fn report_addresses(instance: &VrrpInstance, outcomes: &mut Outcomes) {
     let VrrpInstance { name, interface, addresses, statement_id, .. } = instance;
-    for other in addresses.iter().flat_map(|it| &it.interface) {
+    if !addresses.is_empty() && addresses.iter().all(|it| it.is_excluded) {
+        let cause = format!(
+            "{name}: keepalived's adverts list no address, and it rejects the fleet's, which list excluded ones"
+        );
+        report_obstacle(*statement_id, &cause, outcomes);
+    } else {
+        for link in instance.excluded_only_interfaces() {
+            let cause = format!(
+                "{name}: keepalived's adverts list no address of {link}, but the fleet must advertise one"
+            );
+            report_obstacle(*statement_id, &cause, outcomes);
+        }
+    }
+    let shares_advert_link = instance.shares_advert_link();
+    let other_links = addresses.iter().flat_map(|it| &it.interface);
+    for other in other_links.filter(|_| !shares_advert_link) {
         let cause = format!(
             "{name}: keepalived advertises its VIPs for {other} on {interface}, but the fleet advertises on {other}"
         );

@@ -9,49 +9,115 @@ use lvsmesh_core::model::{Document, MAIN_TABLE, Vip, VipRoute, VipRule};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// Priority that keepalived gives to the first rule without one. Each further such rule gets one less.
+/// Priority that keepalived gives to a file's first rule of each family that has none.
 const FIRST_RULE_PRIORITY: u32 = 16384;
 
-/// Parses the routes and rules of an instance. A line with any unsupported part is reported and skipped.
-pub(super) fn parse_routes_and_rules(
-    instance: &Node,
-    outcomes: &mut Outcomes,
-) -> (Vec<VipRoute>, Vec<VipRule>) {
-    let lines = |keyword: &'static str| {
-        instance
-            .children
-            .iter()
-            .filter(move |node| node.keyword() == keyword)
-            .flat_map(|node| &node.children)
-    };
-    let placeholder_vip = || Vip::new("a", "eth0", 1, vec![IpAddr::from([192, 0, 2, 1])]);
-    let mut validate = |line: &Node, vip: Result<Vip, String>| {
-        let valid = vip.and_then(|vip| {
-            let faults = faults(&Document { vips: vec![vip.clone()], ..Document::default() });
-            let vip_fault = faults.iter().find(|fault| fault.path.starts_with("vips"));
-            vip_fault.map_or(Ok(vip), |fault| Err(fault.message.clone()))
+/// A line of `virtual_routes` or `virtual_rules`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RoutingLine<T> {
+    pub item: T,
+    /// Whether the instance fails with the line's interface. `no_track` clears it.
+    pub is_tracked: bool,
+    /// Whether keepalived skips the route if there is one with the same destination and metric, as `add` asks.
+    pub is_exclusive: bool,
+    pub statement_id: usize,
+}
+
+impl<T> RoutingLine<T> {
+    fn new(item: T, line: &Node) -> Self {
+        let has_word = |word: &str| line.words.iter().any(|it| it == word);
+        let (is_tracked, is_exclusive) = (!has_word("no_track"), has_word("add"));
+        Self { item, is_tracked, is_exclusive, statement_id: line.id }
+    }
+}
+
+/// The number of rules without a priority that one file has had so far, for IPv4 and for IPv6.
+#[derive(Debug, Default)]
+pub(super) struct RuleCounter([u32; 2]);
+
+impl RuleCounter {
+    /// Counts down, so that a later rule wins.
+    fn next_priority(&mut self, is_ipv6: bool) -> u32 {
+        let count = &mut self.0[usize::from(is_ipv6)];
+        *count += 1;
+        (FIRST_RULE_PRIORITY + 1).saturating_sub(*count)
+    }
+}
+
+/// Parses the routes of an instance. A line with any unsupported part is reported and skipped.
+pub(super) fn parse_routes(instance: &Node, outcomes: &mut Outcomes) -> Vec<RoutingLine<VipRoute>> {
+    let mut routes = Vec::new();
+    for line in list_lines(instance, "virtual_routes") {
+        let route = parse_route(&line.words);
+        if route.as_ref().is_ok_and(|it| it.to.addr().is_ipv4() && it.to != it.to.trunc()) {
+            outcomes.mark_corrected(
+                line.id,
+                "skipped: the kernel refuses a destination with bits set after its prefix",
+            );
+            continue;
+        }
+        let route = route.and_then(|route| {
+            let route = VipRoute { to: route.to.trunc(), ..route };
+            validate(vec![route.clone()], Vec::new())?;
+            Ok(route)
         });
-        valid.map_err(|reason| outcomes.mark_unsupported(line.id, reason)).ok()
+        match route {
+            Ok(route) => routes.push(RoutingLine::new(route, line)),
+            Err(reason) => outcomes.mark_unsupported(line.id, reason),
+        }
+    }
+    routes
+}
+
+/// Parses the rules of an instance, like [`parse_routes`].
+pub(super) fn parse_rules(
+    instance: &Node,
+    counter: &mut RuleCounter,
+    outcomes: &mut Outcomes,
+) -> Vec<RoutingLine<VipRule>> {
+    let mut rules = Vec::new();
+    for line in list_lines(instance, "virtual_rules") {
+        let has_table = line.words.iter().any(|word| word == "table" || word == "lookup");
+        if !has_table && parse_rule(&line.words, &mut RuleCounter::default()).is_ok() {
+            outcomes.mark_corrected(line.id, "skipped: keepalived ignores a rule without `table`");
+            continue;
+        }
+        let rule = parse_rule(&line.words, counter).and_then(|rule| {
+            validate(Vec::new(), vec![rule.clone()])?;
+            Ok(rule)
+        });
+        match rule {
+            Ok(rule) => {
+                if line.words.windows(2).any(|pair| pair[0] == "inet" || pair[0] == "inet6") {
+                    let note = "keepalived 2.2.7 ignores a rule in which `inet` or `inet6` is not the last word, but \
+                                the fleet adds it";
+                    outcomes.mark_behaviour_change(line.id, note);
+                }
+                rules.push(RoutingLine::new(rule, line));
+            }
+            Err(reason) => outcomes.mark_unsupported(line.id, reason),
+        }
+    }
+    rules
+}
+
+fn list_lines<'a>(instance: &'a Node, keyword: &'a str) -> impl Iterator<Item = &'a Node> {
+    let lists = instance.children.iter().filter(move |node| node.keyword() == keyword);
+    lists.flat_map(|node| &node.children)
+}
+
+/// Returns the first fault that a VIP group with these routes and rules would have.
+fn validate(routes: Vec<VipRoute>, rules: Vec<VipRule>) -> Result<(), String> {
+    let vip = Vip { routes, rules, ..Vip::new("a", "eth0", 1, vec![IpAddr::from([192, 0, 2, 1])]) };
+    let faults = faults(&Document { vips: vec![vip], ..Document::default() });
+    let Some(fault) = faults.into_iter().find(|fault| fault.path.starts_with("vips")) else {
+        return Ok(());
     };
-    let (mut routes, mut rules, mut priority) = (Vec::new(), Vec::new(), FIRST_RULE_PRIORITY + 1);
-    for line in lines("virtual_routes") {
-        let vip =
-            parse_route(&line.words).map(|route| Vip { routes: vec![route], ..placeholder_vip() });
-        routes.extend(validate(line, vip).into_iter().flat_map(|vip| vip.routes));
-    }
-    for line in lines("virtual_rules") {
-        let vip = parse_rule(&line.words, &mut priority)
-            .map(|rule| Vip { rules: vec![rule], ..placeholder_vip() });
-        rules.extend(validate(line, vip).into_iter().flat_map(|vip| vip.rules));
-    }
-    let has_word = |line: &Node, word: &str| line.words.iter().any(|it| it == word);
-    for line in
-        lines("virtual_routes").filter(|line| has_word(line, "no_track") && has_word(line, "dev"))
-    {
-        outcomes
-            .mark_behaviour_change(line.id, "a route's interface is tracked despite `no_track`");
-    }
-    (routes, rules)
+    Err(if fault.path.ends_with(".onlink") {
+        "`onlink` needs `via` and `dev`".to_owned()
+    } else {
+        fault.message
+    })
 }
 
 fn parse_route(words: &[String]) -> Result<VipRoute, String> {
@@ -75,6 +141,7 @@ fn parse_route(words: &[String]) -> Result<VipRoute, String> {
             // The scope follows from the gateway, and the protocol is lvsmesh's own.
             "scope" | "proto" | "protocol" => drop(next_value()?),
             "blackhole" => route.blackhole = true,
+            "onlink" => route.onlink = true,
             "inet6" => ipv6 = true,
             "to" | "unicast" | "inet" | "add" | "prepend" | "replace" | "no_track" => {}
             "default" | "any" | "all" => to = Some(None),
@@ -90,7 +157,7 @@ fn parse_route(words: &[String]) -> Result<VipRoute, String> {
     Ok(VipRoute { to: to.ok_or("missing destination")?.unwrap_or(default), ..route })
 }
 
-fn parse_rule(words: &[String], last_auto_priority: &mut u32) -> Result<VipRule, String> {
+fn parse_rule(words: &[String], counter: &mut RuleCounter) -> Result<VipRule, String> {
     let (mut from, mut to, mut priority) = (None, None, None);
     let mut rule = VipRule {
         priority: 0,
@@ -106,13 +173,13 @@ fn parse_rule(words: &[String], last_auto_priority: &mut u32) -> Result<VipRule,
         let parse_selector = |text| {
             Some(text)
                 .filter(|it| !["all", "any", "default"].contains(it))
-                .map(parse_network)
+                .map(|it| parse_network(it).map(|network| network.trunc()))
                 .transpose()
         };
         match word {
             "from" => from = parse_selector(next_value()?)?.or(from),
             "to" => to = parse_selector(next_value()?)?,
-            "inet" => {}
+            "inet" | "no_track" => {}
             "inet6" => from = from.or(Some(Ipv6Net::default().into())),
             "iif" | "dev" => rule.interface = Some(next_value()?.to_owned()),
             "fwmark" => {
@@ -126,11 +193,9 @@ fn parse_rule(words: &[String], last_auto_priority: &mut u32) -> Result<VipRule,
             _ => return Err(format!("`{word}` is not supported in a rule")),
         }
     }
-    let priority = priority.unwrap_or_else(|| {
-        *last_auto_priority = last_auto_priority.saturating_sub(1);
-        *last_auto_priority
-    });
-    Ok(VipRule { priority, from: from.unwrap_or_else(|| VipRule::any_source(to)), to, ..rule })
+    let from = from.unwrap_or_else(|| VipRule::any_source(to));
+    let priority = priority.unwrap_or_else(|| counter.next_priority(from.addr().is_ipv6()));
+    Ok(VipRule { priority, from, to, ..rule })
 }
 
 fn parse_value<T: std::str::FromStr>(text: &str) -> Result<T, String> {
@@ -138,9 +203,7 @@ fn parse_value<T: std::str::FromStr>(text: &str) -> Result<T, String> {
 }
 
 fn parse_network(text: &str) -> Result<IpNet, String> {
-    parse_value::<IpNet>(text)
-        .map(|it| it.trunc())
-        .or_else(|_| parse_value::<IpAddr>(text).map(IpNet::from))
+    parse_value::<IpNet>(text).or_else(|_| parse_value::<IpAddr>(text).map(IpNet::from))
 }
 
 fn parse_table(text: &str) -> Result<u32, String> {

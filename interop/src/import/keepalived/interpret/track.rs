@@ -157,9 +157,11 @@ pub(super) fn parse_tracking(
             .filter_map(|(name, is_tracked)| is_tracked.then_some(name));
         let other_interfaces =
             instance.addresses.iter().filter(|it| it.is_tracked).flat_map(|it| &it.interface);
+        let routes = instance.routes.iter().filter(|line| line.is_tracked);
+        let rules = instance.rules.iter().filter(|line| line.is_tracked);
         let other_interfaces = other_interfaces
-            .chain(instance.routes.iter().flat_map(|route| &route.interface))
-            .chain(instance.rules.iter().flat_map(|rule| &rule.interface));
+            .chain(routes.flat_map(|line| &line.item.interface))
+            .chain(rules.flat_map(|line| &line.item.interface));
         for name in other_interfaces
             .filter(|name| **name != instance.interface)
             .chain(primaries)

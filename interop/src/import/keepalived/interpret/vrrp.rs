@@ -1,5 +1,6 @@
 //! Parses `vrrp_instance` blocks.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use lvsmesh_core::model::{
     Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
+use super::routing::{RoutingLine, RuleCounter};
 use super::track::Tracking;
 use super::{authentication, election, garp, inherited_flags, routing, takeover, value};
 use crate::import::keepalived::syntax_tree::Node;
@@ -40,8 +42,8 @@ pub(crate) struct VrrpInstance {
     pub tracking: Tracking,
     /// The default set until the files of all directors are merged.
     pub failover_set: SetName,
-    pub routes: Vec<VipRoute>,
-    pub rules: Vec<VipRule>,
+    pub routes: Vec<RoutingLine<VipRoute>>,
+    pub rules: Vec<RoutingLine<VipRule>>,
     /// The address in `mcast_src_ip` or `unicast_src_ip`, and its statement ID.
     pub advert_source: Option<(IpAddr, usize)>,
     pub statement_id: usize,
@@ -55,6 +57,23 @@ impl VrrpInstance {
     /// Returns the first address on the instance's own interface, or else its first address.
     pub(crate) fn main_address(&self) -> Option<IpAddr> {
         self.addresses.iter().min_by_key(|it| it.interface.is_some()).map(|it| it.address)
+    }
+
+    /// Returns the interfaces whose addresses are all excluded. Their VIP groups must still advertise one.
+    pub(crate) fn excluded_only_interfaces(&self) -> BTreeSet<&String> {
+        let interfaces = |is_excluded: bool| -> BTreeSet<&String> {
+            let lines = self.addresses.iter().filter(|it| it.is_excluded == is_excluded);
+            lines.map(|it| it.interface.as_ref().unwrap_or(&self.interface)).collect()
+        };
+        &interfaces(true) - &interfaces(false)
+    }
+
+    /// Whether the instance has addresses on other interfaces, and their groups can be one virtual router on its own.
+    pub(crate) fn shares_advert_link(&self) -> bool {
+        let advertised = self.addresses.iter().filter(|it| !it.is_excluded).count();
+        self.addresses.iter().any(|it| it.interface.is_some())
+            && !self.vrrp.virtual_mac
+            && limits::VIP_ADDRESSES.contains(&(advertised + self.excluded_only_interfaces().len()))
     }
 
     /// Returns the name and statement ID of the instance's sync group, or its own if it is in none.
@@ -93,6 +112,7 @@ pub(crate) struct VirtualAddress {
 pub(super) fn parse_instance(
     block: &Node,
     defaults: &InstanceDefaults,
+    rule_counter: &mut RuleCounter,
     outcomes: &mut Outcomes,
 ) -> Option<VrrpInstance> {
     let Some(name) = block.value(1) else {
@@ -203,7 +223,8 @@ pub(super) fn parse_instance(
         takeover::report_obstacle(node.id, "the fleet uses only version 3 for IPv6", outcomes);
     }
     let peers = parse_peers(block, is_ipv6, outcomes);
-    let (routes, rules) = routing::parse_routes_and_rules(block, outcomes);
+    let routes = routing::parse_routes(block, outcomes);
+    let rules = routing::parse_rules(block, rule_counter, outcomes);
     let vrrp = Vrrp {
         vrid,
         version,
@@ -222,14 +243,6 @@ pub(super) fn parse_instance(
         .filter(|node| !is_strict && node.words.iter().any(|keyword| keyword.contains(':')))
     {
         outcomes.mark_behaviour_change(node.id, "a custom MAC address is not supported: the standard VRRP virtual MAC (RFC 9568) is used");
-    }
-    let names_device = |word: &String| !word.contains(':') && word != "netlink_notify_msg";
-    if let Some(node) = block.child("use_vmac").filter(|it| it.words[1..].iter().any(names_device))
-    {
-        outcomes.mark_changed(
-            node.id,
-            "the device's name and `group` are not supported: adapt firewall rules and routes that use them",
-        );
     }
     Some(VrrpInstance {
         name: name.to_owned(),
@@ -366,6 +379,13 @@ fn parse_virtual_address(
     if let Some(name) = &other_interface {
         notes.push(format!("imported into a VIP group on interface {name}"));
     }
+    let untracked_interface = other_interface.as_ref().filter(|_| !is_tracked);
+    if let Some(name) = untracked_interface {
+        notes.push(format!(
+            "despite `no_track`, a director on which {name} is down counts as worse: if the link is down on \
+             standbys, `lvsctl failover` and failback refuse, and the status is DEGRADED. Keep it up on all directors"
+        ));
+    }
     let uses_virtual_mac = has_virtual_mac && other_interface.is_none();
     if let Some(reason) =
         label.as_deref().and_then(|label| label_fault(label, address, uses_virtual_mac))
@@ -380,7 +400,7 @@ fn parse_virtual_address(
              connections to it fail. If they need it, set `vrrp.virtual_mac: false` and `attach: address`"
         ));
     }
-    if hidden_device.is_some() || is_only_gateway {
+    if hidden_device.is_some() || is_only_gateway || untracked_interface.is_some() {
         outcomes.mark_behaviour_change(line.id, notes.join("; "));
     } else if !notes.is_empty() {
         outcomes.mark_changed(line.id, notes.join("; "));

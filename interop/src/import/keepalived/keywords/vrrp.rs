@@ -60,7 +60,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
         "check_unicast_src",
         "any router outside the fleet counts as external, whether or not it is listed as a unicast peer",
     ),
-    imported(
+    changed(
         "use_vmac",
         "`vips[].vrrp.virtual_mac`; lvsmesh names the device, and the VIP is on `lo`",
     ),
@@ -81,7 +81,10 @@ pub(super) const INSTANCE: &[Keyword] = &[
     imported("no_virtual_ipaddress", "`addresses: []`").newer_versions_only(),
     imported("virtual_routes", "`vips[].routes`").with_list(),
     imported("virtual_rules", "`vips[].rules`").with_list(),
-    not_needed("promote_secondaries", "VIPs are /32 addresses, so none is a secondary address"),
+    not_needed(
+        "promote_secondaries",
+        "the agent sets the sysctl itself while a VIP has its prefix",
+    ),
     changed(
         "dont_track_primary",
         "without this link the other VIPs stay up, but a director that has it is preferred",

@@ -118,12 +118,7 @@ fn sync_group_names_its_set_and_keeps_groups_of_other_interfaces() {
         instance("inside", 3, "LOW", "").replace("10.0.3.1", "10.0.3.1\n 10.0.4.1 dev eth2");
     for (name, set) in [("Back_End", "back-end"), ("default", "default-2")] {
         let imported = import_pair(&(sync_group(name, "db\n inside") + &active_active() + &inside));
-        let mut differences = imported.report.remarks.clone();
-        differences.retain(|it| it.starts_with("behaves differently"));
-        assert!(
-            matches!(&differences[..], [only] if only.contains("advertises on eth2")),
-            "{differences:?}"
-        );
+        assert_difference(&imported, None);
         let sets: Vec<String> =
             imported.document.vips.iter().map(|vip| vip.failover_set.to_string()).collect();
         assert_eq!(sets, ["default", set, set, set]);

@@ -94,7 +94,8 @@ fn obstacle_to_a_takeover_fails_strict_and_gives_the_steps() {
         instance_with("state MASTER"),
         instance_with("mcast_dst_ip 224.0.0.19"),
         global("vrrp_mcast_group4 224.0.0.19") + INSTANCE_CONF,
-        INSTANCE_CONF.replace("10.0.0.2", "10.0.0.2 dev eth1"),
+        instance_with("use_vmac").replace("10.0.0.2", "10.0.0.2 dev eth1"),
+        INSTANCE_CONF.replace("virtual_ipaddress", "virtual_ipaddress_excluded"),
         INSTANCE_CONF.replace("10.0.0.2", &many.join("\n")),
         instance_with("version 2").replace("10.0.0.", "fd00::"),
     ] {

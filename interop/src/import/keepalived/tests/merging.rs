@@ -41,9 +41,10 @@ fn every_interface_name_is_mapped() {
 #[test]
 fn name_that_cannot_be_mapped_is_a_difference() {
     let split = INSTANCE_CONF.replace("10.0.0.2", "10.0.0.2 dev eth1");
+    let with_virtual_mac = split.replace("nopreempt", "use_vmac");
     for (first, second, expected) in [
         (INSTANCE_CONF, split.as_str(), "it is eth0 elsewhere"),
-        (&split, INSTANCE_CONF, "the same VRID"),
+        (&with_virtual_mac, INSTANCE_CONF, "the same VRID"),
         (&split, &split.replace("eth1", "eth1:0"), "does not accept"),
     ] {
         let imported = import_two(first, second);

@@ -66,10 +66,12 @@ fn checksum_has_a_global_default_and_can_be_turned_off() {
 
 #[test]
 fn name_and_group_of_a_virtual_mac_device_are_reported() {
-    for (options, is_reported) in [("", false), ("name vmac0", true), ("group 7", true)] {
+    for (options, note) in
+        [("", "of vrrp."), ("name vmac0", "of vmac0"), ("group 7", "`group` is ignored")]
+    {
         let Import { document, report, .. } = import_with("", &format!("use_vmac {options}"));
         assert!(document.vips[0].vrrp.virtual_mac);
-        assert_eq!(report.text().contains("changed        use_vmac"), is_reported, "{options}");
+        assert!(report.text().contains(note), "{options}");
     }
 }
 

@@ -136,18 +136,6 @@ fn tracked_scripts_are_written_to_agent_toml() {
 }
 
 #[test]
-fn vip_on_a_different_interface_than_its_adverts_is_reported() {
-    let text = instance_conf("a", 9, 100, "").replace("198.51.100.9", "198.51.100.9 dev bond1");
-    let imported = import_conf(&text);
-    assert_eq!(imported.document.vips[0].interface, "bond1");
-    assert!(
-        remarks_text(&imported).contains("stop keepalived on the backups"),
-        "{}",
-        remarks_text(&imported)
-    );
-}
-
-#[test]
 fn smtp_check_is_imported_with_helo_name_and_timing() {
     let check = "  SMTP_CHECK {\n   helo_name x\n   retry 4\n   connect_timeout 2\n  }\n";
     let imported =

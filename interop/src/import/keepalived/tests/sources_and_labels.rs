@@ -54,7 +54,7 @@ fn unusable_source_or_label_is_reported_and_keeps_the_service() {
     let cases = [
         ("mcast_src_ip 10.0.0.1", "10.0.0.1", "10.0.0.1 is a VIP"),
         ("mcast_src_ip fd00::1", "10.0.0.1", "the group's adverts use IPv4"),
-        ("mcast_src_ip 10.9.0.1", "10.0.0.1 dev eth1", "no VIP group is advertised on"),
+        ("use_vmac\nmcast_src_ip 10.9.0.1", "10.0.0.1 dev eth1", "no VIP group is advertised on"),
         ("use_vmac", "10.0.0.1 label eth0:1", "label eth0:1 is ignored: with a virtual MAC"),
         ("", "10.0.0.1 label eth0:0123456789a", "longer than 15 bytes"),
     ];

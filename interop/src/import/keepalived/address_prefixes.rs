@@ -1,0 +1,117 @@
+//! Decides which VIPs keep their prefix length on the holder, and reports those that do not.
+//!
+//! The prefix matters only in a subnet where the machine has no address of its own, and a file does not list those. The
+//! agent finds that out for `keep_prefix`, so every group that can have the key gets it. A group with
+//! `attach: responder` cannot, and is changed or fails `--strict` only if it seems to be a router's way out.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use lvsmesh_core::model::{Attach, Document, Vip};
+use lvsmesh_core::vip_engine::internal::prefix_candidates;
+
+use super::interpret::{DirectorConfig, VrrpInstance};
+use crate::import::behaviour_differences::abbreviate_list;
+use crate::import::report::Report;
+use crate::import::statement_results::Outcomes;
+
+/// Sets `keep_prefix`, and makes each group's `attach` final.
+pub(super) fn keep_prefixes(
+    directors: &[DirectorConfig],
+    document: &mut Document,
+    outcomes: &mut Outcomes,
+    report: &mut Report,
+) {
+    let instances = Vec::from_iter(directors.iter().flat_map(|director| &director.instances));
+    let own_addresses = Vec::from_iter(instances.iter().flat_map(|it| advert_addresses(it)));
+    let routes = instances.iter().flat_map(|it| &it.routes);
+    let default_routes = routes.filter(|line| line.item.to.prefix_len() == 0);
+    let gateways =
+        Vec::from_iter(default_routes.filter_map(|it| Some((it.item.via?, it.statement_id))));
+    for vip in &mut document.vips {
+        let uplink = ipv4_subnets(vip)
+            .filter(|subnet| !own_addresses.iter().any(|it| subnet.contains(it)))
+            .find_map(|subnet| {
+                Some((subnet, gateways.iter().find(|(it, _)| subnet.contains(it))?.1))
+            });
+        match uplink.filter(|_| vip.attach == Attach::Responder) {
+            Some((subnet, id)) if vip.vrrp.virtual_mac => {
+                let note = format!(
+                    "`masquerade` does not use {subnet}, because it has a virtual MAC. Unless the directors have \
+                     their own addresses in that subnet, use `snat` to the VIP"
+                );
+                outcomes.mark_behaviour_change(id, note);
+            }
+            Some((subnet, _)) => {
+                vip.attach = Attach::Address;
+                report.remark(format!(
+                    "{}: a default route leads through {subnet}, so the group has `attach: address`; if the directors \
+                     have their own addresses in that subnet, you can remove `attach` and `keep_prefix`",
+                    vip.name
+                ));
+            }
+            None => {}
+        }
+        vip.keep_prefix = vip.attach == Attach::Address && ipv4_subnets(vip).next().is_some();
+    }
+}
+
+/// Returns the directors' own addresses that an instance names.
+fn advert_addresses(instance: &VrrpInstance) -> impl Iterator<Item = IpAddr> {
+    let source = instance.advert_source.map(|(address, _)| address);
+    instance.vrrp.peers.listed().iter().copied().chain(source)
+}
+
+/// Returns the group's IPv4 addresses that have a prefix length.
+fn ipv4_subnets(vip: &Vip) -> impl Iterator<Item = IpNet> {
+    let prefixes = vip.prefixes.iter().filter(|(address, _)| address.is_ipv4());
+    prefixes.filter_map(|(address, length)| IpNet::new(*address, *length).ok())
+}
+
+/// Returns the remarks on VIPs that the kernel treats differently from keepalived's.
+pub(super) fn remarks(document: &Document) -> Vec<String> {
+    let remark = |applies: fn(&Vip) -> bool, text: &str| {
+        let names = Vec::from_iter(document.held().filter(|vip| applies(vip)).map(|vip| &vip.name));
+        (!names.is_empty()).then(|| format!("{}: {text}", abbreviate_list(&names)))
+    };
+    let remarks = [
+        remark(
+            |vip| vip.keep_prefix,
+            "IPv4 VIPs are /32 addresses, except one in each subnet where the machine has no address of its own",
+        ),
+        remark(
+            |vip| vip.attach == Attach::Responder && ipv4_subnets(vip).next().is_some(),
+            "`masquerade` does not use VIPs on `lo`, nor does a gateway's route without `src`, and DHCP servers see \
+             them as /32; this matters only in a subnet where the machine has no address of its own",
+        ),
+        remark(
+            |vip| vip.addresses.iter().any(IpAddr::is_ipv6),
+            "IPv6 VIPs are /128 addresses, and the kernel prefers the link's own address as a source unless a route \
+             has `src`; for NAT, use `snat` instead of `masquerade`",
+        ),
+    ];
+    remarks.into_iter().flatten().chain(other_source_remarks(document)).collect()
+}
+
+/// Returns a remark for each subnet in which the agent gives the prefix to another VIP than the file's first.
+fn other_source_remarks(document: &Document) -> Vec<String> {
+    let mut remarks = Vec::new();
+    for (name, addresses) in prefix_candidates(&document.vips) {
+        let Some(group) = document.vip(&name) else { continue };
+        let earlier = document.groups_in(&group.failover_set).take_while(|vip| vip.name != name);
+        let earlier = earlier.filter(|vip| vip.keep_prefix && vip.interface == group.interface);
+        let earlier = Vec::from_iter(earlier.flat_map(ipv4_subnets));
+        for address in addresses {
+            if let Some(first) = earlier.iter().find(|it| it.trunc() == address.trunc()) {
+                remarks.push(format!(
+                    "if the directors have no address of their own in {}, the source address there is {}, but \
+                     keepalived probably used {}; the group whose name sorts first decides",
+                    address.trunc(),
+                    address.addr(),
+                    first.addr()
+                ));
+            }
+        }
+    }
+    remarks
+}
