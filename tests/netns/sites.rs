@@ -5,6 +5,7 @@ mod ipv6_only;
 mod link_local;
 mod obstacles;
 mod rhel8;
+mod router;
 mod router_advertisements;
 mod standby_gateway;
 
