@@ -65,7 +65,10 @@ pub(super) const INSTANCE: &[Keyword] = &[
         "`vips[].vrrp.virtual_mac`; lvsmesh names the device, and the VIP is on `lo`",
     ),
     unsupported("use_vmac_addr", VMAC_NOTE),
-    not_needed("vmac_xmit_base", "adverts always leave by the parent interface"),
+    changed(
+        "vmac_xmit_base",
+        "adverts always leave by the parent interface, multicast ones from the virtual MAC",
+    ),
     not_needed("netlink_notify_msg", VMAC_NOTE).newer_versions_only(),
     unsupported("use_ipvlan", "no ipvlan device: the VIP is on the interface itself"),
     unsupported(
