@@ -2,6 +2,7 @@
 
 mod active_active;
 mod differential;
+mod generated;
 mod imported;
 mod interchange;
 mod migration;

@@ -2,6 +2,8 @@
 //! events. The observed state must match after each event. In the other direction, the fleet's export runs under
 //! keepalived, and must have the same holders.
 
+pub mod generated;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
