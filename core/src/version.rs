@@ -107,6 +107,9 @@ pub enum Feature {
     /// Link-local VIPs at any position of a group, and on several interfaces.
     #[doc(hidden)]
     LinkLocalGateways,
+    /// `keep_prefix` and `vrrp.interface` of VIP groups, and `onlink` of their routes.
+    #[doc(hidden)]
+    RouterKeys,
 }
 
 impl Feature {
@@ -172,6 +175,7 @@ impl Feature {
             | Self::SharedTokens => 7,
             Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
             Self::Trials | Self::OperatorEvents | Self::LinkLocalGateways => 9,
+            Self::RouterKeys => 10,
         }
     }
 
@@ -222,6 +226,9 @@ impl Feature {
             Self::Trials => "VIP groups that the fleet only watches (trial)",
             Self::LinkLocalGateways => {
                 "link-local VIPs alone, beside IPv4, and on several interfaces"
+            }
+            Self::RouterKeys => {
+                "VIPs that keep their prefix, adverts on another link, and routes with onlink"
             }
             Self::OperatorEvents => {
                 "events for drained directors, and for `lvsctl rollback` of a pending change"
