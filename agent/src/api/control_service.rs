@@ -93,7 +93,7 @@ impl Control for ControlService {
             },
         )
         .await?;
-        Ok(Response::new(v1::GetResponse { stale, ..response }))
+        Ok(Response::new(v1::GetResponse { stale: stale || response.stale, ..response }))
     }
 
     async fn status(
@@ -133,7 +133,7 @@ impl Control for ControlService {
             },
         )
         .await?;
-        Ok(Response::new(v1::ListEventsResponse { stale, ..response }))
+        Ok(Response::new(v1::ListEventsResponse { stale: stale || response.stale, ..response }))
     }
 
     type WatchEventsStream =

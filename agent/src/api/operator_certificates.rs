@@ -205,7 +205,7 @@ pub(super) async fn list_operators(
         },
     )
     .await?;
-    Ok(v1::ListOperatorsResponse { stale, ..response })
+    Ok(v1::ListOperatorsResponse { stale: stale || response.stale, ..response })
 }
 
 pub(super) async fn revoke_operator(

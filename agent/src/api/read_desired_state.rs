@@ -112,7 +112,7 @@ pub(super) async fn read_history(
         },
     )
     .await?;
-    Ok(v1::HistoryResponse { stale, ..response })
+    Ok(v1::HistoryResponse { stale: stale || response.stale, ..response })
 }
 
 fn list_revisions(state: &State, limit: u32) -> v1::HistoryResponse {

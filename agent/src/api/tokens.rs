@@ -223,7 +223,7 @@ pub(super) async fn list_tokens(
         },
     )
     .await?;
-    Ok(v1::ListTokensResponse { stale, ..response })
+    Ok(v1::ListTokensResponse { stale: stale || response.stale, ..response })
 }
 
 pub(super) async fn revoke_token(
