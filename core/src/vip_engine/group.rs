@@ -33,6 +33,7 @@ mod shared_vrid;
 mod status;
 mod strangers;
 mod survey;
+mod takeover_record;
 mod unadvertised_master;
 mod unleased;
 
@@ -157,7 +158,7 @@ impl Group {
             old.leased_since = None;
         }
         let is_yielded = old.is_handed_back_by(&self.vip, context.settings);
-        self.inherit_history(&old, is_yielded);
+        self.inherit_history(&old, is_yielded, context.now);
         let (was_claimed, was_held_without_lease) = (old.is_claimed(), old.is_held_without_lease());
         (self.claim, self.leased_since, self.is_fenced) =
             (old.claim, old.leased_since, old.is_fenced);

@@ -29,10 +29,17 @@ pub enum HandBack {
 pub type HandBacks = BTreeMap<String, HandBack>;
 
 /// Whether the change from `old` to `new` can preempt a master that `old` leaves alone.
-#[must_use]
-pub fn is_takeover(old: &Vip, new: &Vip) -> bool {
+pub(crate) fn is_takeover(old: &Vip, new: &Vip) -> bool {
     new.vrrp.coexist == Coexist::Contest
         && (old.vrrp.coexist == Coexist::Yield || old.vrrp.priority < new.vrrp.priority)
+}
+
+/// Whether the revision from `previous` to `current` is the takeover that returning to `target` undoes.
+#[must_use]
+pub fn undoes_newest_takeover(previous: &Vip, current: &Vip, target: &Vip) -> bool {
+    is_takeover(previous, current)
+        && is_takeover(target, current)
+        && previous.vrrp.coexist == target.vrrp.coexist
 }
 
 /// Whether returning from `current` to `target` undoes a takeover, and would not hand the group back without a request.
@@ -87,9 +94,7 @@ fn request_for(
         }
         // It undoes all unconfirmed revisions as one change.
         RevisionIntent::AutomaticRollback => is_takeover(vip, earlier(1)?),
-        RevisionIntent::Rollback => {
-            is_takeover(vip, earlier(1)?) && is_takeover(earlier(2)?, earlier(1)?)
-        }
+        RevisionIntent::Rollback => undoes_newest_takeover(earlier(2)?, earlier(1)?, vip),
     };
     is_takeover_undone.then_some(HandBack::IfTakenOver)
 }
@@ -155,6 +160,8 @@ mod tests {
                 assert_eq!(request(&[before, CONTESTING, CONTESTING], &rollback), None);
             }
         }
+        let raised = [YIELDING, (Coexist::Contest, 200), CONTESTING];
+        assert_eq!(request(&raised, &[(YIELDING, "rollback to revision 1")]), None);
         assert_eq!(request(&[YIELDING, CONTESTING], &[(YIELDING, "the imported file")]), None);
         assert_eq!(request(&[YIELDING, YIELDING], &[(YIELDING, "rollback to revision 1")]), None);
     }

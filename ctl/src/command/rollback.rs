@@ -1,7 +1,7 @@
 //! `lvsctl rollback`.
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vrrp::hand_back_requests::{is_takeover, rollback_needs_request};
+use lvsmesh_core::vrrp::hand_back_requests::{rollback_needs_request, undoes_newest_takeover};
 
 use super::get::{DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change};
 use super::submit_revision::{ChangeOptions, ChangeRequest, is_drain_revision};
@@ -109,7 +109,10 @@ async fn find_undone_takeovers(
     let previous = fetch_revision(client, current.revision - 1).await?.document;
     let describe = |vip: &Vip| UndoneTakeover {
         group: vip.name.clone(),
-        is_newest: previous.vip(&vip.name).is_some_and(|it| is_takeover(it, vip)),
+        is_newest: previous
+            .vip(&vip.name)
+            .zip(restored.document.vip(&vip.name))
+            .is_some_and(|(previous, target)| undoes_newest_takeover(previous, vip, target)),
     };
     Ok(undone.into_iter().map(describe).collect())
 }

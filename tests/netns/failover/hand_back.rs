@@ -62,6 +62,7 @@ fn only_the_rollback_of_the_newest_revision_undoes_a_takeover() {
 
     run(&fleet, "vip take web");
     wait_until_served_by(&fleet, &directors);
+    fleet.ctl.fail_over(&[]);
     assert!(run(&fleet, "rollback -m ticket-7").contains("hands it back"));
     wait_until_served_by(&fleet, &[RS_1.0]);
 

@@ -125,6 +125,7 @@ impl Group {
         context.report(Event::ForeignAdvert { source, priority: advert.priority });
         self.strangers.record_foreign_master(context.now);
         self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
+        self.history.takeover.record_foreign_master(context.now);
         self.record_served_by_router();
         self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Group;
 use super::claim::Claim;
+use super::takeover_record::TakeoverRecord;
 use crate::model::{Coexist as CoexistPolicy, Vip};
 use crate::time::Mono;
 use crate::vip_engine::reconfiguration::yields_to_foreign_router;
@@ -24,8 +25,7 @@ pub(super) struct History {
     was_served_by_fleet: bool,
     /// Whether that rests only on IPv6 adverts, which a keepalived with the imported settings sends too.
     is_fleet_presumed: bool,
-    /// Whether a foreign router was master when the latest takeover began, or has advertised since.
-    had_foreign_master: bool,
+    pub(super) takeover: TakeoverRecord,
     /// Whether this machine's IPVS table has found services of the group.
     pub(super) has_found_services: bool,
     has_daemon: bool,
@@ -54,19 +54,17 @@ impl Group {
     pub(super) fn is_handed_back_by(&self, new: &Vip, settings: &NodeSettings) -> bool {
         let is_requested = match settings.hand_back_requests.get(&new.name) {
             Some(HandBack::Requested) => new.vrrp.coexist == CoexistPolicy::Yield,
-            Some(HandBack::IfTakenOver) => {
-                self.history.had_foreign_master && is_takeover(new, &self.vip)
-            }
+            Some(HandBack::IfTakenOver) => self.history.takeover.is_undone_by(&self.vip, new),
             None => false,
         };
         is_requested || yields_to_foreign_router(&self.vip, new)
     }
 
-    pub(super) fn inherit_history(&mut self, old: &Self, is_yielded: bool) {
+    pub(super) fn inherit_history(&mut self, old: &Self, is_yielded: bool, now: Mono) {
         self.history = old.history;
         if is_takeover(&old.vip, &self.vip) {
-            self.history.had_foreign_master =
-                old.master().is_foreign() || old.history.is_fleet_presumed;
+            let is_master_foreign = old.master().is_foreign() || old.history.is_fleet_presumed;
+            self.history.takeover.begin(&old.vip, is_master_foreign, now);
         }
         if is_yielded {
             self.history.last_master = Master::Router;
@@ -110,7 +108,6 @@ impl Group {
     /// Call it after the coexistence state machine has seen the router's advert.
     pub(super) fn record_served_by_router(&mut self) {
         self.doubt_presumed_member();
-        self.history.had_foreign_master = true;
         if self.master() != Master::ThisAgent {
             self.history.last_master = Master::Router;
         }
@@ -134,7 +131,7 @@ impl Group {
             is_held_locally && (history.has_daemon || before.is_daemon_master);
         if is_held_locally {
             history.last_master = Master::Router;
-            history.had_foreign_master = true;
+            history.takeover.record_foreign_master(now);
         }
         let may_be_starting = history.has_found_services
             && !is_held_locally
