@@ -21,7 +21,8 @@ pub(super) fn publish(groups: &[Vip], lease: &LeaseHandle, evidence: &Evidence) 
     };
     macs.retain(|mac| !is_virtual_mac(*mac));
     let vips: BTreeSet<&IpAddr> = groups.iter().flat_map(|vip| &vip.addresses).collect();
-    let interfaces: BTreeSet<&str> = groups.iter().map(|vip| vip.interface.as_str()).collect();
+    let interfaces: BTreeSet<&str> =
+        groups.iter().flat_map(|vip| [vip.interface.as_str(), vip.advert_interface()]).collect();
     let addresses = interfaces.into_iter().flat_map(look_up).flat_map(|it| it.addresses);
     let sources =
         addresses.map(|it| it.addr()).filter(|it| !vips.contains(it)).map(SenderId::of_source);
