@@ -106,7 +106,6 @@ pub(super) fn resolve_interfaces(
     let all_vips = vips.iter().flat_map(|vip| &vip.addresses).chain(other_vips).copied().collect();
     let mut lookups: BTreeMap<&str, Lookup> = BTreeMap::new();
     let (mut interfaces, machine) = (Vec::new(), MachineAddresses::default());
-    let mut candidates = prefix_candidates(vips);
     for vip in vips {
         let look_up_once = |name| Lookup { found: look_up(name), gateways: OnceCell::new() };
         let names = [vip.interface.as_str(), vip.advert_interface()];
@@ -115,7 +114,7 @@ pub(super) fn resolve_interfaces(
         }
         let both @ [lookup, _] = names.map(|name| &lookups[name]);
         let resolved = resolve_interface(vip, &all_vips, both, &machine).and_then(|interface| {
-            let candidates = candidates.remove(&vip.name).unwrap_or_default();
+            let candidates = prefix_candidates(vip);
             let addresses = lookup.found.as_ref().map_or(&[][..], |found| &found.addresses);
             let list_all = || machine.get(&vip.name);
             let prefixes =

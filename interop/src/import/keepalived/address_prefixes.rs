@@ -4,6 +4,7 @@
 //! agent finds that out for `keep_prefix`, so every group that can have the key gets it. A group with
 //! `attach: responder` cannot, and is changed or fails `--strict` only if it seems to be a router's way out.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -93,22 +94,21 @@ pub(super) fn remarks(document: &Document) -> Vec<String> {
     remarks.into_iter().flatten().chain(other_source_remarks(document)).collect()
 }
 
-/// Returns a remark for each subnet in which the agent gives the prefix to another VIP than the file's first.
+/// Returns a remark for each subnet in which several groups of a failover set have a VIP that keeps its prefix.
 fn other_source_remarks(document: &Document) -> Vec<String> {
+    let mut first_by_subnet = BTreeMap::new();
     let mut remarks = Vec::new();
-    for (name, addresses) in prefix_candidates(&document.vips) {
-        let Some(group) = document.vip(&name) else { continue };
-        let earlier = document.groups_in(&group.failover_set).take_while(|vip| vip.name != name);
-        let earlier = earlier.filter(|vip| vip.keep_prefix && vip.interface == group.interface);
-        let earlier = Vec::from_iter(earlier.flat_map(ipv4_subnets));
-        for address in addresses {
-            if let Some(first) = earlier.iter().find(|it| it.trunc() == address.trunc()) {
+    for vip in &document.vips {
+        for address in prefix_candidates(vip) {
+            let subnet = (&vip.failover_set, &vip.interface, address.trunc());
+            let first = *first_by_subnet.entry(subnet).or_insert(address);
+            if first != address {
                 remarks.push(format!(
-                    "if the directors have no address of their own in {}, the source address there is {}, but \
-                     keepalived probably used {}; the group whose name sorts first decides",
+                    "if the directors have no address of their own in {}, the source address there is {} or {}, \
+                     whichever the holder adds first",
                     address.trunc(),
-                    address.addr(),
-                    first.addr()
+                    first.addr(),
+                    address.addr()
                 ));
             }
         }

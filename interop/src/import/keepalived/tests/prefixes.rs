@@ -53,11 +53,10 @@ fn virtual_mac_fails_strict_only_if_a_default_route_may_need_its_prefix() {
 }
 
 #[test]
-fn later_instance_that_gets_the_prefix_is_named() {
-    for (vrids, is_named) in [([1, 2], false), ([2, 1], true)] {
-        let file =
-            router_conf(vrids[0], "10.0.0.1/24", "") + &router_conf(vrids[1], "10.0.0.2/24", "");
+fn instances_that_share_a_subnet_are_named() {
+    for (second, is_named) in [("10.0.1.2/24", false), ("10.0.0.2/24", true)] {
+        let file = router_conf(1, "10.0.0.1/24", "") + &router_conf(2, second, "");
         let report = import_conf(&file).report.text();
-        assert_eq!(report.contains("the source address there is 10.0.0.2"), is_named, "{report}");
+        assert_eq!(report.contains("there is 10.0.0.1 or 10.0.0.2"), is_named, "{report}");
     }
 }
