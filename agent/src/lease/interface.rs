@@ -242,7 +242,7 @@ fn resolve_interface(
     };
     let is_router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards_ipv6(name);
     let arbiters = if vip.arbiters.is_empty() {
-        lookup.gateways.get_or_init(|| gateways(name)).clone()
+        without_vips(lookup.gateways.get_or_init(|| gateways(name)), vip, all_vips)
     } else {
         vip.arbiters.clone()
     };
@@ -265,6 +265,16 @@ fn resolve_interface(
         probe_sources,
         prefixes: KeptPrefixes::default(),
     })
+}
+
+/// A standby's gateway may be a VIP, which stops answering exactly when the standby must take over. A link-local VIP of
+/// another group may be a real router's address on this link.
+fn without_vips(gateways: &[IpAddr], vip: &Vip, all_vips: &BTreeSet<IpAddr>) -> Vec<IpAddr> {
+    let is_vip = |address: &IpAddr| match vip.scoped(*address) {
+        (_, Some(_)) => vip.addresses.contains(address),
+        (_, None) => all_vips.contains(address),
+    };
+    gateways.iter().copied().filter(|it| !is_vip(it)).collect()
 }
 
 /// Whether the interface forwards IPv6 (`forwarding` in ip-sysctl.rst). The sysctl is missing if there is no IPv6.
@@ -305,6 +315,14 @@ mod tests {
 
     fn addresses(texts: &[&str]) -> BTreeSet<IpAddr> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn vip_is_no_arbiter() {
+        let gateways = Vec::from_iter(addresses(&["192.0.2.1", "192.0.2.100", "fe80::1"]));
+        let vip = Vip::new("web", "eth0", 51, vec![gateways[1]]);
+        let all_vips = addresses(&["192.0.2.100", "fe80::1"]);
+        assert_eq!(without_vips(&gateways, &vip, &all_vips), [gateways[0], gateways[2]]);
     }
 
     #[test]
