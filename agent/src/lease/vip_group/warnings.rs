@@ -57,7 +57,8 @@ impl VipGroup {
             };
         }
         status.unclaimable.extend(self.unclaimable_reason(group).map(|fault| (name(), fault)));
-        status.unadvertised.extend(group.is_missing_adverts(now).then(name));
+        let suggests_cut = group.is_missing_adverts(now) && self.advert_only_interface().is_none();
+        status.unadvertised.extend(suggests_cut.then(name));
         status.awaiting_first_advert.extend(group.awaits_first_advert().then(name));
         status.masters.insert(name(), group.master());
         status.learning.extend(group.is_learning().then(name));
@@ -191,12 +192,20 @@ impl VipGroup {
         Some(format!("vips/{}: {conflict}; {advice}", self.vip.name))
     }
 
+    /// Returns the advert interface if missing adverts say nothing about the group's clients, or about a takeover.
+    fn advert_only_interface(&self) -> Option<&str> {
+        self.vip.separate_advert_interface().filter(|_| !self.vip.probed().is_empty())
+    }
+
     /// Returns one-line warnings about adverts, foreign masters and arbiters.
     fn warnings(&self, group: &Group, now: Mono, context: &GroupContext<'_>) -> Vec<String> {
         let (Ok(interface), coexist, mut lines) = (&self.interface, group.coexist(), Vec::new())
         else {
             return Vec::new();
         };
+        if let Some(link) = self.advert_only_interface().filter(|_| group.is_missing_adverts(now)) {
+            lines.push(format!("this director receives no VRRP adverts on {link}"));
+        }
         let sources = &self.vip.vrrp.sources;
         if let Ok(link) = &interface.advert_link
             && !sources.is_empty()
