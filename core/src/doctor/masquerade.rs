@@ -157,6 +157,7 @@ mod tests {
         for (listing, expected) in [
             (nft("ip saddr 192.0.2.0/24 counter packets 0 bytes 0 masquerade random"), 1),
             (nft(""), 0),
+            (nft("masquerade").replace("table ip nat", "table inet lvsmesh_conntrack"), 0),
             (nft("oifname \"eth2\" masquerade"), 0),
             (nft(MASQUERADE).replace("table ip ", "table ip6 "), 0),
             (nft(&format!("snat to 203.0.113.5\n{MASQUERADE}")), 0),

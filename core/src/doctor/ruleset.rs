@@ -256,7 +256,9 @@ impl Ruleset {
 
     /// Returns the new source of each SNAT rule that may match `packet`, in any chain. `None` is `masquerade`.
     pub(super) fn translated_sources(&self, packet: &Packet<'_>) -> BTreeSet<Option<IpAddr>> {
-        let rules = self.tables_for(packet).flat_map(|table| table.chains.values().flatten());
+        // lvsmesh's own rule translates only connections to real servers.
+        let tables = self.tables_for(packet).filter(|table| table.name != CONNTRACK_TABLE);
+        let rules = tables.flat_map(|table| table.chains.values().flatten());
         let sources = rules.filter_map(|rule| {
             let Action::TranslateSource(source) = rule.action else { return None };
             (rule.matches(packet) != Match::No).then_some(source)
