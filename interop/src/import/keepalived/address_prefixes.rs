@@ -1,14 +1,15 @@
 //! Decides which VIPs keep their prefix length on the holder, and reports those that do not.
 //!
 //! The prefix matters only in a subnet where the machine has no address of its own, and a file does not list those. The
-//! agent finds that out for `keep_prefix`, so every group that can have the key gets it. A group with
+//! agent finds that out for `keep_prefix`, so every group that can have the key gets it, unless the file shows
+//! such an address. A group with
 //! `attach: responder` cannot, and is changed or fails `--strict` only if it seems to be a router's way out.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use lvsmesh_core::model::{Attach, Document, Vip};
+use lvsmesh_core::model::{Attach, Document, MAIN_TABLE, Vip};
 use lvsmesh_core::vip_engine::internal::prefix_candidates;
 
 use super::interpret::{DirectorConfig, VrrpInstance};
@@ -27,21 +28,28 @@ pub(super) fn keep_prefixes(
     let own_addresses = Vec::from_iter(instances.iter().flat_map(|it| advert_addresses(it)));
     let routes = instances.iter().flat_map(|it| &it.routes);
     let default_routes = routes.filter(|line| line.item.to.prefix_len() == 0);
-    let gateways =
-        Vec::from_iter(default_routes.filter_map(|it| Some((it.item.via?, it.statement_id))));
+    let gateways = Vec::from_iter(default_routes.filter_map(|it| Some((it.item.via?, it))));
     for vip in &mut document.vips {
-        let uplink = ipv4_subnets(vip)
-            .filter(|subnet| !own_addresses.iter().any(|it| subnet.contains(it)))
-            .find_map(|subnet| {
-                Some((subnet, gateways.iter().find(|(it, _)| subnet.contains(it))?.1))
-            });
+        let is_foreign = |subnet: &IpNet| !own_addresses.iter().any(|it| subnet.contains(it));
+        let uplink = ipv4_subnets(vip).filter(is_foreign).find_map(|subnet| {
+            Some((
+                subnet,
+                gateways
+                    .iter()
+                    .filter(|(it, _)| subnet.contains(it))
+                    .min_by_key(|(_, it)| it.item.table != MAIN_TABLE)?
+                    .1,
+            ))
+        });
         match uplink.filter(|_| vip.attach == Attach::Responder) {
-            Some((subnet, id)) if vip.vrrp.virtual_mac => {
+            // Another table usually only routes the VIP's own replies.
+            Some((_, route)) if vip.vrrp.virtual_mac && route.item.table != MAIN_TABLE => {}
+            Some((subnet, route)) if vip.vrrp.virtual_mac => {
                 let note = format!(
                     "`masquerade` does not use {subnet}, because it has a virtual MAC. Unless the directors have \
                      their own addresses in that subnet, use `snat` to the VIP"
                 );
-                outcomes.mark_behaviour_change(id, note);
+                outcomes.mark_behaviour_change(route.statement_id, note);
             }
             Some((subnet, _)) => {
                 vip.attach = Attach::Address;
@@ -53,7 +61,8 @@ pub(super) fn keep_prefixes(
             }
             None => {}
         }
-        vip.keep_prefix = vip.attach == Attach::Address && ipv4_subnets(vip).next().is_some();
+        vip.keep_prefix =
+            vip.attach == Attach::Address && ipv4_subnets(vip).any(|it| is_foreign(&it));
     }
 }
 
@@ -78,7 +87,8 @@ pub(super) fn remarks(document: &Document) -> Vec<String> {
     let remarks = [
         remark(
             |vip| vip.keep_prefix,
-            "IPv4 VIPs are /32 addresses, except one in each subnet where the machine has no address of its own",
+            "IPv4 VIPs are /32 addresses, except one in each subnet where the machine has no address of its own; \
+             that needs `keep_prefix`, which agents before 0.9.0 refuse",
         ),
         remark(
             |vip| vip.attach == Attach::Responder && ipv4_subnets(vip).next().is_some(),

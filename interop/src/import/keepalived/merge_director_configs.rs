@@ -64,7 +64,10 @@ pub(super) fn merge_into_draft(
     }
     let mut fleet = translate_virtual_servers::build_fleet_settings(directors, positions, outcomes);
     fleet.failback = derive_failback(&groups, has_several_directors, outcomes);
-    let mut groups: Vec<Group> = groups.into_iter().flat_map(MergedGroup::into_groups).collect();
+    let advert_links: Vec<Option<String>> =
+        groups.iter().map(|group| advert_link(&group.instance, &groups, outcomes)).collect();
+    let merged = groups.into_iter().zip(advert_links);
+    let mut groups: Vec<Group> = merged.flat_map(|(group, link)| group.into_groups(link)).collect();
     if has_several_directors || groups.iter().any(|group| !group.failover_set.is_default()) {
         // As with keepalived, a director must keep serving when the others fail. Named sets need this too.
         fleet.no_quorum =
@@ -380,12 +383,11 @@ impl MergedGroup {
     }
 
     /// Returns one draft group for the instance's interface, and one for each other interface of its addresses.
-    fn into_groups(self) -> Vec<Group> {
+    fn into_groups(self, advert_link: Option<String>) -> Vec<Group> {
         let mut vrrp = self.instance.vrrp.clone();
         let highest = self.members.iter().map(|member| member.priority).max();
         vrrp.priority = highest.unwrap_or(vrrp.priority).min(254);
-        vrrp.interface =
-            self.instance.shares_advert_link().then(|| self.instance.interface.clone());
+        vrrp.interface = advert_link;
         let is_ipv6 = self.instance.is_ipv6();
         let Placement { failover_set, directors, preference, .. } = self.placement;
         let VrrpInstance { name, interface, addresses, garp, statement_id, routes, rules, .. } =
@@ -446,6 +448,36 @@ impl MergedGroup {
         groups.iter_mut().for_each(|group| advertise_if_all_excluded(group, is_ipv6));
         groups
     }
+}
+
+/// Returns the `vrrp.interface` of an instance's groups. They get none if one of them could collide there with another
+/// instance, which the import would then have to skip.
+fn advert_link(
+    instance: &VrrpInstance,
+    all: &[MergedGroup],
+    outcomes: &mut Outcomes,
+) -> Option<String> {
+    if !instance.shares_advert_link() {
+        return None;
+    }
+    let has_both_families = instance
+        .addresses
+        .iter()
+        .any(|it| it.interface.is_some() && it.address.is_ipv6() != instance.is_ipv6());
+    let collides = |other: &VrrpInstance| {
+        other.statement_id != instance.statement_id
+            && (&other.interface, other.vrrp.vrid) == (&instance.interface, instance.vrrp.vrid)
+            && (has_both_families || other.is_ipv6() == instance.is_ipv6())
+    };
+    if all.iter().any(|group| collides(&group.instance)) {
+        let note = format!(
+            "another instance has this VRID on {}, so the fleet advertises each address on its own link",
+            instance.interface
+        );
+        outcomes.mark_behaviour_change(instance.statement_id, note);
+        return None;
+    }
+    Some(instance.interface.clone())
 }
 
 /// Prepares a group whose addresses are all excluded for advertising them, which the document requires. `is_ipv6` is

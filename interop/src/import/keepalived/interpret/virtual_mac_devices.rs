@@ -53,7 +53,17 @@ impl Devices {
                 |word: &str| word.contains(':') || ["netlink_notify_msg", "name"].contains(&word);
             let words = node.words[1..].iter().take_while(|word| *word != "group");
             let given_name = words.filter(|word| !is_option(word)).map(String::clone).next();
-            let name = given_name.unwrap_or_else(|| format!("{}.{vrid}", prefix.unwrap_or("vrrp")));
+            let name = given_name.unwrap_or_else(|| {
+                // keepalived numbers the further devices of a VRID: `vrrp.51`, then `vrrp1.51`.
+                let prefix = prefix.unwrap_or("vrrp");
+                let mut name = format!("{prefix}.{vrid}");
+                let mut number = 0;
+                while devices.contains_key(&name) {
+                    number += 1;
+                    name = format!("{prefix}{number}.{vrid}");
+                }
+                name
+            });
             let has_group = node.words.iter().any(|word| word == "group");
             let group_note = if has_group { "; `group` is ignored" } else { "" };
             let note = format!(

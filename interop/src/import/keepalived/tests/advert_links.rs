@@ -95,3 +95,13 @@ fn ipv4_group_of_an_ipv6_instance_needs_no_address_on_its_link() {
             && imported.document.vips.iter().all(|vip| vip.unnumbered)
     );
 }
+
+#[test]
+fn instance_of_the_other_family_keeps_its_vrid_on_the_advert_link() {
+    let excluded = block("virtual_ipaddress_excluded", "fd00:1::1/64 dev eth1");
+    let ipv6 =
+        router_conf(2, "fd00::1/64", "").replace("virtual_router_id 2", "virtual_router_id 1");
+    let imported = import_conf(&(router_conf(1, "10.0.0.1", &excluded) + &ipv6));
+    assert_eq!(links(&imported), [("eth0", None, 1), ("eth1", None, 1), ("eth0", None, 1)]);
+    assert_difference(&imported, Some("another instance has this VRID"));
+}

@@ -26,6 +26,12 @@ fn floating_ip_keeps_an_ipv4_prefix() {
 }
 
 #[test]
+fn key_is_omitted_if_the_file_shows_an_own_address_in_the_subnet() {
+    let imported = import_conf(&router_conf(1, "10.0.0.1/24", "mcast_src_ip 10.0.0.11"));
+    assert_eq!(attachment(&imported), (Attach::Address, false));
+}
+
+#[test]
 fn group_with_services_leaves_lo_only_if_a_default_route_may_need_its_prefix() {
     let in_own_subnet = format!("{DEFAULT_ROUTE}mcast_src_ip 10.0.0.11");
     for (settings, expected) in [
@@ -48,6 +54,7 @@ fn virtual_mac_fails_strict_only_if_a_default_route_may_need_its_prefix() {
         import_conf(&router_conf(1, "10.0.0.1/24", &format!("use_vmac\n{settings}")))
     };
     assert_difference(&import_with(""), None);
+    assert_difference(&import_with(&DEFAULT_ROUTE.replace("254", "254 table 100")), None);
     assert_difference(&import_with(DEFAULT_ROUTE), Some("`masquerade` does not use 10.0.0.1/24"));
     assert_difference(&import_with(&format!("{DEFAULT_ROUTE}mcast_src_ip 10.0.0.11")), None);
 }

@@ -28,3 +28,13 @@ fn rule_for_packets_from_the_device_is_not_imported() {
     assert!(imported.report.has_loss() && imported.document.vips[0].rules.is_empty());
     assert!(imported.agents[0].1.track.interface.is_empty());
 }
+
+#[test]
+fn second_device_of_a_vrid_has_a_number() {
+    let settings = format!("use_vmac\n{}", block("virtual_routes", "10.9.0.0/16 dev vrrp1.7"));
+    let second = router_conf(8, "10.1.0.1", &settings)
+        .replace("virtual_router_id 8", "virtual_router_id 7")
+        .replace("eth0", "eth1");
+    let imported = import_conf(&(router_conf(7, "10.0.0.1", "use_vmac") + &second));
+    assert_eq!(imported.document.vips[1].routes[0].interface.as_deref(), Some("eth1"));
+}
