@@ -24,7 +24,11 @@ const SERVER: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 7);
 const DATAGRAM_INTERVAL: Duration = Duration::from_millis(2);
 
 fn guide_block(language: &str, index: usize) -> String {
-    fenced_blocks(&std::fs::read_to_string(GUIDE).unwrap(), Some(language)).remove(index)
+    fenced_blocks(
+        &std::fs::read_to_string(GUIDE).expect("the guide is in the tree"),
+        Some(language),
+    )
+    .remove(index)
 }
 
 fn build_network() -> Lab {
@@ -72,11 +76,11 @@ struct Connection {
 impl Connection {
     fn open(lab: &Lab, listener: &TcpListener) -> Self {
         let connect = || TcpStream::connect_timeout(&SERVER.into(), scaled(TIMEOUT));
-        let client = lab.node(CLIENT.0).namespace.run_inside(connect).unwrap();
-        let (server, source) = listener.accept().unwrap();
+        let client = lab.node(CLIENT.0).namespace.run_inside(connect).expect("the client connects");
+        let (server, source) = listener.accept().expect("the connection is queued");
         assert_eq!(source.ip(), PUBLIC_VIP);
         for stream in [&client, &server] {
-            stream.set_read_timeout(Some(scaled(TIMEOUT))).unwrap();
+            stream.set_read_timeout(Some(scaled(TIMEOUT))).expect("the timeout is valid");
         }
         Self { client, server }
     }
@@ -115,8 +119,12 @@ impl Flow {
     /// The server replies only to the flow's first source, as the other end of a call would.
     fn start_udp(lab: &Lab) -> Self {
         let bind = |name, address: SocketAddr| {
-            let socket = lab.node(name).namespace.run_inside(|| UdpSocket::bind(address)).unwrap();
-            socket.set_nonblocking(true).unwrap();
+            let socket = lab
+                .node(name)
+                .namespace
+                .run_inside(|| UdpSocket::bind(address))
+                .expect("the port is free");
+            socket.set_nonblocking(true).expect("the socket is open");
             socket
         };
         let (client, server) =
@@ -157,8 +165,11 @@ struct Traffic {
 
 impl Traffic {
     fn start(lab: &Lab) -> Self {
-        let listener =
-            lab.node(PROVIDER.0).namespace.run_inside(|| TcpListener::bind(SERVER)).unwrap();
+        let listener = lab
+            .node(PROVIDER.0)
+            .namespace
+            .run_inside(|| TcpListener::bind(SERVER))
+            .expect("the port is free");
         let busy = Connection::open(lab, &listener);
         Self {
             idle_connections: vec![Connection::open(lab, &listener)],
@@ -195,7 +206,8 @@ fn wait_until_held_by(lab: &Lab, holder: &str) {
 
 fn start_keepalived_pair(site: &Site) {
     let write = |name, path, text: &str| {
-        std::fs::write(site.machine(name).host_path(path), format!("{text}\n")).unwrap();
+        std::fs::write(site.machine(name).host_path(path), format!("{text}\n"))
+            .expect("the machine's directory is writable");
     };
     let master = guide_block("keepalived", 0);
     let backup = master.replace("priority 150", "priority 100");
