@@ -180,7 +180,7 @@ impl Group {
             }
             if !self.is_virtual_mac_unavailable() {
                 self.coexist.inherit_from(&old.coexist);
-                self.coexist.set_hand_back(is_yielded);
+                self.coexist.set_hand_back(is_yielded, &old.coexist);
             }
             if !was_claimed
                 && self.vip.addresses.iter().any(|address| !old.vip.addresses.contains(address))

@@ -210,10 +210,12 @@ impl Coexist {
         self.was_active = active && !self.hand_back_pending;
     }
 
-    /// Decides whether an inherited claim is handed back or kept, whatever the change of policy suggests.
-    pub(crate) const fn set_hand_back(&mut self, hands_back: bool) {
+    /// Decides whether an inherited claim is handed back or kept, whatever the change of policy suggests. A contest that
+    /// `old` had begun is handed back too, because the master may already have become a backup.
+    pub(crate) const fn set_hand_back(&mut self, hands_back: bool, old: &Self) {
         let was_active = self.was_active || self.hand_back_pending;
-        self.hand_back_pending = was_active && hands_back;
+        let was_contesting = matches!(old.state, State::Contesting | State::Checking);
+        self.hand_back_pending = (was_active || was_contesting) && hands_back;
         self.was_active = was_active && !hands_back;
     }
 

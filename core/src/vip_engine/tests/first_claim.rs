@@ -221,6 +221,24 @@ fn rollback_hands_the_group_back_only_if_it_was_taken_from_another_master() {
 }
 
 #[test]
+fn rollback_during_the_contest_lets_the_displaced_master_go_first() {
+    let yielding = imported(Coexist::Yield);
+    let mut director = Director::standby(Policy::Strict, yielding.clone());
+    director.elect();
+    receive_unmarked(&mut director, FOREIGN_ADDRESS, advert(150));
+    let mut contesting = imported(Coexist::Contest);
+    contesting.vrrp.priority = 254;
+    director.set_group(ID, contesting);
+    director.run(1000);
+    assert!(!director.group().is_claimed());
+
+    request(&mut director, HandBack::IfTakenOver);
+    director.set_group(ID, yielding);
+    // The master's timer runs from the last advert of the contest.
+    assert_claims_only_after(&mut director, 3000 + BACKUP_SKEW_MS);
+}
+
+#[test]
 fn each_request_hands_a_yielding_group_back_once() {
     let mut director = Director::holder(Policy::Strict, imported(Coexist::Yield));
     request(&mut director, HandBack::Requested);
