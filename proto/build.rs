@@ -16,6 +16,7 @@ const SERIALIZED_MESSAGES: &str = "\
     IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
     ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator \
     OverrideStatus PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason \
+    TryReport \
     RemoveNodeResponse ProbeServiceResponse ProbedHop ProbedPath RestoreIpvsResponse Revision RotateAuthorityResponse \
     Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus Stall StatusResponse Summary \
     Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse PoolServer \
@@ -41,6 +42,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Option::is_none""#,
         "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut Reason.fix \
+        PlanResponse.tried \
         NodeStatus.stall ExamineResponse.stall StatusResponse.summary PoolStatus.draining VipStatus.takeover_risk",
     ),
     (

@@ -29,6 +29,7 @@ mod overrides;
 pub mod peer_service;
 mod pending_change;
 mod plan;
+mod preview_details;
 mod probe_service;
 mod push_pool_members;
 mod read_desired_state;
@@ -40,6 +41,7 @@ mod removed_set_check;
 mod set_failover;
 mod simulate;
 mod tokens;
+mod try_change;
 mod upgrade;
 mod vip_interface_check;
 

@@ -23,6 +23,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::on_demand::send_direct_syn;
 use self::probes::ProbeOutcome;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::{Observer, ProbeTemplates};

@@ -26,6 +26,7 @@ mod tcp_self_connect;
 #[cfg(test)]
 mod tests;
 pub mod track;
+pub(crate) mod trying;
 
 use std::time::Duration;
 

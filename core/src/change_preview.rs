@@ -6,21 +6,33 @@
 
 mod addresses;
 mod client_effects;
+mod direct_routing;
 mod keys;
 mod services;
 mod simulation;
+mod standbys;
 mod successions;
 #[cfg(test)]
 mod tests;
+mod trying;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 #[doc(hidden)]
-pub use client_effects::{ClientEffect, Impact, LiveDirectors, client_effects};
+pub use client_effects::{
+    ClientEffect, Impact, LiveDirectors, client_effects, tried_client_effects,
+};
 #[doc(hidden)]
 pub use keys::key_impact;
 pub use simulation::{Simulation, simulate};
+#[doc(hidden)]
+pub use standbys::{lost_standby_warnings, no_standby_notes};
+#[doc(hidden)]
+pub use trying::{Assignment, Findings, ServerProbes, Syn, TryPlan, TryResults};
+#[doc(hidden)]
+pub use usage::{NeededDetails, OpenConnections, Usage};
 
 use crate::command::{Command, Outcome, Readiness, Rejection};
 use crate::kernel_planner::plan_node;

@@ -24,6 +24,8 @@ pub mod internal {
 pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
 pub use probe_location::Delegate;
+pub(crate) use probe_location::agent_addresses;
+pub(crate) use probe_spec::PoolQueries;
 pub use probe_spec::{Query, queries};
 pub(crate) use routed_pools::routed_pools_by_name as routed_pools;
 pub use routed_results::{Reach, RoutedResults};

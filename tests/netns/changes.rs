@@ -12,4 +12,5 @@ mod plans;
 mod restart;
 mod safe_changes;
 mod schema;
+mod trying;
 mod wrong_addresses;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lvsmesh_core::change_preview::lost_standby_warnings;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
 use lvsmesh_core::document::feature_level::internal::{check_dropped_keys, fit_sysctl_profile};
@@ -415,6 +416,7 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
     let version = cluster_version_after(state, document);
     warnings.extend(connection_expiry_warnings(state, active, version));
     warnings.extend(missing_role_warnings(state, document));
+    warnings.extend(lost_standby_warnings(state, document));
     let (all_directors, voting) = all_and_voting_directors(state);
     warnings.extend(failover_set_warnings(
         document,

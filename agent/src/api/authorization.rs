@@ -72,7 +72,7 @@ pub struct Rpc {
     pub span: Option<&'static str>,
 }
 
-/// The access rule of every RPC. Requests for unlisted RPCs are denied.
+/// The access rule of every RPC, apart from those in `NEWER_RPCS`. Requests for unlisted RPCs are denied.
 #[rustfmt::skip]
 pub const RPCS: [Rpc; 74] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
@@ -150,6 +150,17 @@ pub const RPCS: [Rpc; 74] = [
     Rpc { path: "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",      access: Role(Viewer), span: None },
     Rpc { path: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", access: Role(Viewer), span: None },
 ];
+
+/// Continues [`RPCS`], whose length is part of its released type.
+#[rustfmt::skip]
+const NEWER_RPCS: [Rpc; 2] = [
+    Rpc { path: "/lvsmesh.internal.v1.Peer/PreviewDetails",    access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/TryChange",         access: DirectorOrLeader,    span: None },
+];
+
+fn all_rpcs() -> impl Iterator<Item = Rpc> {
+    RPCS.into_iter().chain(NEWER_RPCS)
+}
 
 /// Plain HTTP/2 endpoints for Prometheus on the same port.
 const PROMETHEUS_ENDPOINTS: [Rpc; 2] = [
@@ -232,8 +243,7 @@ impl Authorization {
         view: &FleetView,
     ) -> Result<(Caller, Grant, Rpc), CallError> {
         let (path, certificate) = (call.path, call.certificate);
-        let rpc = RPCS
-            .into_iter()
+        let rpc = all_rpcs()
             .chain(PROMETHEUS_ENDPOINTS)
             .find(|rpc| rpc.path == path)
             .ok_or_else(|| CallError::NoSuchCall { path: path.to_owned() })?;
@@ -353,7 +363,7 @@ fn authorize_node(
 }
 
 /// Builds the error for a caller whose role is too low.
-fn insufficient_role_error(
+pub(super) fn insufficient_role_error(
     who: String,
     role: OperatorRole,
     needed: OperatorRole,
@@ -406,7 +416,7 @@ pub(super) fn permissions(role: OperatorRole, own_node: Option<&str>) -> Vec<v1:
             only: grant.and_then(|grant| grant.only).unwrap_or_default(),
         })
     };
-    RPCS.into_iter().filter_map(permission).collect()
+    all_rpcs().filter_map(permission).collect()
 }
 
 impl<S> Layer<S> for Authorization {

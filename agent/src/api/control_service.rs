@@ -61,9 +61,12 @@ impl Control for ControlService {
         &self,
         request: Request<v1::PlanRequest>,
     ) -> Result<Response<v1::PlanResponse>, Status> {
-        let context = CallContext::for_idempotent_call(&request);
+        let context =
+            CallContext::for_idempotent_call_by(&request, &request.get_ref().unverified_author);
+        let Handles { kernel_reader, allowed_programs, .. } = &self.handles;
         Ok(Response::new(
-            plan::plan_change(&self.handles.kernel_reader, &context, request.into_inner()).await?,
+            plan::plan_change(kernel_reader, allowed_programs, &context, request.into_inner())
+                .await?,
         ))
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::change_preview::LiveDirectors;
-use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::service_health::{Facts, Reason};
@@ -22,7 +22,20 @@ pub(super) fn live_directors(
     for (id, response) in successful_responses(responses).filter(|(id, _)| voters.contains(id)) {
         let names: BTreeSet<String> = response.interfaces.iter().cloned().collect();
         directors.interfaces.insert(id, Some(names).filter(|names| !names.is_empty()));
-        unclaimable.push(Fitness::from(response).unclaimable);
+        directors
+            .own_interfaces
+            .insert(id, response.own_interfaces.iter().map(Into::into).collect());
+        let fitness = Fitness::from(response);
+        directors.tracked.insert((SetName::DEFAULT, id), fitness.programs);
+        for (set, reported) in &response.sets {
+            let programs = match (&reported.failure, &reported.tracking) {
+                (Some(reason), _) => Programs::Fail(reason.clone()),
+                (None, Some(tracking)) if !tracking.starting => Programs::Pass,
+                (None, _) => Programs::Unknown,
+            };
+            directors.tracked.insert((SetName::new(set), id), programs);
+        }
+        unclaimable.push(fitness.unclaimable);
     }
     for set in state.document().named_sets().chain([&SetName::DEFAULT]) {
         directors

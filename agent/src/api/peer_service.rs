@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::{Admission, join_mode};
 use super::handler_state::Handles;
 use super::real_server_readiness::ReadinessBatcher;
-use super::{ca, change_trace, dry_run, enrolment};
+use super::{ca, change_trace, dry_run, enrolment, preview_details, try_change};
 use crate::controllers::{
     failback, hash_scheduler_sync, local_journal_commit, routing_rollback, sole_voter_consent,
 };
@@ -425,6 +425,21 @@ impl Peer for PeerService {
         let wire::ForeseeRequest { entry, revision } = request.into_inner();
         let node = dry_run::preview_entry(&self.handles.kernel_reader, &entry, revision).await?;
         Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
+    }
+
+    async fn preview_details(
+        &self,
+        request: Request<wire::PreviewDetailsRequest>,
+    ) -> Result<Response<wire::PreviewDetailsResponse>, Status> {
+        Ok(Response::new(preview_details::read(&self.handles.fleet, request.into_inner()).await))
+    }
+
+    async fn try_change(
+        &self,
+        request: Request<wire::TryChangeRequest>,
+    ) -> Result<Response<wire::TryChangeResponse>, Status> {
+        let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
+        Ok(Response::new(try_change::handle_request(fleet, programs, request.into_inner()).await?))
     }
 
     async fn recall(

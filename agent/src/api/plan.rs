@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::change_preview::{Impact, ProjectedState, client_effects};
+use lvsmesh_core::change_preview::{
+    Findings, Impact, NeededDetails, ProjectedState, tried_client_effects,
+};
 use lvsmesh_core::command::{Amend, Apply, Command};
 use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::state::State;
@@ -20,13 +22,15 @@ use super::apply::{complete_document, document_warnings, feature_needed_by_apply
 use super::live_directors::live_directors;
 use super::read_desired_state::read_history;
 use super::simulate::simulate_on_live_fleet;
-use super::{document_jobs, dry_run};
+use super::try_change::{self, Attempt};
+use super::{document_jobs, dry_run, preview_details};
 use crate::blocking::queue;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::NodeResponses;
+use crate::health::AllowedPrograms;
 use crate::status::ipvs_table::KernelReader;
 use crate::transport::channels::{Channels, one_line};
 
@@ -39,11 +43,15 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn plan_change(
     kernel: &KernelReader,
+    programs: &Arc<AllowedPrograms>,
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
+    if request.try_change {
+        try_change::authorize(&kernel.fleet, context, &request)?;
+    }
     if request.clients_only && request.simulate.is_none() {
-        return plan_for_clients(&kernel.fleet, context, &request).await;
+        return plan_for_clients(&kernel.fleet, programs, context, &request).await;
     }
     let mut is_stale = false;
     if request.document.is_some() && request.simulate.is_none() {
@@ -108,7 +116,7 @@ async fn plan_locally(
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
-    let v1::PlanRequest { document, expected_revision, node, clients_only, simulate } = request;
+    let v1::PlanRequest { document, expected_revision, node, clients_only, simulate, .. } = request;
     if let Some(failures) = simulate {
         if document.is_some() || expected_revision.is_some() || !node.is_empty() || clients_only {
             let reason = "cannot be combined with other fields".to_owned();
@@ -134,7 +142,7 @@ async fn plan_locally(
         warnings.extend(document_warnings(&kernel.fleet, &document).await);
         warnings.extend(cluster_version::dry_run_version_bump_warning(&need, &state));
         let reports = kernel.fleet.query_directors().await;
-        let change = Change { state: &state, document, expected_revision, author: &context.author };
+        let change = Change { state: &state, document, expected_revision, context, try_with: None };
         (response, command) = change.predict(&kernel.fleet, &reports).await?;
         if response.unchanged {
             return Ok(response);
@@ -155,6 +163,7 @@ async fn plan_locally(
 /// Has the leader predict the effects on clients. It has the newest revision, and knows which directors are running.
 async fn plan_for_clients(
     fleet: &FleetHandle,
+    programs: &Arc<AllowedPrograms>,
     context: &CallContext,
     request: &v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
@@ -172,7 +181,8 @@ async fn plan_for_clients(
             state.members().filter(|it| it.is_director()).filter(is_running).cloned().collect();
         let reports = fleet.query_nodes(running).await;
         let expected_revision = request.expected_revision;
-        let change = Change { state: &state, document, expected_revision, author: &context.author };
+        let try_with = request.try_change.then_some(programs);
+        let change = Change { state: &state, document, expected_revision, context, try_with };
         Ok(change.predict(fleet, &reports).await?.0)
     };
     let forward = |channels, address| forward_plan(channels, address, context, request);
@@ -184,7 +194,9 @@ struct Change<'a> {
     state: &'a Arc<State>,
     document: Arc<Document>,
     expected_revision: Option<u64>,
-    author: &'a str,
+    context: &'a CallContext,
+    /// Set if the change is also tried, which only the leader does.
+    try_with: Option<&'a Arc<AllowedPrograms>>,
 }
 
 impl Change<'_> {
@@ -194,10 +206,15 @@ impl Change<'_> {
         fleet: &FleetHandle,
         reports: &NodeResponses,
     ) -> Result<(v1::PlanResponse, Option<Command>), CallError> {
-        let Self { state, document, expected_revision, author } = self;
+        let Self { state, document, expected_revision, context, try_with } = self;
+        let author = context.author.as_str();
         let revision = state.revision();
         let amendment = DocumentDelta::between(state.declared_document(), &document);
         let input_len = document_jobs::change_len(state, &document);
+        let needed = |state: &State, document: &Document| {
+            NeededDetails::of_change(state.document(), document)
+        };
+        let needed = document_jobs::compare(state, &document, needed).await;
         let document = Arc::unwrap_or_clone(document);
         let apply = Apply {
             document,
@@ -212,6 +229,7 @@ impl Change<'_> {
             unchanged: preview.unchanged,
             changes: preview.changes,
             covers_all_keys: true,
+            tried: try_with.map(|_| v1::TryReport::default()),
             ..v1::PlanResponse::default()
         };
         if response.unchanged {
@@ -224,18 +242,37 @@ impl Change<'_> {
             message: String::new(),
             unix_ms: 0,
         };
-        let command = Some(Command::Amend(amend));
+        let command = Command::Amend(amend);
         let voters = fleet.raft.status.borrow().voters.clone();
-        let directors = live_directors(state, &voters, reports);
-        let job = {
+        let mut directors = live_directors(state, &voters, reports);
+        preview_details::collect(fleet, state, &needed, &mut directors).await;
+        let project = {
             let state = Arc::clone(state);
             let command = command.clone();
-            move || {
-                ProjectedState::new(&state, command)
-                    .map(|it| client_effects(&state, &it, &directors))
-            }
+            move || ProjectedState::new(&state, Some(command))
         };
-        for effect in queue::API.run(input_len, job).await? {
+        let projected = Arc::new(queue::API.run(input_len, project).await?);
+
+        let mut findings = Findings::default();
+        if let Some(programs) = try_with {
+            let attempt = Attempt {
+                fleet,
+                programs,
+                context,
+                state,
+                projected: &projected,
+                command: &command,
+                input_len,
+            };
+            let warnings;
+            (findings, warnings) = attempt.run(&directors).await?;
+            response.tried = Some(v1::TryReport { results: findings.lines.clone(), warnings });
+        }
+        let job = {
+            let state = Arc::clone(state);
+            move || tried_client_effects(&state, &projected, &directors, &findings)
+        };
+        for effect in queue::API.run(input_len, job).await {
             match effect.impact {
                 Impact::Outage => response.outages.push(effect.description),
                 Impact::Unpredictable => response.unpredictable.push(effect.description),
@@ -243,7 +280,7 @@ impl Change<'_> {
                 Impact::Harmless => {}
             }
         }
-        Ok((response, command))
+        Ok((response, Some(command)))
     }
 }
 

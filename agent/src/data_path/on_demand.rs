@@ -180,8 +180,18 @@ async fn probe_server(
     server: &Server,
     to: SocketAddr,
 ) -> Option<Reply> {
+    send_direct_syn(vip_sockets, server.forwarding, server.address.ip(), to).await
+}
+
+/// Like [`probe_server`], for a server that need not be in a pool.
+pub(crate) async fn send_direct_syn(
+    vip_sockets: &ProbeChannels,
+    forwarding: Forwarding,
+    server: IpAddr,
+    to: SocketAddr,
+) -> Option<Reply> {
     let sequence = getrandom::u32().ok()?;
-    let attempt = send_syn(vip_sockets, server.forwarding, server.address.ip(), to, sequence);
+    let attempt = send_syn(vip_sockets, forwarding, server, to, sequence);
     match timeout(SYN_TIMEOUT, attempt).await.map(|result| result.map_err(|error| error.kind())) {
         Ok(Ok(reply)) => Some(reply),
         Ok(Err(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable)) | Err(_) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
+use lvsmesh_core::change_preview::no_standby_notes;
 use lvsmesh_core::director_ranking::disconnected;
 use lvsmesh_core::doctor::clocks::{Drift, Offset};
 use lvsmesh_core::doctor::modules::{IPVS, needed};
@@ -100,6 +101,10 @@ impl Doctor {
         if purpose.is_director() {
             findings.extend(doctor::internal::check_leftovers(&state));
             findings.extend(director_differences(&state, &directors));
+            let notes = no_standby_notes(&state).into_iter();
+            findings.extend(
+                notes.filter(|(name, _)| *name == self.fleet.identity.name).map(|(_, it)| it),
+            );
             findings.extend(ipvs_table_finding(&state).await);
             let certificates = doctor::internal::LongLivedCertificate::all(&state);
             findings.extend(certificates.iter().filter_map(|it| it.finding(now_unix_ms())));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::failover::internal::SetReport;
 use lvsmesh_core::model::internal::SetName;
@@ -34,6 +34,11 @@ pub trait LocalStatus: Debug + Send + Sync {
     /// Returns this director's state in each named failover set that it may hold or still holds.
     fn set_reports(&self) -> BTreeMap<SetName, SetReport> {
         BTreeMap::new()
+    }
+    /// Returns the result of the unweighted tracked items for any failover set, also one that does not exist yet.
+    #[doc(hidden)]
+    fn tracked_result(&self, _set: &SetName) -> Programs {
+        Programs::Unknown
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::change_preview::no_standby_notes;
 use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::health_probes::HealthView;
@@ -133,6 +134,10 @@ pub(super) fn add_director_warnings(
         impact.views().filter(|it| !it.groups.is_empty() || !state.document().has_named_sets())
     {
         add_ranking_notes(warnings, state, view);
+    }
+    warnings.set_context(Severity::Note, "lvsctl vip status");
+    for (_, note) in no_standby_notes(state) {
+        warnings.push_cause_only(Topic::Other, note.what);
     }
 }
 

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::director_ranking::{Fitness, disconnected};
+use lvsmesh_core::director_ranking::{Fitness, Programs, disconnected};
 use lvsmesh_core::doctor::connection_tables::FULL_CONNTRACK_TABLE;
 use lvsmesh_core::failover::internal::SetReport;
 use lvsmesh_core::failover::is_drained;
@@ -374,6 +374,10 @@ impl LocalStatus for LocalNode {
 
     fn set_reports(&self) -> BTreeMap<SetName, SetReport> {
         self.named_set_reports()
+    }
+
+    fn tracked_result(&self, set: &SetName) -> Programs {
+        self.tracked_results.borrow().of_set(set).programs()
     }
 }
 

@@ -21,6 +21,7 @@ mod replicas;
 mod reports;
 mod roles;
 mod rollback;
+mod trying;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

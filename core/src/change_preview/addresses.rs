@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
+use crate::director_ranking::Programs;
+use crate::doctor::internal::{OwnInterface, interface_of};
 use crate::document::groups_by_scoped_address;
 use crate::kernel_planner::internal::{preferred_directors_in, set_directors};
 use crate::model::internal::SetName;
@@ -89,6 +91,8 @@ struct Placement {
 }
 
 struct Outlook<'a> {
+    /// The state after the change.
+    state: &'a State,
     directors: &'a LiveDirectors,
     placements: BTreeMap<&'a SetName, Placement>,
 }
@@ -96,7 +100,7 @@ struct Outlook<'a> {
 impl<'a> Outlook<'a> {
     fn new(old: &State, new: &'a State, directors: &'a LiveDirectors) -> Self {
         let old_sets = old.document().failover_sets();
-        let mut outlook = Self { directors, placements: BTreeMap::new() };
+        let mut outlook = Self { state: new, directors, placements: BTreeMap::new() };
         for set in new.document().failover_sets() {
             let allowed = set_directors(new, set).into_iter().map(|member| member.id);
             let candidates: Vec<NodeId> =
@@ -161,6 +165,16 @@ impl<'a> Outlook<'a> {
         if let Some(cause) = self.reason_to_be_down(old, new) {
             return vec![subject.effect(Impact::Outage, &format!("is down: {cause}"))];
         }
+        if let Some(cause) = self.failure_on_next_holder(old, new) {
+            return vec![subject.effect(Impact::Outage, &cause)];
+        }
+        if let Some(stranded) = subject.filter(|it| self.leaves_its_subnet(it, old, new)) {
+            let cause = format!(
+                "moves to {}, but its subnet is only on {}, so clients there get no answer to ARP or NDP",
+                new.interface, old.interface
+            );
+            return vec![stranded.effect(Impact::Outage, &cause)];
+        }
         let mut effects = Vec::new();
         if let Some(cause) = self.cause_of_gap(old, new) {
             effects.push(subject.effect(Impact::Gap, &cause));
@@ -206,6 +220,48 @@ impl<'a> Outlook<'a> {
                 "no director can claim its whole failover set, and the holder lacks `{interface}`"
             )
         })
+    }
+
+    /// Returns the running directors that may hold `vip` and have its interface. None for a routed group.
+    fn able_directors(&self, vip: &Vip) -> Vec<NodeId> {
+        let placement = self.placements.get(&vip.failover_set).filter(|_| !vip.is_routed());
+        let candidates = placement.into_iter().flat_map(|it| &it.candidates).copied();
+        candidates.filter(|id| !self.lacks_interface(*id, vip)).collect()
+    }
+
+    /// Describes a forced move away from a holder whose tracked items pass, if they fail on all remaining directors.
+    fn failure_on_next_holder(&self, old: &Vip, new: &Vip) -> Option<String> {
+        let tracked = |vip: &Vip, id| self.directors.tracked.get(&(vip.failover_set.clone(), id));
+        let holder = *self.directors.holders.get(&old.failover_set).filter(|_| !old.is_routed())?;
+        let successors = self.able_directors(new);
+        if successors.contains(&holder) || tracked(old, holder) != Some(&Programs::Pass) {
+            return None;
+        }
+        let failure = |id: &NodeId| match tracked(new, *id)? {
+            Programs::Fail(reason) => Some((&self.state.member(*id)?.name, reason)),
+            Programs::Pass | Programs::Unknown => None,
+        };
+        let failures: Vec<_> = successors.iter().map(failure).collect::<Option<_>>()?;
+        let (name, reason) = failures.first()?;
+        Some(format!("is forced to move to {name}, where a tracked item fails: {reason}"))
+    }
+
+    /// Whether the agent stops answering for `address` on the only interface that has its subnet, on every director.
+    fn leaves_its_subnet(&self, address: IpAddr, old: &Vip, new: &Vip) -> bool {
+        if new.attach != Attach::Responder || old.is_routed() || old.interface == new.interface {
+            return false;
+        }
+        let is_left = |interfaces: &Vec<OwnInterface>| {
+            let mut with_subnet =
+                interfaces.iter().filter(|it| it.subnets().any(|net| net.contains(&address)));
+            let only = with_subnet.next().filter(|_| with_subnet.next().is_none());
+            only.is_some()
+                && only == interface_of(old, interfaces)
+                && only != interface_of(new, interfaces)
+        };
+        let directors = self.able_directors(new);
+        !directors.is_empty()
+            && directors.iter().all(|id| self.directors.own_interfaces.get(id).is_some_and(is_left))
     }
 
     fn cause_of_gap(&self, old: &Vip, new: &Vip) -> Option<String> {

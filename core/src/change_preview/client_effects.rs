@@ -1,14 +1,20 @@
 //! Predicts what clients will notice of a change: outages, gaps, and effects that cannot be foreseen.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use super::successions::{Succession, successions};
-use super::{ProjectedState, addresses, keys, services};
+use super::{Findings, ProjectedState, Usage, addresses, keys, services};
+use crate::director_ranking::Programs;
+use crate::doctor::internal::OwnInterface;
 use crate::document::changed_keys::{self, ChangedKeys};
 use crate::model::internal::SetName;
 use crate::model::{Document, NodeId, Vip};
 use crate::state::State;
+
+/// Maximum number of names or addresses that one line lists.
+const MAX_LISTED: usize = 5;
 
 /// What clients notice of a change, from the least to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +53,12 @@ pub struct LiveDirectors {
     pub holders: BTreeMap<SetName, NodeId>,
     /// The VIP groups that the fleet is known not to serve, for example because another VRRP router does.
     pub unserved_groups: BTreeSet<String>,
+    /// The interfaces with their addresses, of the directors that report them.
+    pub own_interfaces: BTreeMap<NodeId, Vec<OwnInterface>>,
+    /// The result of each director's unweighted tracked items for a failover set, where it is reported.
+    pub tracked: BTreeMap<(SetName, NodeId), Programs>,
+    /// Empty unless the change needs it: see [`NeededDetails`](super::NeededDetails).
+    pub usage: BTreeMap<NodeId, Usage>,
 }
 
 /// Returns the effects on clients of the change from `state` to `projected`, the worst first. Groups on trial and their
@@ -57,12 +69,28 @@ pub fn client_effects(
     projected: &ProjectedState,
     directors: &LiveDirectors,
 ) -> Vec<ClientEffect> {
+    tried_client_effects(state, projected, directors, &Findings::default())
+}
+
+/// Like [`client_effects`], with what trying the change has shown.
+#[must_use]
+pub fn tried_client_effects(
+    state: &State,
+    projected: &ProjectedState,
+    directors: &LiveDirectors,
+    findings: &Findings,
+) -> Vec<ClientEffect> {
     let mut effects = addresses::effects(state, &projected.next, directors);
     let old = state.declared_document();
     let new = projected.next.document();
     let successions = successions(old, new);
-    effects.extend(services::effects(state, projected, directors, &successions));
-    effects.extend(unpredictable_keys(old, new, &successions));
+    effects.extend(services::effects(state, projected, directors, &successions, findings));
+    // A real server that fails loses its connections, which is worth a line unless there is an outage anyway.
+    let has_outage = effects.iter().any(|it| it.impact == Impact::Outage);
+    let is_settled = |pool: &str| {
+        findings.complete_pools.get(pool).is_some_and(|all_pass| *all_pass || has_outage)
+    };
+    effects.extend(unpredictable_keys(old, new, &successions, is_settled));
     // A service that succeeds several can have the same effect on the clients of each.
     let mut descriptions = BTreeSet::new();
     effects.retain(|effect| descriptions.insert(effect.description.clone()));
@@ -70,11 +98,13 @@ pub fn client_effects(
     effects
 }
 
-/// Reports the changed keys whose effect cannot be foreseen. `new` has no groups on trial.
+/// Reports the changed keys whose effect cannot be foreseen. `new` has no groups on trial. `is_settled` tells by
+/// a pool's name whether trying has shown the effect of its health checks.
 fn unpredictable_keys(
     old: &Document,
     new: &Document,
     successions: &[Succession<'_>],
+    is_settled: impl Fn(&str) -> bool,
 ) -> Vec<ClientEffect> {
     let mut effects = describe_keys("fleet", &changed_keys::of_fleet(&old.fleet, &new.fleet));
 
@@ -108,8 +138,11 @@ fn unpredictable_keys(
     pool_pairs.extend(successions.iter().map(|it| (&it.old.pool, &it.new.pool)));
     for (old_name, name) in pool_pairs {
         if let Some((old, new)) = old_pools.get(old_name).zip(new_pools.get(name)) {
-            effects
-                .extend(describe_keys(&format!("pools/{name}"), &changed_keys::of_pool(old, new)));
+            let mut changed = changed_keys::of_pool(old, new);
+            if is_settled(name) {
+                changed.retain(|path, _| path.split('.').next() != Some("check"));
+            }
+            effects.extend(describe_keys(&format!("pools/{name}"), &changed));
         }
     }
 
@@ -122,6 +155,15 @@ fn unpredictable_keys(
 
 pub(super) fn by_name<T>(objects: &[T], name: fn(&T) -> &String) -> BTreeMap<&String, &T> {
     objects.iter().map(|object| (name(object), object)).collect()
+}
+
+/// Lists the first few items, and counts the others.
+pub(super) fn summarize(mut items: impl Iterator<Item = impl Display>) -> String {
+    let listed: Vec<String> = items.by_ref().take(MAX_LISTED).map(|it| it.to_string()).collect();
+    match items.count() {
+        0 => listed.join(", "),
+        more => format!("{} and {more} more", listed.join(", ")),
+    }
 }
 
 /// Returns one effect for each reason. It names a map that is added or removed, but not that map's keys.

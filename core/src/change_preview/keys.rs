@@ -31,7 +31,7 @@ const CLASSES: &[Class] = &[
         ("Vip",        "addresses excluded interface directors"),
         ("Pool",       "real_servers min_healthy sorry quorum hysteresis"),
         ("RealServer", "address port weight"),
-        ("Service",    "vip addresses port protocol ports pool"),
+        ("Service",    "vip addresses port protocol ports pool scheduler"),
     ]),
     predictable(Impact::Gap, &[
         ("Fleet",        "failback"),
@@ -118,7 +118,7 @@ const CLASSES: &[Class] = &[
         ("DnsSource",     "interval"),
         ("HttpSource",    "interval"),
         ("NacosSource",   "interval"),
-        ("Service",       "name scheduler flags probe passive_check"),
+        ("Service",       "name flags probe passive_check"),
     ]),
 ];
 

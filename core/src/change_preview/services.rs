@@ -3,49 +3,130 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use super::ProjectedState;
-use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
+use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name, summarize};
+use super::direct_routing::{NewServers, new_servers};
 use super::successions::Succession;
+use super::trying::PathFinding;
+use super::usage::{Capacity, displaced_programs};
+use super::{Findings, ProjectedState};
 use crate::kernel_planner::{ServiceView, explain};
+use crate::model::internal::PoolIndex;
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
 use crate::service_health::{Facts, Reason, Verdict};
 use crate::state::State;
+
+type Views = BTreeMap<String, ServiceView>;
 
 pub(super) fn effects(
     state: &State,
     projected: &ProjectedState,
     directors: &LiveDirectors,
     successions: &[Succession<'_>],
+    findings: &Findings,
 ) -> Vec<ClientEffect> {
     let facts = Facts::held(true);
     let mut working = views_by_name(state);
     working.retain(|_, view| {
         !directors.unserved_groups.contains(&view.vip) && !facts.verdict(view).is_outage()
     });
-    let mut effects = unserved_ports(state.document(), projected.next.document(), &working);
+    let next = &projected.next;
+    let mut effects = unserved_ports(state.document(), next.document(), &working);
 
-    let immediate = views_by_name(&projected.next);
-    let settled = views_by_name(&projected.settled);
+    let immediate = views_by_name(next);
+    let untried = views_by_name(&projected.settled);
+    let tried =
+        findings.apply_to(&projected.settled).map(|states| states.each_ref().map(views_by_name));
+    let [known, at_best] = tried.as_ref().map_or([&untried; 2], <[Views; 2]>::each_ref);
+
+    let old_groups = by_name(&state.document().vips, |vip| &vip.name);
+    let old_pools = PoolIndex::new(state.document());
+    let new_pools = PoolIndex::new(next.document());
+    let mut successors = BTreeSet::new();
     for Succession { old, new } in successions {
         let name = &new.name;
-        let Some((before, view)) = working.get(&old.name).zip(settled.get(name)) else { continue };
+        let Some((before, view)) = working.get(&old.name).zip(at_best.get(name)) else { continue };
+        successors.insert(name);
         let verdict_before = facts.verdict(before);
-        if let Some(failure) = new_failure(&verdict_before, &facts.verdict(view)) {
-            effects.push(ClientEffect::new(Impact::Outage, failure.describe_for_service(name)));
+        let failure =
+            |views: &Views| new_failure(&verdict_before, &facts.verdict(views.get(name)?)).cloned();
+        // An unknown result neither causes an outage, nor refutes one that is predicted without trying.
+        let predicted = failure(&untried);
+        if let Some(failure) = failure(at_best).or_else(|| predicted.as_ref().and(failure(known))) {
+            let pools: Vec<&String> = new_pools.tiers(new).map(|it| &it.name).collect();
+            let cause = findings
+                .failure_in(&pools)
+                .map(|(server, fault)| format!("; {server} fails its health check: {fault}"));
+            let description = failure.describe_for_service(name) + &cause.unwrap_or_default();
+            effects.push(ClientEffect::new(Impact::Outage, description));
             continue;
         }
-        let fails = |it| new_failure(&verdict_before, &facts.verdict(it)).is_some();
-        if immediate.get(name).is_some_and(fails) {
-            let description = format!(
-                "service {name} waits until its real servers' agents have applied the change"
-            );
-            effects.push(ClientEffect::new(Impact::Gap, description));
+        if failure(&immediate).is_some() {
+            let event = match predicted {
+                Some(_) => "its real servers have passed their health checks",
+                None => "its real servers' agents have applied the change",
+            };
+            effects.push(ClientEffect::new(
+                Impact::Gap,
+                format!("service {name} waits until {event}"),
+            ));
         }
         if ready_servers(before).is_disjoint(&ready_servers(view)) {
             let description =
                 format!("service {name} gets only real servers that do not serve it now");
             effects.push(ClientEffect::new(Impact::Unpredictable, description));
         }
+        if let Some(group) = old_groups.get(&old.vip) {
+            let capacity_before = Capacity::of(state, &old_pools, old, before);
+            let capacity = Capacity::of(next, &new_pools, new, view);
+            effects.extend(capacity.effect(capacity_before, name, (before, group), directors));
+        }
+    }
+
+    for new in new_servers(state, next) {
+        if new.had_service && successors.contains(&new.service) {
+            effects.extend(direct_routing_effects(&new, findings));
+        }
+    }
+    let is_down = |name: &str| at_best.get(name).is_some_and(|it| facts.verdict(it).is_outage());
+    effects.extend(displaced_programs(state, next, directors, is_down));
+    effects
+}
+
+/// Reports the new direct-routing servers that are not known to accept connections to the VIP.
+fn direct_routing_effects(new: &NewServers, findings: &Findings) -> Vec<ClientEffect> {
+    let mut lacking = Vec::new();
+    let mut unknown = Vec::new();
+    for server in &new.servers {
+        match findings.path(new.address, server.address) {
+            Some(PathFinding::Accepts) => {}
+            Some(PathFinding::LacksVip) if !server.is_sorry => lacking.push(server.address),
+            Some(
+                PathFinding::LacksVip | PathFinding::LacksVipAndFailsCheck | PathFinding::Silent,
+            )
+            | None => {
+                unknown.push(server.address);
+            }
+        }
+    }
+    let NewServers { service, address, .. } = new;
+    let mut effects = Vec::new();
+    if !lacking.is_empty() {
+        let description = format!(
+            "service {service} loses the connections that go to {}: port {} accepts them at the server's own address, \
+             but not at {}; add the VIP to the server's `lo`, or run an agent there",
+            summarize(lacking.iter()),
+            address.port(),
+            address.ip()
+        );
+        effects.push(ClientEffect::new(Impact::Outage, description));
+    }
+    if !unknown.is_empty() {
+        let description = format!(
+            "service {service} routes directly to {}, where no agent adds the VIP {}",
+            summarize(unknown.iter()),
+            address.ip()
+        );
+        effects.push(ClientEffect::new(Impact::Unpredictable, description));
     }
     effects
 }
@@ -56,7 +137,7 @@ fn new_failure<'a>(before: &Verdict, after: &'a Verdict) -> Option<&'a Reason> {
     after.failure().filter(|_| after.is_outage() || before.failure().is_none())
 }
 
-fn views_by_name(state: &State) -> BTreeMap<String, ServiceView> {
+fn views_by_name(state: &State) -> Views {
     explain(state).into_iter().map(|view| (view.name.clone(), view)).collect()
 }
 
@@ -66,11 +147,7 @@ fn ready_servers(view: &ServiceView) -> BTreeSet<SocketAddr> {
 
 /// Reports the ports of the `working` services that no service has afterwards. An address that goes away altogether is
 /// reported for its VIP group.
-fn unserved_ports(
-    old: &Document,
-    new: &Document,
-    working: &BTreeMap<String, ServiceView>,
-) -> Vec<ClientEffect> {
+fn unserved_ports(old: &Document, new: &Document, working: &Views) -> Vec<ClientEffect> {
     if old.services == new.services && old.vips == new.vips {
         return Vec::new();
     }
@@ -99,7 +176,7 @@ pub(super) fn ports(service: &Service) -> Option<(Protocol, Vec<PortRange>)> {
 
 /// What the services of a document listen on.
 #[derive(Default)]
-struct Listeners {
+pub(super) struct Listeners {
     vips: BTreeSet<IpAddr>,
     /// Sorted ranges, which neither overlap nor touch.
     ports: BTreeMap<(IpAddr, Protocol), Vec<PortRange>>,
@@ -108,7 +185,7 @@ struct Listeners {
 }
 
 impl Listeners {
-    fn new(document: &Document) -> Self {
+    pub(super) fn new(document: &Document) -> Self {
         let mut listeners = Self::default();
         for vip in &document.vips {
             listeners.vips.extend(vip.served());
@@ -136,6 +213,13 @@ impl Listeners {
             });
         }
         listeners
+    }
+
+    /// Whether a service gets the packets for `address`, or may get them through the operator's own marks.
+    pub(super) fn may_serve(&self, protocol: Protocol, address: SocketAddr) -> bool {
+        let port = PortRange { first: address.port(), last: address.port() };
+        self.foreign_marks.contains_key(&address.ip())
+            || self.missing(address.ip(), protocol, port).is_empty()
     }
 
     /// Returns the parts of `wanted` on which nothing listens.

@@ -5,21 +5,23 @@ use std::time::Duration;
 
 use super::*;
 use crate::command::{Apply, Candidate};
+use crate::director_ranking::Programs;
+use crate::doctor::internal::OwnInterface;
 use crate::model::internal::SetName;
 use crate::model::{
-    Check, CheckKind, Document, Fleet, Forwarding, Listen, Marking, Pool, PoolSource, PortRange,
-    RealServer, Role, Scheduler, Service, Sorry, Vip, VipRoute,
+    Attach, Check, CheckKind, Document, Fleet, Forwarding, Listen, Marking, Pool, PoolSource,
+    PortRange, RealServer, Role, Scheduler, Service, Sorry, Vip, VipRoute,
 };
 
-fn ip(last: u8) -> IpAddr {
+pub(super) fn ip(last: u8) -> IpAddr {
     [192, 0, 2, last].into()
 }
 
-fn servers(hosts: &[u8]) -> Vec<RealServer> {
+pub(super) fn servers(hosts: &[u8]) -> Vec<RealServer> {
     hosts.iter().map(|host| RealServer::new(ip(*host), 80, 1)).collect()
 }
 
-fn document() -> Document {
+pub(super) fn document() -> Document {
     Document {
         fleet: Fleet { name: "blue".to_owned(), ..Fleet::default() },
         vips: vec![Vip::new("web", "eth0", 51, vec![ip(100), ip(101)])],
@@ -31,7 +33,7 @@ fn document() -> Document {
     }
 }
 
-fn apply(document: Document) -> Command {
+pub(super) fn apply(document: Document) -> Command {
     let author = String::new();
     Command::Apply(Apply {
         document,
@@ -43,7 +45,7 @@ fn apply(document: Document) -> Command {
 }
 
 /// Two running directors, of which the first holds. Only the second has `eth2`.
-fn directors() -> LiveDirectors {
+pub(super) fn directors() -> LiveDirectors {
     let names = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect());
     LiveDirectors {
         interfaces: [
@@ -56,11 +58,7 @@ fn directors() -> LiveDirectors {
     }
 }
 
-fn effects_of(
-    before: &Document,
-    directors: &LiveDirectors,
-    change: impl Fn(&mut Document),
-) -> Vec<String> {
+pub(super) fn fleet_with(document: &Document) -> State {
     let candidate = |host: u8| Candidate {
         name: format!("lvs-{host}"),
         roles: [Role::Director].into(),
@@ -70,7 +68,16 @@ fn effects_of(
     };
     let mut state = State::init("blue", candidate(1));
     state.apply(state.applied() + 1, Command::Admit(candidate(2)));
-    state.apply(state.applied() + 1, apply(before.clone()));
+    state.apply(state.applied() + 1, apply(document.clone()));
+    state
+}
+
+fn effects_of(
+    before: &Document,
+    directors: &LiveDirectors,
+    change: impl Fn(&mut Document),
+) -> Vec<String> {
+    let state = fleet_with(before);
     let mut after = before.clone();
     change(&mut after);
     let projected = ProjectedState::new(&state, Some(apply(after))).unwrap();
@@ -300,6 +307,10 @@ fn unpredictable_keys_are_named_with_the_reason() {
     check(
         |it| it.services[0].forwarding = Forwarding::Dr,
         &[
+            "Unpredictable: service http routes directly to 192.0.2.3:80, 192.0.2.4:80, where no agent adds the VIP \
+           192.0.2.100",
+            "Unpredictable: service http routes directly to 192.0.2.3:80, 192.0.2.4:80, where no agent adds the VIP \
+           192.0.2.101",
             "Unpredictable: services/http: `forwarding` changes, and the real servers may not accept the packets, or \
            reply on another path",
         ],
@@ -320,4 +331,137 @@ fn unpredictable_keys_are_named_with_the_reason() {
             "Unpredictable: pools/web: `check` changes, and the health checks decide which real servers get traffic",
         ],
     );
+}
+
+fn has_outage(effects: &[String]) -> bool {
+    effects.iter().any(|it| it.starts_with("Outage"))
+}
+
+#[test]
+fn forced_move_from_passing_to_failing_tracked_items_is_an_outage() {
+    let fails = || Programs::Fail("haproxy is not running".to_owned());
+    let effects = |on_holder, on_standby, allowed: &[&str]| {
+        let tracked =
+            [(1, on_holder), (2, on_standby)].map(|(id, it)| ((SetName::DEFAULT, NodeId(id)), it));
+        let directors = LiveDirectors { tracked: tracked.into(), ..directors() };
+        effects_of(&document(), &directors, |it| {
+            it.vips[0].directors = allowed.iter().map(|it| (*it).to_owned()).collect()
+        })
+    };
+    assert_eq!(
+        effects(Programs::Pass, fails(), &["lvs-2"]),
+        [
+            "Outage: VIP group web (192.0.2.100, 192.0.2.101) is forced to move to lvs-2, where a tracked item fails: \
+          haproxy is not running"
+        ]
+    );
+    assert!(!has_outage(&effects(Programs::Pass, fails(), &["lvs-2", "lvs-1"])));
+    assert!(!has_outage(&effects(Programs::Pass, Programs::Unknown, &["lvs-2"])));
+    assert!(!has_outage(&effects(Programs::Pass, Programs::Pass, &["lvs-2"])));
+    assert!(!has_outage(&effects(fails(), fails(), &["lvs-2"])));
+}
+
+#[test]
+fn responder_that_leaves_the_only_interface_with_its_subnet_is_an_outage() {
+    let is_outage = |attach, eth0: &str, eth1: &str| {
+        let interface = |name: &str, address: &str| OwnInterface {
+            names: vec![name.to_owned()],
+            has_mac: true,
+            addresses: vec![address.parse().unwrap()],
+        };
+        let own =
+            [1, 2].map(|id| (NodeId(id), vec![interface("eth0", eth0), interface("eth1", eth1)]));
+        let directors = LiveDirectors { own_interfaces: own.into(), ..directors() };
+        let mut before = document();
+        before.vips[0].attach = attach;
+        has_outage(&effects_of(&before, &directors, |it| it.vips[0].interface = "eth1".to_owned()))
+    };
+    let [inside, outside] = ["192.0.2.1/24", "10.0.0.1/24"];
+    assert!(is_outage(Attach::Responder, inside, outside));
+    assert!(!is_outage(Attach::Address, inside, outside));
+    assert!(!is_outage(Attach::Responder, inside, inside));
+    assert!(!is_outage(Attach::Responder, outside, inside));
+    assert!(!is_outage(Attach::Responder, outside, outside));
+}
+
+fn holder_with(usage: Usage) -> LiveDirectors {
+    LiveDirectors { usage: [(NodeId(1), usage)].into(), ..directors() }
+}
+
+#[test]
+fn limit_below_the_open_connections_is_an_outage() {
+    let with_connections = |active, inactive| {
+        let connections = [("tcp 192.0.2.100:80".to_owned(), OpenConnections { active, inactive })];
+        holder_with(Usage { connections: connections.into(), ..Usage::default() })
+    };
+    let ovf = |it: &mut Document| it.services[0].scheduler = Scheduler::Ovf;
+    assert_eq!(
+        effects_of(&document(), &with_connections(3, 50), ovf),
+        [
+            "Unpredictable: service http accepts at most 4 active connections, with `ovf` and its weights"
+        ]
+    );
+    assert!(has_outage(&effects_of(&document(), &with_connections(4, 0), ovf)));
+
+    let limits = |limits: [u32; 2]| {
+        move |it: &mut Document| {
+            let limited = servers(&[3, 4]).into_iter().zip(limits);
+            let limited =
+                limited.map(|(server, upper_threshold)| RealServer { upper_threshold, ..server });
+            it.pools[0].source = PoolSource::Listed(limited.collect());
+        }
+    };
+    let busy = with_connections(4, 6);
+    assert!(has_outage(&effects_of(&document(), &busy, limits([5, 5]))));
+    assert!(!has_outage(&effects_of(&document(), &busy, limits([5, 6]))));
+    assert!(!has_outage(&effects_of(&document(), &busy, limits([1, 0]))));
+    let mut full = document();
+    limits([2, 2])(&mut full);
+    assert!(!has_outage(&effects_of(&full, &busy, limits([3, 3]))), "a higher limit is a remedy");
+    assert!(NeededDetails::of_change(&document(), &full).connections);
+    assert_eq!(NeededDetails::of_change(&full, &document()), NeededDetails::default());
+}
+
+#[test]
+fn new_service_on_the_port_of_a_local_program_is_named() {
+    let mut before = document();
+    before.vips[0].addresses.truncate(1);
+    let listeners = [(Protocol::Tcp, "0.0.0.0:443".parse().unwrap())].into();
+    let directors = holder_with(Usage { listeners, ..Usage::default() });
+    let effects = |port, hosts: &[u8]| {
+        effects_of(&before, &directors, |it| {
+            it.pools[1].source = PoolSource::Listed(servers(hosts));
+            it.services.push(Service {
+                forwarding: Forwarding::Nat,
+                ..Service::new("tls", "web", port, "unused")
+            });
+        })
+    };
+    let line = "service tls takes tcp 192.0.2.100 port 443 away from a program on lvs-1";
+    assert_eq!(effects(443, &[5]), [format!("Unpredictable: {line}")]);
+    assert_eq!(
+        effects(443, &[]),
+        [format!("Outage: {line}, and has no real server that gets traffic")]
+    );
+    assert_eq!(effects(443, &[1, 2]), [""; 0], "the program is one of the real servers");
+    assert_eq!(effects(444, &[]), [""; 0]);
+}
+
+#[test]
+fn removal_of_the_last_standby_is_a_warning_once_and_then_a_note() {
+    let mut pinned = document();
+    pinned.vips[0].directors = vec!["lvs-1".to_owned()];
+    let redundant = fleet_with(&document());
+    assert_eq!(
+        lost_standby_warnings(&redundant, &pinned),
+        [
+            "vips[].directors: this removes the last standby of VIP group web: if lvs-1 fails, no director takes over"
+        ]
+    );
+    assert_eq!(no_standby_notes(&redundant), []);
+
+    let lone = fleet_with(&pinned);
+    assert_eq!(lost_standby_warnings(&lone, &pinned), [""; 0]);
+    let notes = no_standby_notes(&lone);
+    assert_eq!(notes[0].1.what, "only lvs-1 may hold VIP group web, so there is no standby");
 }

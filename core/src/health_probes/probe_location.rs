@@ -69,7 +69,7 @@ impl ProbeRequest<'_> {
 }
 
 /// Returns the gRPC address of each real server's agent, keyed by the machine's IP addresses.
-pub(super) fn agent_addresses(state: &State) -> BTreeMap<IpAddr, SocketAddr> {
+pub(crate) fn agent_addresses(state: &State) -> BTreeMap<IpAddr, SocketAddr> {
     let mut agents = BTreeMap::new();
     for member in state.members().filter(|member| member.is_real_server()) {
         let Member { addresses, grpc, .. } = member;

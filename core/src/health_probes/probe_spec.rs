@@ -1,12 +1,12 @@
 //! Derives the probes of one real server from its pool's health checks.
 
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::forwarding_paths::{self, ForwardingPath};
 use super::probe_location::{self, Delegate, ProbeRequest};
-use crate::model::{Check, CheckKind, Through};
+use crate::model::{Check, CheckKind, Pool, RealServer, Service, Through, Vip};
 use crate::state::State;
 
 /// A probe's target and settings. Pools with an identical query share one probe.
@@ -27,18 +27,37 @@ pub struct Query {
 pub fn queries(state: &State, pool: &str, real_server: SocketAddr) -> Option<Vec<Query>> {
     let pool = state.document().pool(pool)?;
     let server = *state.real_servers(pool).iter().find(|it| it.socket_addr() == real_server)?;
-    let paths = forwarding_paths::paths_to_real_server(
-        &forwarding_paths::services_using_pool(state.declared_document(), pool),
-        &server,
-    );
-    let agent = probe_location::agent_addresses(state).get(&real_server.ip()).copied();
-    let requests = probe_location::probe_requests(pool, 1);
-    let mut seen = BTreeSet::new();
-    Some(
-        build_queries(&requests, &paths, real_server, agent)
-            .filter(|it| seen.insert(it.clone()))
-            .collect(),
-    )
+    Some(PoolQueries::new(state, pool, &probe_location::agent_addresses(state)).of(&server))
+}
+
+/// Derives the probes of a pool's real servers.
+pub(crate) struct PoolQueries<'a> {
+    requests: Vec<ProbeRequest<'a>>,
+    services: Vec<(&'a Service, &'a Vip)>,
+    agents: &'a BTreeMap<IpAddr, SocketAddr>,
+}
+
+impl<'a> PoolQueries<'a> {
+    pub(crate) fn new(
+        state: &'a State,
+        pool: &'a Pool,
+        agents: &'a BTreeMap<IpAddr, SocketAddr>,
+    ) -> Self {
+        Self {
+            requests: probe_location::probe_requests(pool, 1),
+            services: forwarding_paths::services_using_pool(state.declared_document(), pool),
+            agents,
+        }
+    }
+
+    /// Returns the distinct probes of `server`.
+    pub(crate) fn of(&self, server: &RealServer) -> Vec<Query> {
+        let paths = forwarding_paths::paths_to_real_server(&self.services, server);
+        let agent = self.agents.get(&server.address).copied();
+        let mut seen = BTreeSet::new();
+        let queries = build_queries(&self.requests, &paths, server.socket_addr(), agent);
+        queries.filter(|it| seen.insert(it.clone())).collect()
+    }
 }
 
 /// Returns all probes of a real server, given its forwarding paths and its agent.

@@ -4,12 +4,16 @@ use std::path::Path;
 
 use lvsmesh_common::internal::shell;
 use lvsmesh_core::document::{Change, Effect};
-use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation};
+use lvsmesh_core::model::text::printable;
+use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation, TryReport};
 
 use super::colour::{Painter, Tone};
 
 /// Maximum number of operations listed for one node.
 const MAX_SHOWN_OPERATIONS: usize = 30;
+
+pub(crate) const NOT_TRIED_WARNING: &str =
+    "nothing was tried: that needs version 0.9.0 on the agent that lvsctl calls, and on the leader";
 
 /// Renders the plan. `apply_command` is the command line that applies it.
 pub(crate) fn render_plan(
@@ -33,7 +37,8 @@ pub(crate) fn render_plan(
     }
     let count = if changes.len() == 1 { "1 change" } else { &format!("{} changes", changes.len()) };
     let outage = |line: &String| {
-        painter.paint(Tone::Removed, &format!("OUTAGE after this change: {line}")) + "\n"
+        painter.paint(Tone::Removed, &format!("OUTAGE after this change: {}", printable(line, &[])))
+            + "\n"
     };
     let mut text: String = outages.iter().map(outage).collect();
     text += &format!("{count} to revision {revision}:\n");
@@ -49,6 +54,7 @@ pub(crate) fn render_plan(
         && outages.is_empty()
         && gaps.is_empty()
         && unpredictable.is_empty();
+    text.extend(response.tried.as_ref().map(|report| format!("\n{}", render_try_results(report))));
     text += &format!("\n{}", render_client_effects(response, painter));
     let idle_text =
         if is_harmless { "nothing to do" } else { "no changes to IPVS or to kernel settings" };
@@ -58,6 +64,14 @@ pub(crate) fn render_plan(
         text += &format!("{}\n", painter.paint(Tone::Changed, &format!("warning: {warning}")));
     }
     text + &format!("\nTo apply exactly this plan:\n  {apply_command}\n")
+}
+
+fn render_try_results(report: &TryReport) -> String {
+    if report.results.is_empty() {
+        return "This change has nothing that can be tried.\n".to_owned();
+    }
+    let lines = report.results.iter().map(|line| format!("  {}\n", printable(line, &[])));
+    format!("Tried:\n{}", lines.collect::<String>())
 }
 
 /// Renders what clients will notice, apart from the outages, with which a plan starts.

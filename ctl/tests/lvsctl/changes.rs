@@ -201,3 +201,35 @@ async fn key_unsupported_by_agent_is_rejected_before_sending() {
         output.stderr
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_that_cannot_try_a_change_causes_only_a_warning() {
+    let fleet = crate::habits::Fleet::start().await;
+    let (_directory, path) = write_temp_file(DOCUMENT);
+    let untried = || v1::PlanResponse { revision: 4, covers_all_keys: true, ..Default::default() };
+    fleet.agent.script.respond(untried());
+    let applied = fleet.run(&format!("apply -f {path} --refuse-outage")).await;
+    assert!(
+        applied.code == 0 && applied.stderr.contains("nothing was tried"),
+        "{}",
+        applied.stderr
+    );
+    let planned = fleet.run(&format!("plan -f {path} --try")).await;
+    assert!(
+        planned.code == 3 && planned.stderr.contains("nothing was tried"),
+        "{}",
+        planned.stderr
+    );
+
+    let report = v1::TryReport { results: vec!["1 failed".into()], warnings: Vec::new() };
+    fleet.agent.script.respond(untried());
+    fleet.agent.script.respond(v1::PlanResponse {
+        tried: Some(report),
+        outages: vec!["down".into()],
+        ..untried()
+    });
+    let planned = fleet.run(&format!("plan -f {path} --try")).await;
+    assert_eq!((planned.code, planned.stderr.as_str()), (3, ""));
+    assert!(planned.stdout.starts_with("OUTAGE after this change: down\n"), "{}", planned.stdout);
+    assert!(planned.stdout.contains("\nTried:\n  1 failed\n"), "{}", planned.stdout);
+}

@@ -62,7 +62,7 @@ fn forwarded_as(role: OperatorRole) -> Option<ForwardedCaller> {
 
 #[test]
 fn access_table_lists_exactly_the_declared_rpcs() {
-    let listed = RPCS.iter().map(|rpc| rpc.path.to_owned()).collect::<BTreeSet<_>>();
+    let listed = all_rpcs().map(|rpc| rpc.path.to_owned()).collect::<BTreeSet<_>>();
     assert!(listed.len() >= 14, "{listed:?}");
     assert_eq!(declared_rpc_paths(), listed);
 }
@@ -234,12 +234,12 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     assert!(matches!(decision, Err(CallError::NoCertificate)), "{decision:?}");
     // A removed machine can only find out that it was removed, or join again.
     let removed = der("spiffe://web/node/gone");
-    let open = RPCS.iter().filter(|rpc| {
+    let open = all_rpcs().filter(|rpc| {
         authorization.authorize_without_identity_headers(rpc.path, Some(&removed), None).is_ok()
     });
     let open = open.filter_map(|rpc| rpc.path.rsplit('/').next()).collect::<Vec<_>>();
     assert_eq!(open, ["Raft", "Join", "Greet", "Enrol", "Renew"]);
-    for rpc in RPCS {
+    for rpc in all_rpcs() {
         let is_allowed = authorization
             .authorize_without_identity_headers(rpc.path, None, forwarded_as(Admin))
             .is_ok();

@@ -197,6 +197,20 @@ impl Peer for RecordingPeerService {
         Err(Status::unimplemented(""))
     }
 
+    async fn preview_details(
+        &self,
+        _: Request<wire::PreviewDetailsRequest>,
+    ) -> Result<Response<wire::PreviewDetailsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn try_change(
+        &self,
+        _: Request<wire::TryChangeRequest>,
+    ) -> Result<Response<wire::TryChangeResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn recall(
         &self,
         _: Request<wire::RecallRequest>,

@@ -31,7 +31,7 @@ pub(in crate::command) struct ChangeOptions {
     #[arg(short, long)]
     pub(in crate::command) yes: bool,
 
-    /// Fail with exit code 1, and change nothing, if `lvsctl plan` would show an outage or the agent is too old to tell.
+    /// Exit with 1, and change nothing, if `lvsctl plan --try` would show an outage or the agent is too old to tell.
     #[arg(long)]
     pub(in crate::command) refuse_outage: bool,
 

@@ -12,6 +12,7 @@ use crate::command::get::{DesiredState, fetch_revision, fetch_revision_to_change
 use crate::command::prompt::{self, Answer};
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
+use crate::render::plan::NOT_TRIED_WARNING;
 
 /// Maximum number of outages that a prompt or an error lists.
 const MAX_SHOWN_OUTAGES: usize = 20;
@@ -55,6 +56,11 @@ impl ChangeRequest {
         if options.refuse_outage {
             refuse_outages(&plan)?;
             self.expected_revision.get_or_insert(plan.revision);
+        }
+        if plan.covers_all_keys && !plan.unchanged {
+            for note in try_notes(&plan, options.refuse_outage) {
+                print_stderr(&note);
+            }
         }
 
         let outages: String =
@@ -102,6 +108,8 @@ impl ChangeRequest {
             document: Some(v1::Document::from(&self.document)),
             expected_revision: self.expected_revision,
             clients_only: true,
+            try_change: true,
+            unverified_author: super::local_author(),
             ..v1::PlanRequest::default()
         };
         super::check_request_len(&request)?;
@@ -146,12 +154,25 @@ fn refuse_outages(plan: &v1::PlanResponse) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Renders what trying the change has shown besides outages. Warns about an old agent if the command `relies` on it.
+fn try_notes(plan: &v1::PlanResponse, relies: bool) -> Vec<String> {
+    let Some(report) = &plan.tried else {
+        return Vec::from_iter(relies.then(|| format!("warning: {NOT_TRIED_WARNING}")));
+    };
+    let results = report.results.iter().take(MAX_SHOWN_OUTAGES).map(|it| ("tried", it));
+    let warnings = report.warnings.iter().map(|it| ("warning", it));
+    results
+        .chain(warnings)
+        .map(|(label, line)| format!("{label}: {}", text::printable(line, &[])))
+        .collect()
+}
+
 fn shown_outages(plan: &v1::PlanResponse) -> Vec<String> {
     let shown = plan.outages.iter().take(MAX_SHOWN_OUTAGES);
     let mut lines: Vec<String> = shown.map(|line| text::printable(line, &[])).collect();
     if plan.outages.len() > lines.len() {
         lines.push(format!(
-            "and {} more; `lvsctl plan` lists all",
+            "and {} more; `lvsctl plan --try` lists all",
             plan.outages.len() - lines.len()
         ));
     }
