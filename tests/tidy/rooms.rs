@@ -12,7 +12,7 @@ use source::{Files, Imports, find_imports};
 #[rustfmt::skip]
 const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ("core", &[
-        "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration",
+        "lib", "notify", "change_trace", "auto_rollback", "change_preview", "doctor", "service_registration",
         "service_health", "data_path", "vip_engine", "released_text",
         "failover", "routed_vips", "kernel_planner", "plan", "discovery",
         "director_ranking", "health_probes", "failback", "peer_identity", "peer_paths", "sole_voter", "state",
@@ -22,8 +22,8 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ("common", &["lib", "internal", "otlp", "text", "tree"]),
     ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),
     ("agent", &[
-        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "data_path",
-        "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "pki",
+        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status",
+        "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "data_path", "pki",
         "fleet", "reconcile", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
         "blocking",
     ]),
