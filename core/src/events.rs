@@ -137,6 +137,9 @@ pub enum Kind {
     /// A director's drain has ended.
     #[doc(hidden)]
     DirectorUndrained,
+    /// Another machine, or none, serves a VIP group on trial.
+    #[doc(hidden)]
+    TrialVipMoved,
 }
 
 impl Kind {
@@ -153,6 +156,9 @@ impl Kind {
 
     /// The kinds of feature level 9.
     pub(crate) const LEVEL_9: [Self; 2] = [Self::DirectorDrained, Self::DirectorUndrained];
+
+    /// The kinds of feature level 10.
+    pub(crate) const LEVEL_10: [Self; 1] = [Self::TrialVipMoved];
 
     /// The kinds up to feature level 5. The length is part of the released interface.
     pub const ALL: [Self; 34] = [
@@ -237,6 +243,7 @@ impl Kind {
             Self::AddressConflictEnded => "address-conflict-ended",
             Self::DirectorDrained => "director-drained",
             Self::DirectorUndrained => "director-undrained",
+            Self::TrialVipMoved => "trial-vip-moved",
         }
     }
 
@@ -248,6 +255,7 @@ impl Kind {
             .chain(Self::LEVEL_6)
             .chain(Self::LEVEL_7)
             .chain(Self::LEVEL_9)
+            .chain(Self::LEVEL_10)
             .find(|kind| kind.name() == name)
     }
 
@@ -324,6 +332,15 @@ impl Event {
             }
             Kind::DirectorDrained => format!("director {node} is {reason}"),
             Kind::DirectorUndrained => format!("director {node} is no longer drained"),
+            Kind::TrialVipMoved if node.is_empty() => {
+                format!("nobody serves VIP group {target}, which is on trial")
+            }
+            Kind::TrialVipMoved if from.is_empty() => {
+                format!("{node} serves VIP group {target}, which is on trial")
+            }
+            Kind::TrialVipMoved => {
+                format!("VIP group {target}, which is on trial, moved from {from} to {node}")
+            }
             Kind::PoolShort => format!("pool {pool} is below its quorum{reason_suffix}"),
             Kind::PoolBack => format!("pool {pool} has recovered"),
             Kind::DriftRepaired => {

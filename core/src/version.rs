@@ -110,6 +110,9 @@ pub enum Feature {
     /// `keep_prefix` and `vrrp.interface` of VIP groups, and `onlink` of their routes.
     #[doc(hidden)]
     RouterKeys,
+    /// Events for the machine that serves a VIP group on trial, and none for a holder that holds nothing meanwhile.
+    #[doc(hidden)]
+    TrialEvents,
 }
 
 impl Feature {
@@ -175,7 +178,7 @@ impl Feature {
             | Self::SharedTokens => 7,
             Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
             Self::Trials | Self::OperatorEvents | Self::LinkLocalGateways => 9,
-            Self::RouterKeys => 10,
+            Self::RouterKeys | Self::TrialEvents => 10,
         }
     }
 
@@ -227,6 +230,7 @@ impl Feature {
             Self::LinkLocalGateways => {
                 "link-local VIPs alone, beside IPv4, and on several interfaces"
             }
+            Self::TrialEvents => "events for failovers of another VRRP router during a trial",
             Self::RouterKeys => {
                 "VIPs that keep their prefix, adverts on another link, and routes with onlink"
             }

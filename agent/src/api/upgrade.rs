@@ -46,6 +46,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::OperatorEvents,
         Feature::LinkLocalGateways,
         Feature::RouterKeys,
+        Feature::TrialEvents,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

@@ -33,6 +33,7 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::fleet_service_health::path_faults_by_service;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
+use crate::fleet::trial_groups::trial_facts;
 use crate::lease::{Tenure, format_vips};
 use crate::raft::RaftStatus;
 
@@ -162,6 +163,7 @@ async fn run_event_recorder(monitor: &EventMonitor, outage_starts: watch::Receiv
         if leads == Leadership::Own && queried_at.elapsed() >= QUERY_INTERVAL {
             queried_at = Instant::now();
             let responses = monitor.fleet.collect_statuses().await;
+            record_facts(&monitor.fleet, trial_facts(&state, &responses)).await;
             let others = responses.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
             let others = others.flat_map(|(_, response)| response);
             other_conflicts = others.clone().flat_map(|it| it.address_conflicts.clone()).collect();
@@ -227,8 +229,11 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     let is_lease_unused = state.document().is_all_routed()
         || state.document().has_only_named_sets()
         || state.is_all_on_trial();
-    let is_about_lease = |fact: &Fact| matches!(fact, Fact::Holds { .. } | Fact::Unheld { .. });
-    facts.retain(|fact| state.is_news(fact) && !(is_lease_unused && is_about_lease(fact)));
+    let is_skipped = |fact: &Fact| {
+        matches!(fact, Fact::Unheld { .. })
+            || (matches!(fact, Fact::Holds { .. }) && !state.follows_holder_silently())
+    };
+    facts.retain(|fact| state.is_news(fact) && !(is_lease_unused && is_skipped(fact)));
     if facts.is_empty() || !state.allows(Feature::Events) {
         return;
     }
@@ -251,6 +256,7 @@ async fn with_reason(fleet: &FleetHandle, state: &State, mut fact: Fact) -> Fact
             prepend_reason(named_sets::no_holder_reason(fleet, state, set).await, why);
         }
         Fact::Yields { .. }
+        | Fact::TrialServed { .. }
         | Fact::Silent(_)
         | Fact::Answers(_)
         | Fact::Differs { .. }

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::events::Fact;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::service_health::Reason;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::TrialObservation;
 use lvsmesh_proto::v1;
 
@@ -53,6 +55,28 @@ pub(crate) fn assess_trial(
         () => causes.join("; "),
     };
     (v1::VipTrial { served_by, pending }, Some(Reason::TrialUnobserved(cause)))
+}
+
+/// Returns a fact for each group on trial that exactly one machine serves, or that nobody does.
+pub(crate) fn trial_facts(state: &State, responses: &NodeResponses) -> Vec<Fact> {
+    let is_member = |name: &str| state.member_by_name(name).is_some();
+    let fact = |vip: &Vip| {
+        let (trial, problem) = assess_trial(state, vip, responses);
+        let by = match trial.served_by.as_slice() {
+            [server] => server.clone(),
+            [] if problem == Some(Reason::TrialUnserved) => String::new(),
+            _ => return None,
+        };
+        // While a member's agent does not respond, the others may know that same machine only by an address.
+        let recorded = state.events().trial_server(&vip.name);
+        let is_silent = recorded
+            .and_then(|name| state.member_by_name(name))
+            .is_some_and(|member| responses.get(&member.id).is_none_or(Result::is_err));
+        let may_be_same = is_silent && !by.is_empty() && !is_member(&by);
+        (!may_be_same).then(|| Fact::TrialServed { group: vip.name.clone(), by })
+    };
+    let groups = state.declared_document().trial_groups();
+    groups.filter(|_| state.allows(Feature::TrialEvents)).filter_map(fact).collect()
 }
 
 /// Names the machines that serve the group, from the most precise kind of evidence that a director has.

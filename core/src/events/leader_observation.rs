@@ -93,6 +93,13 @@ pub enum Fact {
         /// Why no director holds it, in one line.
         why: String,
     },
+    /// Another program serves a VIP group on trial.
+    #[doc(hidden)]
+    TrialServed {
+        group: String,
+        /// The machine's node name, or else its IP or MAC address. Empty if nobody serves the group.
+        by: String,
+    },
 }
 
 impl Fact {
@@ -100,6 +107,9 @@ impl Fact {
     pub(crate) const fn required_feature_level(&self) -> u32 {
         if matches!(self, Self::HoldsSet { .. } | Self::SetUnheld { .. }) {
             return Feature::FailoverSets.level();
+        }
+        if matches!(self, Self::TrialServed { .. }) {
+            return Feature::TrialEvents.level();
         }
         let (Self::Fails { partner, .. } | Self::Works(partner)) = self else {
             return Feature::Events.level();

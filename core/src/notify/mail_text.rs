@@ -91,6 +91,10 @@ fn subject_items(
             Kind::DirectorUndrained => {
                 other_headlines.insert(format!("{} back in service", event.node));
             }
+            Kind::TrialVipMoved => {
+                let server = if event.node.is_empty() { "NOBODY" } else { &event.node };
+                other_headlines.insert(format!("{server} serves VIPs on trial"));
+            }
             Kind::DriftRepaired => {
                 _ = other_headlines.insert(format!("drift reverted on {}", event.node));
             }

@@ -226,6 +226,9 @@ impl State {
                     self.history.active_document(),
                     unix_ms,
                 );
+                if self.follows_holder_silently() {
+                    self.events.discard_staged_default_holder();
+                }
                 Outcome::Noted
             }
         }

@@ -52,6 +52,7 @@ impl Events {
             Fact::SetUnheld { set, .. } => {
                 !set.is_default() && reported.current_holder(set).is_some()
             }
+            Fact::TrialServed { group, by } => self.trial_server(group) != Some(by),
             Fact::Yields { .. } => true,
             Fact::Unheld { .. } => !reported.unheld && !reported.holder.is_empty(),
             Fact::Silent(node) => members.contains_key(node) && !reported.silent.contains(node),
@@ -134,6 +135,10 @@ impl Events {
                 let event = Event { reason: why, ..holder_event(Kind::VipsLost, &set, document) };
                 self.reported.unheld_sets.insert(set);
                 event
+            }
+            Fact::TrialServed { group, by } => {
+                let from = self.trial_server(&group).unwrap_or_default().to_owned();
+                Event { node: by, from, target: group, ..Event::new(Kind::TrialVipMoved) }
             }
             Fact::Yields { why } => {
                 self.reported.yields = Some((why, unix_ms));

@@ -102,6 +102,9 @@ impl Events {
     /// Removes everything that a release at feature level `level` cannot read.
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
+        if level < Feature::TrialEvents.level() {
+            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_10.contains(&event.kind));
+        }
         if level < Feature::OperatorEvents.level() {
             Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_9.contains(&event.kind));
         }
@@ -168,6 +171,14 @@ impl Events {
         self.all().rfind(|event| !event.kind.is_about_suspect()).map_or(0, |event| event.number)
     }
 
+    /// Returns the machine that was last reported to serve `group` during its trial. An empty name stands for nobody.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trial_server(&self, group: &str) -> Option<&str> {
+        let last = self.all().rfind(|it| it.kind == Kind::TrialVipMoved && it.target == group);
+        last.map(|event| event.node.as_str())
+    }
+
     /// Returns the fleet state that events have reported so far.
     #[must_use]
     pub const fn reported_state(&self) -> &ReportedState {
@@ -177,6 +188,11 @@ impl Events {
     /// Discards the current entry's events, because members of older releases would not store them.
     pub(super) fn discard_staged(&mut self) {
         self.staged.clear();
+    }
+
+    /// Discards the current entry's events about the holder of the default failover set.
+    pub(super) fn discard_staged_default_holder(&mut self) {
+        self.staged.retain(|event| event.holder_set().is_none_or(|set| !set.is_default()));
     }
 
     /// Stages an event of the entry that is being applied.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use super::State;
 use super::document_diff::DocumentDiff;
 use crate::model::Document;
+use crate::model::internal::SetName;
+use crate::version::Feature;
 
 impl State {
     /// Returns the current document as it was applied, including its groups on trial.
@@ -27,6 +29,18 @@ impl State {
     #[must_use]
     pub fn is_all_on_trial(&self) -> bool {
         self.has_trials() && self.document().vips.is_empty()
+    }
+
+    /// Whether the holder of the default failover set is recorded without an event, because all groups of that set are
+    /// on trial. Otherwise the end of the trial would report a move from a director that never had the VIPs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn follows_holder_silently(&self) -> bool {
+        let has_groups =
+            |document: &Document| document.groups_in(&SetName::DEFAULT).next().is_some();
+        self.allows(Feature::TrialEvents)
+            && has_groups(self.declared_document())
+            && !has_groups(self.document())
     }
 
     /// Returns the state as if all trials had ended. It is only for previews: no plan from it may be applied.

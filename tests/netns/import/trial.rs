@@ -87,6 +87,10 @@ impl Pair {
         self.wait_until_answered_by(Some(LVS_2.0));
     }
 
+    fn wait_for_event(&self, text: &str) {
+        eventually(text, TIMEOUT, || self.run("events").out.contains(text).then_some(()));
+    }
+
     fn assert_on_trial(&self, revision: u64) {
         assert!(self.run("get").expect_success().contains("trial: true"));
         assert_eq!(self.fleet.ctl.status().expect("an agent answers").revision, revision);
@@ -110,8 +114,10 @@ fn status_follows_keepalived_and_the_fleet_claims_nothing_until_the_trial_ends()
     assert_fails_with(&pair.run("failover --vip web"), "on trial");
     assert!(!pair.run("doctor --all").out.contains("keepalived"));
 
+    pair.wait_for_event("lvs-1 serves VIP group web");
     pair.keepalived.remove(0).stop();
     pair.wait_for_headline(0, "on trial: another program on lvs-2 serves web");
+    pair.wait_for_event("which is on trial, moved from lvs-1 to lvs-2");
     pair.keepalived.remove(0).stop();
     pair.wait_for_headline(3, "on trial: nobody answers for web");
     timing::assert_no_fault_for("nobody answers", CLAIM_TIME, || {
@@ -142,6 +148,20 @@ fn status_leads_from_the_end_of_the_trial_to_the_takeover() {
     pair.take();
     pair.wait_for_headline(0, "lvs-2 serves web");
     assert!(!pair.run("status").out.contains("vip take"));
+}
+
+#[test]
+fn end_of_the_trial_records_no_move_although_the_leader_has_changed() {
+    let mut pair = Pair::on_trial("");
+    pair.fleet.kill(LVS_1.0);
+    pair.fleet.wait_for_status("lvs-2 leads", TIMEOUT, |it| it.quorum && it.leader == LVS_2.0);
+    // The leader records the holder before it reports a node as unreachable.
+    pair.wait_for_event("node lvs-1 is unreachable");
+    let _ended = pair.run("vip set web trial=false").expect_success();
+    pair.fleet.agent_mut(LVS_1.0).start();
+    pair.wait_for_event("node lvs-1 is reachable again");
+    let events = pair.run("events").expect_success();
+    assert!(!events.contains("moved from"), "{events}");
 }
 
 #[test]

@@ -160,6 +160,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         | Kind::NoQuorum
         | Kind::LocalChangeDropped
         | Kind::CertificateEnds
+        | Kind::TrialVipMoved
         | Kind::OnTrial
         | Kind::Confirmed
         | Kind::TakenBack => vec![(kind, AlertEffect::FiresOnce)],
@@ -171,6 +172,7 @@ fn severity(kind: Kind) -> &'static str {
         "critical"
     } else if [
         Kind::VipsMoved,
+        Kind::TrialVipMoved,
         Kind::Drained,
         Kind::DirectorDrained,
         Kind::OnTrial,

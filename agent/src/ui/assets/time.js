@@ -13,6 +13,7 @@ const MIN_MARK_GAP_PX = 16; // Closer marks are merged.
 // Symbol, CSS class and lane of each event kind. Other kinds are drawn as a dot in the Nodes lane.
 const EVENT_STYLES = {
   "vips-moved": ["▲", "", "VIPs"],
+  "trial-vip-moved": ["▲", "", "VIPs"],
   "vips-lost": ["✕", "bad", "VIPs"],
   "no-quorum": ["!", "bad", "VIPs"],
   "address-conflict": ["!", "bad", "VIPs"],

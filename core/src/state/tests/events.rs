@@ -243,3 +243,32 @@ fn each_failover_set_has_its_own_holder_events_alert_and_history() {
     let reported = fleet.state.events().reported_state();
     assert!(reported.set_holders.is_empty() && reported.unheld_sets.is_empty());
 }
+
+#[test]
+fn trial_records_the_other_routers_moves_and_none_of_the_idle_holder() {
+    let served = |by: &str| Fact::TrialServed { group: "web".into(), by: by.into() };
+    let mut fleet = Fixture::new();
+    fleet.apply_command(Command::Finalize { level: 10 });
+    fleet.apply_command(Command::Seen(vec![holder_fact(A, "")]));
+    let mut on_trial = document(&[3]);
+    on_trial.vips[0].trial = true;
+    fleet.apply_command(apply_document_command(on_trial, None));
+    let steps: [(Fact, &[&str]); 5] = [
+        (served("a"), &["a serves VIP group web, which is on trial"]),
+        (served("a"), &[]),
+        (holder_fact(B, ""), &[]),
+        (served("b"), &["VIP group web, which is on trial, moved from a to b"]),
+        (served(""), &["nobody serves VIP group web, which is on trial"]),
+    ];
+    for (fact, expected) in steps {
+        assert_eq!(fleet.apply_and_collect_events(1, Command::Seen(vec![fact])), expected);
+    }
+    assert_eq!(Command::Seen(vec![served("a")]).level(), 10);
+    let for_older_release = fleet.state.events().clone().readable_at(9);
+    assert_eq!(for_older_release.trial_server("web"), None);
+
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    assert!(!fleet.state.is_news(&holder_fact(B, "")), "the end of the trial moves nothing");
+    let moved = fleet.apply_and_collect_events(2, Command::Seen(vec![holder_fact(A, "")]));
+    assert_eq!(moved, ["the VIPs moved from b to a"]);
+}

@@ -90,6 +90,9 @@ impl From<&Fact> for internal::Fact {
             Fact::SetUnheld { set, why } => {
                 Wire::SetUnheld(internal::SetFact { set: set.as_str().to_owned(), node: 0, why })
             }
+            Fact::TrialServed { group, by } => {
+                Wire::TrialServed(internal::TrialServed { group, by })
+            }
             Fact::Silent(node) => Wire::Silent(node.0),
             Fact::Answers(node) => Wire::Answers(node.0),
             Fact::Differs { node, what } => Wire::Differs(internal::Differs { node: node.0, what }),
@@ -129,6 +132,9 @@ impl TryFrom<internal::Fact> for Fact {
             }
             Wire::SetUnheld(internal::SetFact { set, why, .. }) => {
                 Self::SetUnheld { set: SetName::new(&set), why }
+            }
+            Wire::TrialServed(internal::TrialServed { group, by }) => {
+                Self::TrialServed { group, by }
             }
             Wire::Silent(node) => Self::Silent(NodeId(node)),
             Wire::Answers(node) => Self::Answers(NodeId(node)),
@@ -302,6 +308,7 @@ mod tests {
         for fact in [
             Fact::HoldsSet { set: db.clone(), node: NodeId(2), why: "drained".into() },
             Fact::SetUnheld { set: db.clone(), why: "no carrier".into() },
+            Fact::TrialServed { group: "web".into(), by: "lvs-2".into() },
         ] {
             assert_eq!(Fact::try_from(internal::Fact::from(&fact)).unwrap(), fact);
         }
