@@ -172,10 +172,16 @@ fn director_rows(sample: &WatchTrafficResponse) -> Vec<Row> {
     let holders: Vec<&str> =
         vips.clone().filter(|vip| vip.routed.is_none()).map(|vip| vip.holder.as_str()).collect();
     let routes: Vec<_> = vips.flat_map(|vip| &vip.routed).flat_map(|it| &it.directors).collect();
+    // Floating IPs work on a kernel without IPVS.
+    let needs_no_table = |director: &String| {
+        let nodes = sample.status.iter().flat_map(|status| &status.nodes);
+        let is_reachable = nodes.filter(|node| node.reachable).any(|node| node.name == *director);
+        is_reachable && sample.services.is_empty()
+    };
     let row = |it: &lvsmesh_proto::v1::DirectorTraffic| {
         let own_routes = routes.iter().filter(|route| route.director == it.director);
         let worst = own_routes.map(|route| route.route().unwrap_or_default().effective()).min();
-        let (health_rank, state) = match it.unread.is_empty() {
+        let (health_rank, state) = match it.unread.is_empty() || needs_no_table(&it.director) {
             false => (1, "unavailable"),
             true if worst == Some(Announcement::Withdrawn) => (1, "! withdrawn"),
             true if worst == Some(Announcement::Spare) => (1, "! spare"),

@@ -98,6 +98,24 @@ fn rows_are_sorted_by_severity_then_traffic() {
 }
 
 #[test]
+fn reachable_director_without_ipvs_is_available_for_floating_ips() {
+    let mut sample = traffic_sample(0);
+    sample.services.clear();
+    sample.directors[0].unread = "no IPVS".into();
+    let node = |name: &str, reachable| v1::NodeStatus {
+        name: name.into(),
+        reachable,
+        ..v1::NodeStatus::default()
+    };
+    sample.status.as_mut().unwrap().nodes = vec![node("lvs-1", true), node("lvs-2", false)];
+    let text = render_plain_text(&sample);
+    assert!(
+        text.ends_with("lvs-1         ▲ holds the VIPs\nlvs-2         unavailable\n"),
+        "{text}"
+    );
+}
+
+#[test]
 fn large_pool_does_not_hide_other_services() {
     let mut view = View::default();
     view.update(Some(Box::new(traffic_sample(1000))));
