@@ -27,6 +27,11 @@ pub(super) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
+/// Whether a person may be reading standard error, even if nobody can answer.
+pub(super) fn is_watched() -> bool {
+    io::stderr().is_terminal()
+}
+
 /// Like [`is_interactive`], but `false` for a background job, which would be stopped if it read the terminal.
 pub(super) fn is_in_foreground() -> bool {
     let owner = rustix::termios::tcgetpgrp(io::stdin()).ok();
@@ -40,7 +45,8 @@ pub(super) fn ask_yes_no(question: &str) -> Result<bool, Failure> {
 }
 
 /// Shows `warning` and asks whether to continue. Scripts may run in a terminal, as under `ssh -t`, and those that were
-/// written before this prompt existed do not answer it. It therefore gives up after a time, or at the end of the input.
+/// written before this prompt existed do not answer it. It therefore gives up after a time, or if the input has ended.
+/// Ctrl-D after the question is an answer, and refuses.
 pub(super) fn ask_or_continue(warning: &str) -> Result<Answer, Failure> {
     // A terminal does not show its input without consuming it, and the shell needs the rest of its script.
     if rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|len| len > MAX_ANSWER_LEN) {
@@ -56,24 +62,30 @@ pub(super) fn ask_or_continue(warning: &str) -> Result<Answer, Failure> {
         "{warning}\nContinue? Without input, the command continues after {UNATTENDED_SECONDS} s. [y/N] "
     );
     let ask = || {
+        let had_input = !wait_for_input(0)?.is_empty();
         write_prompt(&question)?;
-        let input = if wait_for_input()? { read_line()? } else { String::new() };
-        if input.is_empty() {
-            write_prompt("\nno answer; continuing\n")?;
-            return Ok(Answer::Unattended);
+        let events = wait_for_input(UNATTENDED_SECONDS)?;
+        let input = if events.is_empty() { String::new() } else { read_line()? };
+        if !input.is_empty() {
+            return Ok(if is_yes(&input) { Answer::Yes } else { Answer::No });
         }
-        Ok(if is_yes(&input) { Answer::Yes } else { Answer::No })
+        if events == PollFlags::IN && !had_input {
+            write_prompt("\n")?;
+            return Ok(Answer::No);
+        }
+        write_prompt("\nno answer; continuing\n")?;
+        Ok(Answer::Unattended)
     };
     ask().map_err(prompt_failure)
 }
 
-fn wait_for_input() -> io::Result<bool> {
+/// Returns no event after a timeout. A line or Ctrl-D gives only `IN`, and a closed terminal also `HUP`.
+fn wait_for_input(seconds: i64) -> io::Result<PollFlags> {
     let stdin = io::stdin();
-    let timeout = Timespec { tv_sec: UNATTENDED_SECONDS, tv_nsec: 0 };
-    let ready = rustix::io::retry_on_intr(|| {
-        poll(&mut [PollFd::new(&stdin, PollFlags::IN)], Some(&timeout))
-    })?;
-    Ok(ready > 0)
+    let timeout = Timespec { tv_sec: seconds, tv_nsec: 0 };
+    let mut descriptors = [PollFd::new(&stdin, PollFlags::IN)];
+    rustix::io::retry_on_intr(|| poll(&mut descriptors, Some(&timeout)))?;
+    Ok(descriptors[0].revents())
 }
 
 fn write_prompt(text: &str) -> io::Result<()> {

@@ -1,8 +1,8 @@
 //! A plan's effects on clients, compared with real traffic; and the guards against a change that causes an outage.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, Topology};
@@ -118,11 +118,15 @@ fn command_line(ctl: &Lvsctl, arguments: &[&str]) -> String {
     line.join(" ")
 }
 
-fn run_shell_in_terminal(ctl: &Lvsctl, line: &str, input: Option<&str>) -> CtlOutput {
+fn spawn_shell_in_terminal(ctl: &Lvsctl, line: &str) -> Child {
     let mut script = Command::new("script");
     script.args(["--quiet", "--return", "--command", line, "/dev/null"]);
     script.env("HOME", &ctl.directory).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut child = ctl.namespace.spawn_process(&mut script).expect("script is installed");
+    ctl.namespace.spawn_process(&mut script).expect("script is installed")
+}
+
+fn run_shell_in_terminal(ctl: &Lvsctl, line: &str, input: Option<&str>) -> CtlOutput {
+    let mut child = spawn_shell_in_terminal(ctl, line);
     let mut keyboard = child.stdin.take();
     if let Some(input) = input {
         keyboard.take().expect("it is piped").write_all(input.as_bytes()).expect("script reads");
@@ -166,6 +170,29 @@ fn outage_needs_consent_in_a_terminal_and_is_refused_on_request() {
         assert!(undone.code == 0 && !has_mistyped_vip(&ctl), "{undone:?}");
     }
     let _unasked = ctl.run(&RENUMBER).expect_success();
+}
+
+#[test]
+fn ctrl_d_after_the_question_refuses_and_a_piped_document_shows_its_outage() {
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let ctl = cluster.ctl(LVS_1.0);
+    let mut child = spawn_shell_in_terminal(&ctl, &command_line(&ctl, &RENUMBER));
+    let mut keyboard = child.stdin.take().unwrap();
+    let mut screen = Vec::new();
+    while !screen.ends_with(b"[y/N] ") {
+        let mut byte = [0];
+        child.stdout.as_mut().unwrap().read_exact(&mut byte).unwrap();
+        screen.extend(byte);
+    }
+    keyboard.write_all(b"\x04").unwrap();
+    let refused = CtlOutput::from(child.wait_with_output().unwrap());
+    assert!(refused.code == 1 && !has_mistyped_vip(&ctl), "{refused:?}");
+
+    let [get, apply] = [&["get"][..], &["apply", "-f", "-"]].map(|it| command_line(&ctl, it));
+    let line = format!("{get} | sed s/{VIP}/{MISTYPED_VIP}/ | {apply}");
+    let piped = run_shell_in_terminal(&ctl, &line, None);
+    assert!(piped.out.contains("OUTAGE: ") && !piped.out.contains("[y/N]"), "{piped:?}");
+    assert!(piped.code == 0 && has_mistyped_vip(&ctl), "{piped:?}");
 }
 
 #[test]

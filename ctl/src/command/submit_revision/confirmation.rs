@@ -45,8 +45,12 @@ impl ChangeRequest {
         }
 
         let asks_about_outages = may_prompt && !options.is_rollback && prompt::is_in_foreground();
+        let is_guarded = options.dry_run || options.yes || options.refuse_outage;
+        if !asks_about_outages && !is_guarded && !options.is_rollback && prompt::is_watched() {
+            self.print_outages(client).await;
+        }
         let plan = match asks_about_outages || options.refuse_outage {
-            true => self.predict_outages(client).await,
+            true => self.predict_outages(client, true).await,
             false => Ok(v1::PlanResponse::default()),
         };
         let plan = match options.refuse_outage {
@@ -84,6 +88,15 @@ impl ChangeRequest {
         Ok(known_warnings)
     }
 
+    /// Shows the outages to a person who cannot be asked, as when the document is piped. The change itself reports
+    /// whatever makes the plan fail.
+    async fn print_outages(&self, client: &Client) {
+        let plan = self.predict_outages(client, false).await.or_else(continue_without_plan);
+        for outage in shown_outages(&plan.unwrap_or_default()) {
+            print_stderr(&format!("OUTAGE: {outage}"));
+        }
+    }
+
     /// Returns the revision that this change would replace. If no read is confirmed, a dry run asks the leader for the
     /// number. That waits for an election as the change itself would, and fails in the same way without a quorum.
     pub(super) async fn fetch_leaders_revision(
@@ -103,12 +116,16 @@ impl ChangeRequest {
     }
 
     /// Returns an empty plan if the agent is too old to make one.
-    async fn predict_outages(&self, client: &Client) -> Result<v1::PlanResponse, Failure> {
+    async fn predict_outages(
+        &self,
+        client: &Client,
+        try_change: bool,
+    ) -> Result<v1::PlanResponse, Failure> {
         let request = v1::PlanRequest {
             document: Some(v1::Document::from(&self.document)),
             expected_revision: self.expected_revision,
             clients_only: true,
-            try_change: true,
+            try_change,
             unverified_author: super::local_author(),
             ..v1::PlanRequest::default()
         };
