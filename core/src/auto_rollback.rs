@@ -7,6 +7,7 @@
 //! therefore resumes the countdown. The countdown continues on every running node while there is no leader.
 
 mod routing;
+mod successors;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -105,10 +106,13 @@ pub fn healthy_services_and_groups(state: &State, facts: &Facts) -> Vec<String> 
     services.map(|view| view.name).chain(groups.map(|vip| format!("vips/{}", vip.name))).collect()
 }
 
-/// Describes the first service or VIP group that worked before the pending change and now fails.
+/// Describes the first service or VIP group that fails, although it worked before the pending change, or has taken over
+/// an address or a port that did.
 #[must_use]
 pub fn describe_first_regression(state: &State, facts: &Facts) -> Option<String> {
-    describe_regressions(state, facts, &state.pending_change()?.well).into_iter().next()
+    let pending = state.pending_change()?;
+    let watched = successors::with_successors(&pending.before, state.document(), &pending.well);
+    describe_regressions(state, facts, &watched).into_iter().next()
 }
 
 /// Describes each service or VIP group in `healthy_before` that still exists and now fails.

@@ -29,6 +29,7 @@ pub use keys::key_impact;
 pub use simulation::{Simulation, simulate};
 #[doc(hidden)]
 pub use standbys::{lost_standby_warnings, no_standby_notes};
+pub(crate) use successions::{Succession, successions};
 #[doc(hidden)]
 pub use trying::{Assignment, Findings, ServerProbes, Syn, TryPlan, TryResults};
 #[doc(hidden)]

@@ -9,13 +9,13 @@ use crate::model::{Document, Listen, Protocol, Service};
 
 /// A service after a change, and a service whose name or traffic it takes over.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Succession<'a> {
-    pub(super) old: &'a Service,
-    pub(super) new: &'a Service,
+pub(crate) struct Succession<'a> {
+    pub(crate) old: &'a Service,
+    pub(crate) new: &'a Service,
 }
 
 /// Returns the successions in the order of the new services.
-pub(super) fn successions<'a>(old: &'a Document, new: &'a Document) -> Vec<Succession<'a>> {
+pub(crate) fn successions<'a>(old: &'a Document, new: &'a Document) -> Vec<Succession<'a>> {
     let mut predecessors: BTreeMap<&String, BTreeSet<&String>> =
         new.services.iter().map(|it| (&it.name, [&it.name].into())).collect();
     if old.services != new.services || old.vips != new.vips {
