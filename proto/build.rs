@@ -48,6 +48,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Vec::is_empty""#,
         "FailoverResponse.unmoved_vips GetUpgradeResponse.warnings RemoveNodeResponse.still_announced \
+        VipStatus.unserved_addresses \
         VipStatus.reasons PlannedNode.held_sets PoolStatus.servers ExamineResponse.notes NodeStatus.found",
     ),
     (

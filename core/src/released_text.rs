@@ -88,9 +88,16 @@ pub mod internal {
             if rollback_target(subject).is_some() {
                 return Some(Self::Rollback);
             }
-            let revision = subject.strip_prefix("revision ")?.strip_suffix(" was rolled back")?;
-            revision.parse::<u64>().is_ok().then_some(Self::AutomaticRollback)
+            rolled_back_revision(message).map(|_| Self::AutomaticRollback)
         }
+    }
+
+    /// Returns the pending revision that a revision with this message has rolled back, and the reason.
+    #[must_use]
+    pub fn rolled_back_revision(message: &str) -> Option<(u64, &str)> {
+        let (subject, reason) = message.split_once(": ").unwrap_or((message, ""));
+        let revision = subject.strip_prefix("revision ")?.strip_suffix(" was rolled back")?;
+        Some((revision.parse().ok()?, reason))
     }
 
     /// Returns the revision in the default message of a rollback.

@@ -68,7 +68,12 @@ fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1:
         takeover_obstacle: takeover_obstacle(state, vip, responses),
         ..v1::VipStatus::default()
     };
+    let has_other_master = is_left_to_other_router(vip, responses);
+    let unserved_addresses = |report: &ClaimReport| {
+        report.unserved_addresses(vip, has_other_master).iter().map(ToString::to_string).collect()
+    };
     let Some((id, response)) = holder else {
+        status.unserved_addresses = unserved_addresses(&ClaimReport::default());
         status.silent = !set.is_default() && external_priority.is_some();
         return status;
     };
@@ -82,7 +87,8 @@ fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1:
         has_address_fault: fitness.incomplete.contains_key(&vip.name)
             || response.unserved_addresses.contains_key(&vip.name),
     };
-    let progress = ClaimProgress::of(vip, &report, is_left_to_other_router(vip, responses));
+    let progress = ClaimProgress::of(vip, &report, has_other_master);
+    status.unserved_addresses = unserved_addresses(&report);
     status.silent = progress.is_silent();
     let blocked =
         response.blocked_groups.get(&vip.name).filter(|_| !has_external_daemon(vip, responses));

@@ -20,6 +20,21 @@ pub struct ClaimReport {
     pub has_address_fault: bool,
 }
 
+impl ClaimReport {
+    /// Returns the addresses that the fleet should serve and does not. For a group without a holder, use an empty
+    /// report.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unserved_addresses(&self, vip: &Vip, has_other_master: bool) -> Vec<IpAddr> {
+        let is_left = has_other_master && !self.has_group(vip);
+        vip.served().filter(|address| !is_left && !self.served.contains(address)).collect()
+    }
+
+    fn has_group(&self, vip: &Vip) -> bool {
+        vip.is_served_by(self.has_claim, |address| self.served.contains(&address))
+    }
+}
+
 /// How far the holder has got with a VIP group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimProgress {
@@ -36,7 +51,7 @@ pub enum ClaimProgress {
 impl ClaimProgress {
     #[must_use]
     pub fn of(vip: &Vip, holder: &ClaimReport, has_other_master: bool) -> Self {
-        let has_group = vip.is_served_by(holder.has_claim, |it| holder.served.contains(&it));
+        let has_group = holder.has_group(vip);
         if holder.is_unclaimable {
             Self::Unclaimable
         } else if !has_group && has_other_master {
@@ -66,5 +81,21 @@ impl ClaimProgress {
     #[must_use]
     pub const fn is_silent(self) -> bool {
         !matches!(self, Self::Partial | Self::Claimed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_unserved_unless_the_holder_has_them_or_another_router_has_the_group() {
+        let [first, second] = [100, 101].map(|host| IpAddr::from([192, 0, 2, host]));
+        let vip = Vip::new("web", "eth0", 51, vec![first, second]);
+        let partial = ClaimReport { served: [first].into(), ..ClaimReport::default() };
+        assert_eq!(partial.unserved_addresses(&vip, false), [second]);
+        assert_eq!(partial.unserved_addresses(&vip, true), [second]);
+        assert_eq!(ClaimReport::default().unserved_addresses(&vip, false), [first, second]);
+        assert!(ClaimReport::default().unserved_addresses(&vip, true).is_empty());
     }
 }

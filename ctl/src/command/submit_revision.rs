@@ -16,11 +16,12 @@ use crate::error::{Exit, Failure};
 use crate::output::{Format, Outcome, format_output};
 use crate::render::pending_change;
 pub(super) use apply_request::{
-    ChangeOptions, ChangeRequest, check_message_len, check_request_len, local_author,
-    new_request_id,
+    ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN, check_message_len, check_request_len,
+    local_author, new_request_id,
 };
 pub(super) use drain_before_removal::is_drain_revision;
 use own_edit::{Edit, OwnEdit};
+pub(super) use wait::Wait;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunMode {
@@ -57,7 +58,8 @@ impl ChangeRequest {
     ) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
         let known_warnings = self.confirm(client).await?;
-        let (dry_run, wait) = (self.change_options.dry_run, self.change_options.wait);
+        let dry_run = self.change_options.dry_run;
+        let wait = Wait::prepare(client, &self.change_options).await?;
         let drained = match self.change_options.drain.filter(|_| !dry_run) {
             Some(timeout) => {
                 drain_before_removal::drain_removed_real_servers(client, &self, timeout).await?
@@ -89,9 +91,14 @@ impl ChangeRequest {
             render_result(&response, mode, &known_warnings) + &pending_note()
         })?;
         let pending = dry_run && !response.unchanged;
-        if let Some(until) = wait.filter(|_| !dry_run) {
-            let result = wait::wait_for_rollout(client, response.revision, until, edit).await;
-            if let Err(failure) = result {
+        if let Some(wait) = wait {
+            let base = match (&trial, response.unchanged) {
+                // The command is repeated while its first run still awaits confirmation.
+                (Some(trial), true) => trial.back_to,
+                (None, true) => response.revision,
+                (_, false) => drain_revision.unwrap_or(response.revision).saturating_sub(1),
+            };
+            if let Err(failure) = wait.run(client, base, response.revision, edit).await {
                 return Ok(failed_after_commit(stdout, &failure));
             }
         }
@@ -103,7 +110,7 @@ impl ChangeRequest {
     }
 }
 
-fn failed_after_commit(stdout: String, failure: &Failure) -> Outcome {
+pub(super) fn failed_after_commit(stdout: String, failure: &Failure) -> Outcome {
     Outcome { stdout, stderr: failure.render(), exit_code: failure.exit_code }
 }
 

@@ -11,7 +11,7 @@ use crate::command::duration::parse_duration_with_days;
 use crate::error::{Exit, Failure};
 
 /// Maximum length in bytes of a message that agents accept.
-const MAX_MESSAGE_LEN: usize = 1000;
+pub(in crate::command) const MAX_MESSAGE_LEN: usize = 1000;
 
 /// Maximum encoded size in bytes of a request that agents accept.
 const MAX_REQUEST_LEN: usize = 8 << 20;
@@ -51,7 +51,7 @@ pub(in crate::command) struct ChangeOptions {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_days)]
     pub(in crate::command) drain: Option<Duration>,
 
-    /// Wait until every node has applied the revision; with `ready`, also until every real server gets traffic.
+    /// Wait until every node has applied the revision; with `ready`, also until every real server gets traffic. `no-worse` is like `ready`, but excuses what was broken before.
     #[arg(long, value_name = "UNTIL", num_args = 0..=1, default_missing_value = "applied")]
     pub(in crate::command) wait: Option<WaitUntil>,
 }
@@ -96,7 +96,7 @@ pub(in crate::command) struct ChangeRequest {
 
 impl ChangeRequest {
     /// Sends the change. With `--confirm-within`, also returns the revision that is now awaiting confirmation.
-    pub(super) async fn send(
+    pub(in crate::command) async fn send(
         self,
         client: &Client,
     ) -> Result<(v1::ApplyResponse, Option<v1::Trial>), Failure> {
@@ -127,7 +127,10 @@ impl ChangeRequest {
                 control.apply_on_trial(request).await
             })
             .await?;
-        Ok((response.change.unwrap_or_default(), response.trial))
+        let change = response.change.unwrap_or_default();
+        // Somebody else's change may have followed at once.
+        let trial = response.trial.filter(|trial| trial.revision == change.revision);
+        Ok((change, trial))
     }
 }
 

@@ -138,7 +138,7 @@ impl Drained {
             let latest = fetch_revision_to_change(client).await?;
             let document = self.remove_from(latest.document);
             if !edit.stands_in(&document) {
-                return Err(superseded_error(self.revision, latest.revision));
+                return Err(superseded_error(client, self.revision, latest.revision).await);
             }
             let change = ChangeRequest {
                 document,

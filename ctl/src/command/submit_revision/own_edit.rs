@@ -13,7 +13,7 @@ const IDENTIFYING_KEYS: [&str; 3] = ["name", "address", "port"];
 /// Returns an edited copy of a document.
 pub(in crate::command) type Edit<'a> = &'a dyn Fn(&Document) -> Result<Document, Failure>;
 
-pub(super) struct OwnEdit<'a> {
+pub(in crate::command) struct OwnEdit<'a> {
     before: Value,
     after: Value,
     edit: Edit<'a>,

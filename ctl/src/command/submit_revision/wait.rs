@@ -1,19 +1,23 @@
 //! `--wait`: waits for the rollout of a new revision, and prints the progress.
 
+mod baseline;
+mod progress;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::service_health::Level;
-use lvsmesh_core::service_health::Reason as Why;
-use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
+use lvsmesh_core::model::text;
+use lvsmesh_core::released_text::internal::rolled_back_revision;
+use lvsmesh_proto::v1::{StatusRequest, StatusResponse};
 
+use super::ChangeOptions;
 use super::own_edit::OwnEdit;
 use crate::client::Client;
-use crate::command::get::fetch_latest_revision;
-use crate::command::vip::is_left_to_external_master;
+use crate::command::get::{call_history_fresh, fetch_latest_revision, fetch_revision};
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
-use crate::render::service_health;
+use baseline::Baseline;
+use progress::{Outlook, RolloutProgress};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(in crate::command) enum WaitUntil {
@@ -22,285 +26,252 @@ pub(in crate::command) enum WaitUntil {
     /// In addition, every VIP is served, every health check has a result, and every real server that should get
     /// traffic does. For a VIP group on trial, the results are enough.
     Ready,
+    /// Like `ready`, but only warns about what was broken before the change, and about new real servers that are down.
+    NoWorse,
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A rollout that takes longer than this is assumed to be stuck.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Maximum wait while a VIP stays unclaimed because another host answers for it. If that host sends no advert for this
-/// long, it is not a VRRP master.
-const UNCLAIMED_VIP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum wait for a fault to end. A host that answers for a VIP and sends no advert for this long is not a VRRP
+/// master, and an automatic rollback comes earlier.
+const FAULT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Waits until `revision` reaches the stage `until`. Fails on timeout, or if a newer revision supersedes it. An
-/// `edit` is superseded only by a revision that undoes it.
-pub(super) async fn wait_for_rollout(
-    client: &Client,
-    revision: u64,
+/// Time for an excused fault to end, because the change may be its remedy.
+const EXCUSE_DELAY: Duration = Duration::from_secs(5);
+
+/// Number of revisions that are searched for a rollback.
+const SEARCHED_REVISIONS: u32 = 10;
+
+/// Maximum number of excused faults that are listed.
+const MAX_SHOWN_EXCUSED: usize = 20;
+
+/// A wait for a change that is about to be committed.
+pub(in crate::command) struct Wait {
     until: WaitUntil,
-    edit: Option<&OwnEdit<'_>>,
-) -> Result<(), Failure> {
-    let mut stands_until = revision;
-    let started_at = Instant::now();
-    let mut last_printed = String::new();
-    let mut last_unblocked_at = started_at;
-    loop {
-        let status = client
-            .call(StatusRequest::default(), async |control, request| control.status(request).await)
-            .await?;
-        if status.revision > stands_until {
-            let Some(edit) = edit else { return Err(superseded_error(revision, status.revision)) };
-            let latest = fetch_latest_revision(client).await?;
-            if !edit.stands_in(&latest.document) {
-                return Err(superseded_error(revision, latest.revision));
-            }
-            stands_until = latest.revision;
-        }
-        let progress = RolloutProgress::from_status(&status, revision, until);
-        if progress.unmet_conditions.is_empty() {
-            if !last_printed.is_empty() && progress.summary != last_printed {
-                print_stderr(&progress.summary);
-            }
-            for service in status.services.iter().filter(|_| until == WaitUntil::Ready) {
-                let warnings = service.reasons.iter().filter(|it| it.fix.is_some());
-                warnings.for_each(|it| {
-                    print_stderr(&format!("warning: service {}: {}", service.name, it.message));
-                });
-            }
-            for vip in
-                status.vips.iter().filter(|it| until == WaitUntil::Ready && it.trial.is_some())
-            {
-                for reason in &vip.reasons {
-                    print_stderr(&format!("warning: VIP group {}: {}", vip.name, reason.message));
-                }
-            }
-            return Ok(());
-        }
-        if progress.summary != last_printed {
-            print_stderr(&progress.summary);
-            last_printed.clone_from(&progress.summary);
-        }
-        if until == WaitUntil::Applied
-            || status.vips.iter().all(|vip| vip.unclaimed_reason.is_empty())
-        {
-            last_unblocked_at = Instant::now();
-        }
-        if started_at.elapsed() >= ROLLOUT_TIMEOUT
-            || last_unblocked_at.elapsed() >= UNCLAIMED_VIP_TIMEOUT
-        {
-            let message =
-                format!("revision {revision} is committed; timed out waiting for the rollout");
-            let failure = Failure::new(Exit::TimedOut, message);
-            return Err(Failure { details: progress.unmet_conditions, ..failure }
-                .with_hint("follow its progress with `lvsctl status`"));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    /// Only for [`WaitUntil::NoWorse`].
+    baseline: Option<Baseline>,
 }
 
-pub(super) fn superseded_error(revision: u64, latest: u64) -> Failure {
-    let message = format!("revision {revision} was superseded: the fleet is at revision {latest}");
-    Failure::new(Exit::Conflict, message).with_hint("see `lvsctl history`")
-}
-
-struct RolloutProgress {
-    /// One-line summary for the user.
-    summary: String,
-    unmet_conditions: Vec<String>,
-}
-
-impl RolloutProgress {
-    fn from_status(status: &StatusResponse, revision: u64, until: WaitUntil) -> Self {
-        let has_applied = |node: &&lvsmesh_proto::v1::NodeStatus| {
-            node.reachable && node.converged && node.revision >= revision
+impl Wait {
+    /// Returns `None` if `options` ask for no wait. Call it before the commit.
+    pub(in crate::command) async fn prepare(
+        client: &Client,
+        options: &ChangeOptions,
+    ) -> Result<Option<Self>, Failure> {
+        let Some(until) = options.wait.filter(|_| !options.dry_run) else { return Ok(None) };
+        if until != WaitUntil::NoWorse {
+            return Ok(Some(Self { until, baseline: None }));
+        }
+        let status = fetch_status(client).await?;
+        // A pending change may be the cause of the faults, and is confirmed together with this one.
+        let baseline = match status.trial.as_ref().filter(|_| !options.is_rollback) {
+            Some(pending) => {
+                let revision = pending.revision;
+                print_stderr(&format!(
+                    "note: revision {revision} awaits confirmation, so the wait excuses nothing"
+                ));
+                Baseline::excusing_nothing()
+            }
+            None => Baseline::new(&status),
         };
-        let applied_count = status.nodes.iter().filter(has_applied).count();
-        let mut unmet_conditions: Vec<String> = status
-            .nodes
-            .iter()
-            .filter(|node| !has_applied(node))
-            .map(|node| match (node.reachable, node.warnings.first()) {
-                (false, _) => format!("{} is unreachable", node.name),
-                (true, Some(warning)) => format!("{}: {warning}", node.name),
-                (true, None) => format!("{} has not applied it yet", node.name),
-            })
-            .collect();
-        let mut summary = format!(
-            "revision {revision} applied on {applied_count} of {} nodes",
-            status.nodes.len()
-        );
-        if until == WaitUntil::Ready {
-            let on_trial: BTreeSet<&String> =
-                status.vips.iter().filter(|vip| vip.trial.is_some()).map(|vip| &vip.name).collect();
-            let served = status.services.iter().filter(|service| !on_trial.contains(&service.vip));
-            let wanted = served.flat_map(|service| {
-                service.real_servers.iter().map(move |real| (&service.name, real))
-            });
-            let wanted: Vec<_> = wanted
-                .filter(|(_, real)| {
-                    gets_traffic(real) || !service_health::is_in_intended_state(real)
-                })
-                .collect();
-            let ready = wanted.iter().filter(|(_, real)| gets_traffic(real)).count();
-            if !wanted.is_empty() {
-                summary += &format!(", {ready} of {} real servers get traffic", wanted.len());
+        Ok(Some(Self { until, baseline: Some(baseline) }))
+    }
+
+    /// Waits for the change from revision `base` to `revision`. Fails on timeout, or if a newer revision supersedes it.
+    /// An `edit` is superseded only by a revision that undoes it.
+    pub(in crate::command) async fn run(
+        self,
+        client: &Client,
+        base: u64,
+        revision: u64,
+        edit: Option<&OwnEdit<'_>>,
+    ) -> Result<(), Failure> {
+        let mut stands_until = revision;
+        let mut timers = Timers::default();
+        let mut last_printed = String::new();
+        let mut old_addresses = None;
+        let started_at = Instant::now();
+        loop {
+            let status = fetch_status(client).await?;
+            if status.revision > stands_until {
+                let Some(edit) = edit else {
+                    return Err(superseded_error(client, revision, status.revision).await);
+                };
+                let latest = fetch_latest_revision(client).await?;
+                if !edit.stands_in(&latest.document) {
+                    return Err(superseded_error(client, revision, latest.revision).await);
+                }
+                stands_until = latest.revision;
             }
-            unmet_conditions.extend(wanted.iter().filter(|(_, real)| !gets_traffic(real)).map(
-                |(service, real)| format!("{} of service {service}: {}", real.address, real.reason),
-            ));
-            // Any other group without a holder is an unmet condition of its own.
-            let has_external_master = status.vips.iter().any(is_left_to_external_master);
-            for service in &status.services {
-                let name = &service.name;
-                if service.pending_checks > 0 {
-                    unmet_conditions.push(format!(
-                        "service {name}: {} real servers have no health check result yet",
-                        service.pending_checks
-                    ));
-                }
-                if on_trial.contains(&service.vip) {
-                    continue;
-                }
-                // Two states are intended: no real server, and a VIP left to another VRRP router.
-                let verdict = service_health::ServiceHealth::for_service(service, &status.vips);
-                let yields = service.reasons.first().is_some_and(|it| {
-                    it.kind == Why::Silent.kind()
-                        || (has_external_master && it.kind == Why::NoHolder.kind())
-                });
-                if verdict.may_be_down() && !yields && service.real_servers.iter().any(gets_traffic)
-                {
-                    unmet_conditions.push(format!("service {name} is {verdict}"));
-                }
+            let mut progress =
+                RolloutProgress::from_status(&status, revision, self.until, self.baseline.as_ref());
+            let has_unserved = status.vips.iter().any(|vip| !vip.unserved_addresses.is_empty());
+            if self.until != WaitUntil::Applied && has_unserved && status.revision >= revision {
+                let old = match old_addresses.take() {
+                    Some(old) => old,
+                    None => fetch_addresses(client, base).await?,
+                };
+                progress.await_added_addresses(&status, old_addresses.insert(old));
             }
-            summary.extend(
-                status.vips.iter().find_map(unserved_reason).map(|reason| format!("; {reason}")),
-            );
-            unmet_conditions.extend(status.vips.iter().filter_map(unserved_reason));
+            let is_unclaimed = self.until == WaitUntil::Ready
+                && status.vips.iter().any(|vip| !vip.unclaimed_reason.is_empty());
+            let step = timers.poll(started_at.elapsed(), self.until, &progress, is_unclaimed);
+            if progress.summary != last_printed && (step != Step::Done || !last_printed.is_empty())
+            {
+                print_stderr(&progress.summary);
+                last_printed.clone_from(&progress.summary);
+            }
+            match step {
+                Step::Continue => tokio::time::sleep(POLL_INTERVAL).await,
+                Step::Done => {
+                    self.print_warnings(&status, &progress);
+                    return Ok(());
+                }
+                Step::GiveUp => return Err(timeout_error(revision, progress)),
+            }
         }
-        Self { summary, unmet_conditions }
+    }
+
+    fn print_warnings(&self, status: &StatusResponse, progress: &RolloutProgress) {
+        if self.until == WaitUntil::Applied {
+            return;
+        }
+        for condition in progress.unmet.iter().take(MAX_SHOWN_EXCUSED) {
+            print_stderr(&format!("warning: excused: {}", text::printable(&condition.text, &[])));
+        }
+        if let Some(more @ 1..) = progress.unmet.len().checked_sub(MAX_SHOWN_EXCUSED) {
+            print_stderr(&format!("warning: excused: {more} more; see `lvsctl status`"));
+        }
+        for service in &status.services {
+            for reason in service.reasons.iter().filter(|it| it.fix.is_some()) {
+                print_stderr(&format!("warning: service {}: {}", service.name, reason.message));
+            }
+        }
+        for vip in status.vips.iter().filter(|it| it.trial.is_some()) {
+            for reason in &vip.reasons {
+                print_stderr(&format!("warning: VIP group {}: {}", vip.name, reason.message));
+            }
+        }
     }
 }
 
-/// Returns the reason why `vip` is not served, if any. A group that yields to another VRRP router counts as served.
-fn unserved_reason(vip: &VipStatus) -> Option<String> {
-    if let Some(trial) = &vip.trial {
-        return trial.pending.then(|| format!("looking for the master of VIP group {}", vip.name));
-    }
-    if is_left_to_external_master(vip) {
-        return None;
-    }
-    if vip.holder.is_empty() {
-        return Some(crate::render::routed_vips::unserved_message(vip));
-    }
-    let tracked = Why::TrackedItemFails(String::new());
-    let failure = vip
-        .reasons
-        .first()
-        .filter(|it| vip.level() == Some(Level::Down) || it.kind == tracked.kind());
-    let reason = failure
-        .filter(|_| !vip.silent || vip.external_priority == 0)
-        .map_or(&vip.unclaimed_reason, |it| &it.message);
-    (!reason.is_empty()).then(|| format!("VIP group {} is not served: {reason}", vip.name))
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Continue,
+    Done,
+    GiveUp,
 }
 
-const fn gets_traffic(real: &RealServerStatus) -> bool {
-    real.serving && real.weight > 0
+/// When each lasting condition began, as times since the start of the wait.
+#[derive(Default)]
+struct Timers {
+    unclaimed_since: Option<Duration>,
+    unserved_since: Option<Duration>,
+    faulty_since: Option<Duration>,
+    excused_since: Option<Duration>,
+}
+
+impl Timers {
+    fn poll(
+        &mut self,
+        now: Duration,
+        until: WaitUntil,
+        progress: &RolloutProgress,
+        is_unclaimed: bool,
+    ) -> Step {
+        if progress.unmet.is_empty() {
+            return Step::Done;
+        }
+        let has = |outlook| progress.unmet.iter().any(|it| it.outlook == outlook);
+        if progress.unmet.iter().all(|it| it.outlook == Outlook::Excused)
+            && now >= *self.excused_since.get_or_insert(now) + EXCUSE_DELAY
+        {
+            return Step::Done;
+        }
+        // A fault may be part of a rollout that is still going on.
+        let is_faulty = until == WaitUntil::NoWorse
+            && has(Outlook::Fault)
+            && (self.faulty_since.is_some() || !has(Outlook::InProgress));
+        let mut has_timed_out = now >= ROLLOUT_TIMEOUT;
+        for (since, holds) in [
+            (&mut self.unclaimed_since, is_unclaimed),
+            (&mut self.unserved_since, has(Outlook::AddressUnserved)),
+            (&mut self.faulty_since, is_faulty),
+        ] {
+            *since = holds.then(|| since.unwrap_or(now));
+            has_timed_out |= since.is_some_and(|since| now >= since + FAULT_TIMEOUT);
+        }
+        if has_timed_out { Step::GiveUp } else { Step::Continue }
+    }
+}
+
+async fn fetch_status(client: &Client) -> Result<StatusResponse, Failure> {
+    client
+        .call(StatusRequest::default(), async |control, request| control.status(request).await)
+        .await
+}
+
+/// Returns the VIPs of `revision`, which is 0 before the first document.
+async fn fetch_addresses(client: &Client, revision: u64) -> Result<BTreeSet<String>, Failure> {
+    if revision == 0 {
+        return Ok(BTreeSet::new());
+    }
+    let document = fetch_revision(client, revision).await?.document;
+    Ok(document.all_vips().iter().map(ToString::to_string).collect())
+}
+
+fn timeout_error(revision: u64, progress: RolloutProgress) -> Failure {
+    let message = format!("revision {revision} is committed; timed out waiting for the rollout");
+    let unexcused = progress.unmet.into_iter().filter(|it| it.outlook != Outlook::Excused);
+    let details = unexcused.map(|it| it.text).collect();
+    Failure { details, ..Failure::new(Exit::TimedOut, message) }
+        .with_hint("follow its progress with `lvsctl status`")
+}
+
+/// Gives the reason if revision `latest` is a rollback of the pending change.
+pub(super) async fn superseded_error(client: &Client, revision: u64, latest: u64) -> Failure {
+    let history = call_history_fresh(client, SEARCHED_REVISIONS).await.unwrap_or_default();
+    let summary = history.revisions.iter().find(|it| it.revision == latest);
+    let message = match summary.and_then(|it| rolled_back_revision(&it.message)) {
+        Some((rolled_back, reason)) => {
+            format!("revision {rolled_back} was rolled back: {}", text::printable(reason, &[]))
+        }
+        None => format!("revision {revision} was superseded: the fleet is at revision {latest}"),
+    };
+    Failure::new(Exit::Conflict, message).with_hint("see `lvsctl history`")
 }
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_proto::v1::{NodeStatus, Reason, ServiceStatus};
-
+    use super::progress::Condition;
     use super::*;
 
-    #[test]
-    fn rollout_counts_as_ready_when_vip_yields_to_another_vrrp_router() {
-        let missing = |reason: Why| {
-            let service = ServiceStatus {
-                name: "web".into(),
-                verdict: reason.level().name().into(),
-                reasons: vec![Reason::from(&reason)],
-                real_servers: vec![RealServerStatus {
-                    weight: 1,
-                    serving: true,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
-            let status = StatusResponse { services: vec![service], ..Default::default() };
-            RolloutProgress::from_status(&status, 1, WaitUntil::Ready).unmet_conditions.len()
+    /// Returns the second at which the wait ends, and how. Each phase lasts until its second.
+    fn end(until: WaitUntil, phases: &[(u64, &[Outlook])]) -> (u64, Step) {
+        let mut timers = Timers::default();
+        let step = |second| {
+            let (_, outlooks) = phases.iter().find(|(end, _)| second < *end)?;
+            let unmet = outlooks.iter().map(|it| Condition { text: String::new(), outlook: *it });
+            let progress = RolloutProgress { summary: String::new(), unmet: unmet.collect() };
+            let step = timers.poll(Duration::from_secs(second), until, &progress, false);
+            (step != Step::Continue).then_some((second, step))
         };
-        assert_eq!([missing(Why::Silent), missing(Why::Disconnected)], [0, 1]);
+        (0..=300).find_map(step).unwrap()
     }
 
     #[test]
-    fn named_set_needs_a_holder_or_an_external_master() {
-        let missing = |external_priority| {
-            let service = ServiceStatus {
-                verdict: Why::NoHolder.level().name().into(),
-                reasons: vec![Reason::from(&Why::NoHolder)],
-                real_servers: vec![RealServerStatus {
-                    weight: 1,
-                    serving: true,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
-            let vip =
-                VipStatus { failover_set: "db".into(), external_priority, ..Default::default() };
-            let status =
-                StatusResponse { services: vec![service], vips: vec![vip], ..Default::default() };
-            RolloutProgress::from_status(&status, 1, WaitUntil::Ready).unmet_conditions.len()
-        };
-        assert_eq!([missing(100), missing(0)], [0, 2]);
-    }
-
-    #[test]
-    fn progress_omits_real_servers_if_there_are_none() {
-        let progress =
-            RolloutProgress::from_status(&StatusResponse::default(), 2, WaitUntil::Ready);
-        assert_eq!(progress.summary, "revision 2 applied on 0 of 0 nodes");
-    }
-
-    #[test]
-    fn progress_lists_pending_nodes_and_real_servers() {
-        let node = |name: &str, revision, converged| NodeStatus {
-            name: name.into(),
-            reachable: true,
-            revision,
-            converged,
-            ..NodeStatus::default()
-        };
-        let real = |address: &str, weight, serving, reason: &str| RealServerStatus {
-            address: address.into(),
-            weight,
-            serving,
-            reason: reason.into(),
-            ..RealServerStatus::default()
-        };
-        let real_servers = vec![
-            real("192.0.2.3:80", 1, true, ""),
-            real("192.0.2.4:80", 1, false, "refused"),
-            real("192.0.2.5:80", 0, true, "drained by operator/ann"),
-        ];
-        let service =
-            ServiceStatus { name: "web".into(), ready: 1, real_servers, ..Default::default() };
-        let status = StatusResponse {
-            nodes: vec![node("a", 7, true), node("b", 6, true), node("c", 7, false)],
-            services: vec![service],
-            ..StatusResponse::default()
-        };
-        let applied = RolloutProgress::from_status(&status, 7, WaitUntil::Applied);
-        assert_eq!(applied.summary, "revision 7 applied on 1 of 3 nodes");
-        assert_eq!(
-            applied.unmet_conditions,
-            ["b has not applied it yet", "c has not applied it yet"]
-        );
-        let ready = RolloutProgress::from_status(&status, 7, WaitUntil::Ready);
-        assert_eq!(
-            ready.summary,
-            "revision 7 applied on 1 of 3 nodes, 1 of 2 real servers get traffic"
-        );
-        assert_eq!(ready.unmet_conditions[2..], ["192.0.2.4:80 of service web: refused"]);
+    fn unserved_address_ends_the_wait_after_20_s_and_other_faults_only_that_for_no_worse() {
+        use Outlook::{AddressUnserved, Excused, Fault, InProgress};
+        use WaitUntil::{NoWorse, Ready};
+        assert_eq!(end(Ready, &[(999, &[Fault])]), (300, Step::GiveUp));
+        for until in [Ready, NoWorse] {
+            assert_eq!(end(until, &[(999, &[InProgress, AddressUnserved])]), (20, Step::GiveUp));
+            assert_eq!(end(until, &[(19, &[AddressUnserved]), (999, &[])]), (19, Step::Done));
+        }
+        let slow_rollout = (60, &[InProgress, Fault, Excused][..]);
+        assert_eq!(end(NoWorse, &[slow_rollout, (999, &[Fault, Excused])]), (80, Step::GiveUp));
+        assert_eq!(end(NoWorse, &[slow_rollout, (999, &[Excused])]), (65, Step::Done));
     }
 }

@@ -44,6 +44,7 @@ fn healthy_status() -> StatusResponse {
             external_priority: 0,
             takeover_obstacle: None,
             takeover_risk: None,
+            unserved_addresses: Vec::new(),
             failover_set: String::new(),
             unclaimed_reason: String::new(),
             name: "web".into(),

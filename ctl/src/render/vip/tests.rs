@@ -23,6 +23,7 @@ fn status_with_holder(holder: &str) -> StatusResponse {
         external_priority: 0,
         takeover_obstacle: None,
         takeover_risk: None,
+        unserved_addresses: Vec::new(),
         failover_set: String::new(),
         unclaimed_reason: String::new(),
         name: "web".into(),
