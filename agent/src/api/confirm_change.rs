@@ -1,16 +1,16 @@
-//! `lvsctl apply --confirm-within` and `lvsctl confirm`: changes that are rolled back unless they are confirmed.
+//! `apply --confirm-within`, `confirm` and `rollback --pending`: changes that are rolled back unless they are confirmed.
 
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, ConfirmationUpdate, Rejection};
+use lvsmesh_core::command::{Command, ConfirmationUpdate, Outcome, Rejection};
 use lvsmesh_core::model::text;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::{
-    apply_on_leader, feature_needed_by_confirm_within, prepare_retries, validate_request,
-    validate_request_id,
+    apply_on_leader, feature_needed_by_confirm_within, prepare_retries, validate_message_len,
+    validate_request, validate_request_id,
 };
 use super::pending_change::ChangeHandles;
 use crate::fleet::call_error::CallError;
@@ -99,4 +99,65 @@ pub(super) async fn confirm_pending_change(
             channels.control_client(address).confirm(request).await.map(Response::into_inner)
         })
         .await
+}
+
+/// Proposes the entry of an automatic rollback. The state machine rejects it unless the revision still awaits
+/// confirmation, so it cannot undo a change that is confirmed, rolled back or replaced meanwhile.
+pub(super) async fn roll_back_pending_change(
+    fleet: &FleetHandle,
+    request: Request<v1::RollBackPendingRequest>,
+) -> Result<v1::RollBackPendingResponse, CallError> {
+    let repeatable = !request.get_ref().request_id.is_empty() && fleet.has_audit_log();
+    let context =
+        CallContext::from_call(&request, &request.get_ref().unverified_author, repeatable);
+    let message = request.into_inner();
+    validate_message_len(&message.message)?;
+    validate_request_id(&message.request_id)?;
+    let on_leader = async || {
+        fleet.leader.confirm().await?;
+        let state = fleet.applied_state();
+        let outcome = match state.idempotency_cache().get(&context.author, &message.request_id) {
+            Some(outcome) => Some(outcome),
+            None if state.pending_change().is_none() => None,
+            None => propose_rollback(fleet, &context, &message).await?,
+        };
+        match outcome {
+            Some(Outcome::Applied { revision } | Outcome::Unchanged { revision }) => {
+                Ok(v1::RollBackPendingResponse { rolled_back: true, revision })
+            }
+            None | Some(Outcome::Rejected(Rejection::NotOnTrial { .. })) => {
+                let revision = fleet.applied_state().revision();
+                Ok(v1::RollBackPendingResponse { rolled_back: false, revision })
+            }
+            Some(outcome) => Err(CallError::unexpected_outcome(&outcome)),
+        }
+    };
+    fleet
+        .leader
+        .call(&context, on_leader, async |channels, address| {
+            let request = context.request(message.clone());
+            let response = channels.control_client(address).roll_back_pending(request).await;
+            response.map(Response::into_inner)
+        })
+        .await
+}
+
+/// Returns `None` if the revision does not await confirmation.
+async fn propose_rollback(
+    fleet: &FleetHandle,
+    context: &CallContext,
+    request: &v1::RollBackPendingRequest,
+) -> Result<Option<Outcome>, CallError> {
+    let author = context.author.clone();
+    let why = match request.message.as_str() {
+        "" => format!("{author} requested it"),
+        message => format!("{author} requested it: {message}"),
+    };
+    let fate = ConfirmationUpdate::TakenBack { author, why, unix_ms: unix_ms() };
+    let command = Command::Trial { revision: request.revision, fate };
+    // The audit description is empty, because the history records the rollback.
+    match fleet.propose_idempotent(context, &request.request_id, String::new(), command).await {
+        Err(CallError::Rejected(Rejection::NotOnTrial { .. })) => Ok(None),
+        outcome => outcome.map(Some),
+    }
 }

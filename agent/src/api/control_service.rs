@@ -79,6 +79,15 @@ impl Control for ControlService {
         ))
     }
 
+    async fn roll_back_pending(
+        &self,
+        request: Request<v1::RollBackPendingRequest>,
+    ) -> Result<Response<v1::RollBackPendingResponse>, Status> {
+        Ok(Response::new(
+            confirm_change::roll_back_pending_change(&self.handles.fleet, request).await?,
+        ))
+    }
+
     async fn get(
         &self,
         request: Request<v1::GetRequest>,

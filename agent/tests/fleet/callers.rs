@@ -31,6 +31,7 @@ const ACCESS_TABLE: &str = "
     director witness server: ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI
     director witness server: OpenPage GetUpgrade
     director: Drain DrainDirector SetOverride Failover ZeroIpvs Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
+    director: RollBackPending
     director: RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority
     director: CreateOperator ListOperators RevokeOperator FinalizeUpgrade";
 

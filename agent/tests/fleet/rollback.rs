@@ -6,7 +6,7 @@ use std::time::Duration;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::v1::{
     ApplyOnTrialRequest, ApplyRequest, ConfirmRequest, GetRequest, HistoryRequest,
-    ListEventsRequest, Trial, VersionRequest,
+    ListEventsRequest, RollBackPendingRequest, Trial, VersionRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -239,4 +239,43 @@ async fn apply_confirm_and_rollback_each_survive_leader_kill() {
         history.revisions.iter().map(|revision| revision.message.as_str()).collect();
     let rollback_message = "revision 3 was rolled back: it was not confirmed within 2s";
     assert_eq!(messages, [rollback_message, "weight 3", "weight 2", "weight 1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pending_revision_is_rolled_back_once_and_never_after_its_confirmation() {
+    let fleet = Fleet::new("pending").await;
+    let n1 = fleet.start_first_agent("n1", &["director"]).await;
+    let n2 = fleet.start_joined_agent("n2", &["realserver"], &n1).await;
+    let try_weight = async |weight| {
+        let response =
+            n2.control().apply_on_trial(unconfirmed_apply_request(weight, 600_000)).await;
+        response.unwrap().into_inner().trial.unwrap().revision
+    };
+    let roll_back = async |revision, request_id: &str| {
+        let request_id = request_id.to_owned();
+        let request = RollBackPendingRequest { revision, request_id, ..Default::default() };
+        n2.control().roll_back_pending(request).await.unwrap().into_inner().rolled_back
+    };
+    n2.control().apply(apply_request(1, None)).await.unwrap();
+    assert!(!roll_back(1, "").await, "it never awaited confirmation");
+
+    let (replaced, pending) = (try_weight(2).await, try_weight(3).await);
+    assert!(!roll_back(replaced, "").await);
+    assert_eq!(current_weight(&n2).await, 3);
+    assert!(roll_back(pending, "first").await);
+    assert!(roll_back(pending, "first").await, "a retry gets the same response");
+    assert!(!roll_back(pending, "second").await);
+    assert_eq!(current_weight(&n2).await, 1);
+
+    let mut kept = 1;
+    for weight in 10..30 {
+        let revision = try_weight(weight).await;
+        let confirm = async {
+            n2.control().confirm(ConfirmRequest { revision, ..Default::default() }).await.is_ok()
+        };
+        let (is_confirmed, is_rolled_back) = tokio::join!(confirm, roll_back(revision, ""));
+        assert_ne!(is_confirmed, is_rolled_back);
+        kept = if is_confirmed { weight } else { kept };
+        assert_eq!(current_weight(&n2).await, kept);
+    }
 }

@@ -1,10 +1,12 @@
 //! `lvsctl rollback`.
 
+mod pending;
+
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::vrrp::hand_back_requests::{rollback_needs_request, undoes_newest_takeover};
 
 use super::get::{DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change};
-use super::submit_revision::{ChangeOptions, ChangeRequest, is_drain_revision};
+use super::submit_revision::{ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN, is_drain_revision};
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -16,7 +18,8 @@ Examples:
   lvsctl rollback                undo the last change
   lvsctl history                 list the revisions and their changes
   lvsctl rollback 7 --dry-run    show what would change
-  lvsctl rollback 7";
+  lvsctl rollback 7
+  lvsctl rollback --pending 8    undo revision 8 only if it awaits confirmation";
 
 /// Number of revisions that are searched for the one before the last change.
 const SEARCHED_REVISIONS: u32 = 10;
@@ -31,15 +34,29 @@ pub(crate) struct Rollback {
     #[arg(value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), add = Names::Revisions)]
     revision: Option<u64>,
 
+    /// Undo this revision if it awaits confirmation. Otherwise change nothing, and exit with 0.
+    #[arg(
+        long,
+        value_name = "REVISION",
+        value_parser = clap::value_parser!(u64).range(1..),
+        conflicts_with_all = ["revision", "dry_run", "refuse_outage", "confirm_within", "max_delete", "drain"],
+        add = Names::Revisions
+    )]
+    pending: Option<u64>,
+
     #[command(flatten)]
     change_options: ChangeOptions,
 }
 
 impl Rollback {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let Self { revision, change_options } = self;
+        let Self { revision, pending, mut change_options } = self;
+        change_options.is_rollback = true;
         change_options.validate()?;
         let (client, format) = (options.client()?, options.format());
+        if let Some(revision) = pending {
+            return pending::roll_back(&client, format, revision, &change_options).await;
+        }
         match revision {
             Some(target) => restore(&client, format, target, None, change_options).await,
             None => undo_last_change(&client, format, change_options).await,
@@ -57,18 +74,26 @@ async fn restore(
     let current = fetch_revision_to_change(client).await?;
     let restored = fetch_revision(client, target).await?;
     let takeovers = find_undone_takeovers(client, &current, &restored).await?;
-    change_options.is_rollback = true;
-    let default_message = format!("rollback to revision {target}");
-    if change_options.message.is_empty() {
-        change_options.message = default_message;
-    } else if takeovers.iter().any(|it| it.is_newest) {
-        // Directors recognize a rollback by its message.
-        change_options.message = format!("{default_message}: {}", change_options.message);
+    if change_options.message.is_empty() || takeovers.iter().any(|it| it.is_newest) {
+        change_options.message = recognizable_message(target, &change_options.message);
     }
+    let dry_run = change_options.dry_run;
     let change = ChangeRequest { document: restored.document, expected_revision, change_options };
     let mut outcome = change.submit(client, format).await?;
-    outcome.stderr.extend(takeovers.iter().map(|it| it.note(current.revision)));
+    if !dry_run {
+        outcome.stderr.extend(takeovers.iter().map(|it| it.note(current.revision)));
+    }
     Ok(outcome)
+}
+
+/// Returns the message by which directors recognize a rollback, followed by as much of `own` as fits.
+fn recognizable_message(target: u64, own: &str) -> String {
+    let separator = if own.is_empty() { "" } else { ": " };
+    let mut message = format!("rollback to revision {target}{separator}{own}");
+    while message.len() > MAX_MESSAGE_LEN {
+        message.pop();
+    }
+    message
 }
 
 /// A VIP group that stops contesting another VRRP master through the rollback.
@@ -151,5 +176,18 @@ async fn undo_last_change(
         Err(failure) if failure.exit_code == Exit::Conflict => Err(failure
             .with_hint(format!("to undo the newer revisions too, run `lvsctl rollback {target}`"))),
         Err(failure) => Err(failure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn longest_message_is_shortened_to_make_room_for_the_prefix() {
+        assert_eq!(recognizable_message(7, ""), "rollback to revision 7");
+        let message = recognizable_message(17, &"é".repeat(500));
+        assert!(message.starts_with("rollback to revision 17: éé"), "{message}");
+        assert_eq!(message.len(), 999);
     }
 }

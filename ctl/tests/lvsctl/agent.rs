@@ -142,6 +142,13 @@ impl Control for MockAgent {
         self.respond(request, v1::ConfirmResponse { revision: 4 }).await
     }
 
+    async fn roll_back_pending(
+        &self,
+        request: Request<v1::RollBackPendingRequest>,
+    ) -> Result<Response<v1::RollBackPendingResponse>, Status> {
+        self.respond(request, v1::RollBackPendingResponse { rolled_back: true, revision: 5 }).await
+    }
+
     async fn get(
         &self,
         request: Request<v1::GetRequest>,

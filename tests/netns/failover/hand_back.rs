@@ -60,10 +60,18 @@ fn only_the_rollback_of_the_newest_revision_undoes_a_takeover() {
     wait_until_served_by(&fleet, &directors);
     wait_until_served_by(&fleet, &[RS_1.0]);
 
+    run(&fleet, "vip set web vrrp.coexist=contest vrrp.priority=254 --confirm-within 1h");
+    wait_until_served_by(&fleet, &directors);
+    run(&fleet, "rollback --pending 4 --wait");
+    wait_until_served_by(&fleet, &[RS_1.0]);
+
     run(&fleet, "vip take web");
     wait_until_served_by(&fleet, &directors);
     fleet.ctl.fail_over(&[]);
-    assert!(run(&fleet, "rollback -m ticket-7").contains("hands it back"));
+    let preview = fleet.ctl.run(&["rollback", "--dry-run"]);
+    assert!(preview.code == 3 && !preview.err.contains("hands it back"), "{preview:?}");
+    let longest_message = "x".repeat(1000);
+    assert!(run(&fleet, &format!("rollback -m {longest_message}")).contains("hands it back"));
     wait_until_served_by(&fleet, &[RS_1.0]);
 
     run(&fleet, "vip take web");

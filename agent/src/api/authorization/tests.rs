@@ -74,7 +74,7 @@ fn each_role_can_call_only_its_permitted_rpcs() {
         viewer:   Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI OpenPage Trace GetUpgrade
         viewer:   ProbeService
         operator: Drain DrainDirector SetOverride Failover ZeroIpvs
-        editor:   Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
+        editor:   Apply ApplyOnTrial Confirm RollBackPending RestoreIpvs SyncPool
         admin:    RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
     ";
     let min_role = |path: &str| {
