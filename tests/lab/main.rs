@@ -4,6 +4,7 @@
 //! Every test has `ipvs_` in its path, so that `tests/run` runs it only on a kernel with IPVS.
 
 mod ipvs_checks;
+mod ipvs_ci_job;
 mod ipvs_clients;
 mod ipvs_combined;
 mod ipvs_connection_survival;

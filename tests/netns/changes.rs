@@ -1,5 +1,6 @@
 //! Applying documents: validation, plans, rollback and drift.
 
+mod ci_job;
 mod client_effects;
 mod documents;
 mod drift;

@@ -22,6 +22,7 @@ pub mod accidents;
 pub mod agent;
 pub mod browser;
 pub mod capture;
+pub mod ci_job;
 pub mod cluster;
 pub mod concurrency;
 pub mod connections;

@@ -25,6 +25,12 @@ impl WebServer {
     /// Listens on `port` on all addresses of the node. Panics if the port is in use.
     #[must_use]
     pub fn start(node: &Node, port: u16) -> Self {
+        Self::start_with_paths(node, port, &[])
+    }
+
+    /// Like [`Self::start`], but responds with 404 to requests for other `paths`, if there are any.
+    #[must_use]
+    pub fn start_with_paths(node: &Node, port: u16, paths: &'static [&'static str]) -> Self {
         let listener =
             node.namespace.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)));
         let listener = listener
@@ -43,7 +49,7 @@ impl WebServer {
                 // One thread per connection, so that a health check that connects and sends nothing does not block
                 // other clients.
                 std::thread::spawn(move || {
-                    connection.and_then(|connection| respond(connection, &body))
+                    connection.and_then(|connection| respond(connection, &body, paths))
                 });
             }
         });
@@ -63,7 +69,7 @@ impl Drop for WebServer {
     }
 }
 
-fn respond(mut connection: TcpStream, body: &str) -> io::Result<()> {
+fn respond(mut connection: TcpStream, body: &str, paths: &[&str]) -> io::Result<()> {
     connection.set_read_timeout(Some(Duration::from_secs(30)))?;
     let mut request = Vec::new();
     let mut buffer = [0_u8; 512];
@@ -73,10 +79,13 @@ fn respond(mut connection: TcpStream, body: &str) -> io::Result<()> {
             length => request.extend_from_slice(&buffer[..length]),
         }
     }
+    let request = String::from_utf8_lossy(&request);
+    let path = request.split(' ').nth(1).unwrap_or_default();
+    let status = if paths.is_empty() || paths.contains(&path) { "200 OK" } else { "404 Not Found" };
     let length = body.len() + 1;
     write!(
         connection,
-        "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n\r\n{body}\n"
+        "HTTP/1.0 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n\r\n{body}\n"
     )
 }
 

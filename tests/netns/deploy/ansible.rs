@@ -213,7 +213,12 @@ fn installed_collection_deploys_a_pair_by_hostname_and_fails_if_fleet_is_broken(
         "vips:",
         "vips:\n  - { name: b, addresses: [192.168.3.99], interface: ens192, vrrp: { vrid: 9 } }",
     );
-    assert_play(false, &["-e", "lvsmesh_verify_retries=5"], &["VIP group b is not served"]);
+    assert_play(
+        false,
+        &["-e", "lvsmesh_verify_retries=5"],
+        &["VIP group b is not served", "was rolled back; the fleet is at revision"],
+    );
+    site.machine(A).run_ok("! lvsctl get | grep 192.168.3.99");
     edit_document("vrid: 51", "vrid: 52");
     assert_play(true, &[], &[]);
     site.machine(A).run_ok("lvsctl get | grep 'vrid: 52'; ! lvsctl status | grep confirm");

@@ -62,13 +62,15 @@ fn the_jobs_apply_a_harmless_change_and_refuse_an_outage() {
         "{history}"
     );
     for job in [PREVIEW, APPLY] {
-        assert_exits(&run_job(remote, job, ""), 0, "");
+        let unchanged = run_job(remote, job, "");
+        assert_exits(&unchanged, 0, "");
+        assert!(!String::from_utf8_lossy(&unchanged.stderr).contains("error"), "{unchanged:?}");
     }
 
-    // When the job's own test fails, the change stays unconfirmed.
+    // When the job's own test fails, the job undoes its change.
     drop(web_servers);
     assert_exits(&run_job(remote, APPLY, "s/priority: 210/priority: 220/"), 7, "curl");
-    assert_ne!(director.run_ok("lvsctl status -o 'jsonpath={.trial.revision}'").trim(), "");
+    director.run_ok("lvsctl get | grep 'priority: 210'");
     director.run_ok("lvsctl operator revoke deploy");
     assert_eq!(run_job(remote, APPLY, "").status.code(), Some(9));
 }

@@ -38,11 +38,22 @@
     msg: "the document is no longer in force: {{ (lvsmesh_history.stdout | from_json)[0].message }}"
   when: lvsmesh_superseded
 
+# If this fails, as with a package before 0.9.0 or without a quorum, the fleet rolls back when its timer expires.
+- name: Roll the change back
+  ansible.builtin.command: "lvsctl rollback --pending {{ lvsmesh_applied.revision }}"
+  delegate_to: "{{ lvsmesh_seed }}"
+  register: lvsmesh_rollback
+  changed_when: lvsmesh_rollback.rc == 0
+  failed_when: false
+  when: lvsmesh_problems | length > 0 and lvsmesh_applied.trial is defined
+
 - name: Require a fleet that serves
   ansible.builtin.fail:
     msg: >-
       {{ lvsmesh_problems | join('; ') }}{{
-      '. The change will be rolled back unless you run `lvsctl confirm`' if lvsmesh_applied.trial is defined else '' }}
+      '' if lvsmesh_rollback is skipped
+      else '; ' ~ lvsmesh_rollback.stdout if lvsmesh_rollback.rc == 0
+      else '. The change will be rolled back unless you run `lvsctl confirm`' }}
   when: lvsmesh_problems | length > 0
 
 - name: Confirm the change
