@@ -21,15 +21,7 @@ use super::{Sources, raft_status, served_state};
 /// where a 1 would be misleading.
 pub(super) fn real_server_up_samples(state: &State) -> Vec<Sample> {
     let mut samples = Vec::new();
-    let has_health = |pool: &&Pool| {
-        !pool.checks.is_empty()
-            || matches!(
-                pool.source,
-                PoolSource::Discovery(
-                    Discovery::Consul(_) | Discovery::Kubernetes(_) | Discovery::Nacos(_)
-                )
-            )
-    };
+    let has_health = |pool: &&Pool| !pool.checks.is_empty() || reports_health(&pool.source);
     for pool in state.document().pools.iter().filter(has_health) {
         for real_server in state.real_servers(pool) {
             let address = SocketAddr::new(real_server.address, real_server.port);
@@ -39,6 +31,18 @@ pub(super) fn real_server_up_samples(state: &State) -> Vec<Sample> {
         }
     }
     samples
+}
+
+const fn reports_health(source: &PoolSource) -> bool {
+    let PoolSource::Discovery(source) = source else { return false };
+    match source {
+        Discovery::Consul(_) | Discovery::Kubernetes(_) | Discovery::Nacos(_) => true,
+        Discovery::File(_)
+        | Discovery::Dns(_)
+        | Discovery::Http(_)
+        | Discovery::Etcd(_)
+        | Discovery::Push => false,
+    }
 }
 
 pub(super) fn suspect_samples(state: &State) -> Vec<Sample> {

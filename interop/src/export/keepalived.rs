@@ -5,6 +5,7 @@ mod failover_sets;
 mod preemption;
 mod scripts;
 mod unnumbered;
+mod vip_keys;
 mod virtual_routers;
 mod writer;
 
@@ -133,8 +134,8 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     if let Some(note) = notrack_note(document) {
         out.add_note(note);
     }
-    for vip in document.vips.iter().filter(|vip| !vip.arbiters.is_empty()) {
-        out.add_note(format!("VIP group {}: keepalived has no arbiters", vip.name));
+    for vip in &document.vips {
+        out.add_vip_notes(vip);
     }
     let pools = document.pools.iter();
     let checks = pools.flat_map(|pool| pool.checks.iter().map(move |check| (pool, check)));
@@ -291,7 +292,8 @@ impl Writer {
             out.write_line(format_args!("priority {priority}"));
             out.write_line(format_args!("version {}", vrrp.version.number()));
             out.write_line(format_args!("advert_int {}", format_seconds(vrrp.advert_interval)));
-            if let Some(Auth::Pass(pass)) = &vrrp.auth {
+            if let Some(auth) = &vrrp.auth {
+                let Auth::Pass(pass) = auth;
                 out.write_block("authentication", |out| {
                     out.write_line("auth_type PASS");
                     out.write_literal("auth_pass", pass);
