@@ -11,9 +11,10 @@ use lvsmesh_common::text::target_list::{self, TargetListError};
 use lvsmesh_common::text::{self, Text, Unreadable};
 use lvsmesh_core::discovery::Targets;
 use lvsmesh_core::model::FileSource;
-use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use notify::event::{AccessKind, AccessMode, ModifyKind};
+use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher as _};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::source::Source;
 use crate::blocking::queue;
@@ -22,6 +23,9 @@ use crate::node::sandbox_paths;
 
 /// Delay after the first change event, so that a writer that modifies the file in place can finish.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
+
+/// Maximum wait for a writer to close a YAML file.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After this time the source has failed. The read continues, and a later snapshot takes its result.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,6 +37,8 @@ pub(super) struct File {
     poll_interval: Duration,
     read_timeout: Duration,
     change_signal: Arc<Notify>,
+    /// Whether a program has modified the file in place, and has not closed it yet.
+    has_writer: watch::Sender<bool>,
     watcher: Option<RecommendedWatcher>,
     watcher_setup: Resumable<Option<RecommendedWatcher>>,
     lookup: Resumable<Option<FileId>>,
@@ -65,6 +71,7 @@ impl File {
             poll_interval: source.interval,
             read_timeout: READ_TIMEOUT,
             change_signal: Arc::new(Notify::new()),
+            has_writer: watch::Sender::new(false),
             watcher: None,
             watcher_setup: Resumable::idle(),
             lookup: Resumable::idle(),
@@ -77,7 +84,9 @@ impl File {
         if self.watcher.is_none() {
             let path = self.path.clone();
             let changed = Arc::clone(&self.change_signal);
-            self.watcher = self.watcher_setup.resume_or_start(|| watch_file(path, changed)).await;
+            let has_writer = self.has_writer.clone();
+            self.watcher =
+                self.watcher_setup.resume_or_start(|| watch_file(path, changed, has_writer)).await;
         }
     }
 
@@ -90,6 +99,29 @@ impl File {
         }
         let path = self.path.clone();
         self.read.resume_or_start(move || read_file(&path)).await
+    }
+
+    async fn read_text_with_timeout(&mut self) -> Result<Text, FileError> {
+        let text = timeout(self.read_timeout, self.read_text()).await;
+        text.map_err(|_| FileError::Blocked { name: self.path.display().to_string() })?
+    }
+
+    /// Reads the file while no program is writing it. Unlike JSON, the first part of a YAML list is a valid list.
+    async fn read_finished_text(&mut self) -> Result<Text, FileError> {
+        let deadline = Instant::now() + WRITER_TIMEOUT;
+        let mut has_writer = self.has_writer.subscribe();
+        while Instant::now() < deadline
+            && timeout_at(deadline, has_writer.wait_for(|is_open| !is_open)).await.is_ok()
+        {
+            let text = self.read_text_with_timeout().await?;
+            // The event of a write that began before the read may still be on its way.
+            if timeout(DEBOUNCE_DELAY, has_writer.changed()).await.is_err() {
+                return Ok(text);
+            }
+        }
+        // The writer may never close the file, so wait again only after its next write.
+        self.has_writer.send_replace(false);
+        self.read_text_with_timeout().await
     }
 }
 
@@ -114,15 +146,11 @@ impl Source for File {
     async fn snapshot(&mut self) -> Result<Targets, FileError> {
         let name = self.path.display().to_string();
         let extension = self.path.extension().and_then(|it| it.to_str()).unwrap_or_default();
-        let parse = match extension.to_ascii_lowercase().as_str() {
-            "json" => target_list::from_json,
-            "yaml" | "yml" => target_list::from_yaml,
+        let (parse, text): (fn(&Text) -> _, _) = match extension.to_ascii_lowercase().as_str() {
+            "json" => (target_list::from_json, self.read_text_with_timeout().await?),
+            "yaml" | "yml" => (target_list::from_yaml, self.read_finished_text().await?),
             _ => return Err(FileError::UnsupportedExtension { name }),
         };
-        let Ok(text) = timeout(self.read_timeout, self.read_text()).await else {
-            return Err(FileError::Blocked { name });
-        };
-        let text = text?;
         let found = queue::DISCOVERY.run(text.as_str().len(), move || parse(&text)).await;
         found.map_err(|cause| FileError::InvalidTargets { name, cause })
     }
@@ -130,10 +158,20 @@ impl Source for File {
 
 /// Watches the file's directory, because a rename replaces the inode. The file may also change without an event for its
 /// name: a Kubernetes ConfigMap update replaces only a directory symlink. If the watch fails, the file is still polled.
-fn watch_file(path: PathBuf, changed: Arc<Notify>) -> Option<RecommendedWatcher> {
+fn watch_file(
+    path: PathBuf,
+    changed: Arc<Notify>,
+    has_writer: watch::Sender<bool>,
+) -> Option<RecommendedWatcher> {
     let watched_path = path.clone();
     let mut last_fingerprint = file_fingerprint(&path);
     let result = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+        if let Ok(event) = &event
+            && event.paths.iter().any(|path| path.file_name() == watched_path.file_name())
+            && let Some(is_open) = has_writer_after(event.kind)
+        {
+            has_writer.send_if_modified(|was_open| std::mem::replace(was_open, is_open) != is_open);
+        }
         // A watch error may concern this file.
         let concerns_file = event.map_or(Some(true), |event| {
             // Ignore access events, or reading the file would trigger another read.
@@ -157,6 +195,18 @@ fn watch_file(path: PathBuf, changed: Arc<Notify>) -> Option<RecommendedWatcher>
         tracing::debug!(path = %path.display(), %error, "cannot watch the discovery file; polling it instead");
     }
     result.ok()
+}
+
+/// Returns whether a writer has the file open after an event, or `None` if the event does not change that.
+const fn has_writer_after(event: EventKind) -> Option<bool> {
+    match event {
+        EventKind::Modify(ModifyKind::Data(_)) => Some(true),
+        EventKind::Access(AccessKind::Close(AccessMode::Write))
+        | EventKind::Modify(ModifyKind::Name(_))
+        | EventKind::Create(_)
+        | EventKind::Remove(_) => Some(false),
+        EventKind::Access(_) | EventKind::Modify(_) | EventKind::Any | EventKind::Other => None,
+    }
 }
 
 fn file_id(path: &Path) -> Option<FileId> {
@@ -278,6 +328,28 @@ mod tests {
             .await
             .expect("the change is noticed");
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:80", 1)]);
+    }
+
+    #[tokio::test]
+    async fn half_written_yaml_file_is_not_read() {
+        use std::io::Write as _;
+
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("web.yaml");
+        let source =
+            FileSource { path: path.display().to_string(), interval: Duration::from_secs(3600) };
+        let mut file = File::new(&source);
+        file.ensure_watcher().await;
+        let mut writer = std::fs::File::create(&path).unwrap();
+        writer.write_all(b"- targets: [10.0.0.1:80]\n").unwrap();
+        file.has_writer.subscribe().wait_for(|is_open| *is_open).await.unwrap();
+        let finish = async move {
+            sleep(4 * DEBOUNCE_DELAY).await;
+            writer.write_all(b"- targets: [10.0.0.2:80]\n").unwrap();
+            drop(writer);
+        };
+        let (found, ()) = tokio::join!(file.snapshot(), finish);
+        assert_eq!(found.unwrap().real_servers.len(), 2);
     }
 
     /// Mimics kubelet, which updates a ConfigMap by renaming a new symlink over the directory symlink `..data`.
