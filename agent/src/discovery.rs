@@ -28,7 +28,10 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Discovered, SourceStatus};
 use lvsmesh_core::discovery::internal::last_reported_unhealthy;
-use lvsmesh_core::discovery::{Safeguards, Warnings, filter_usable_real_servers, note_unhealthy};
+use lvsmesh_core::discovery::{
+    RecentAnswers, Safeguards, Warnings, drain_for_maintenance, filter_usable_real_servers,
+    note_unhealthy,
+};
 use lvsmesh_core::kernel_planner::internal::{
     discovery_pause, servers_awaiting_setup, servers_still_needed,
 };
@@ -170,6 +173,7 @@ async fn supervise_sources<P: Proposer, U: ConnectionTracker>(
                 source: config.0.clone(),
                 safeguards,
                 bridges,
+                in_maintenance: BTreeSet::new(),
                 proposer,
                 state,
                 context,
@@ -199,7 +203,11 @@ async fn run_source<P: Proposer, U: ConnectionTracker>(syncer: PoolSyncer<P, U>)
     let secrets = syncer.context.secrets.clone();
     match &syncer.source.clone() {
         Discovery::File(source) => syncer.run(File::new(source)).await,
-        Discovery::Dns(source) => syncer.run(Dns::new(source)).await,
+        Discovery::Dns(source) => {
+            let recent =
+                syncer.state.borrow().state.discovered(&syncer.pool).map(RecentAnswers::from_pool);
+            syncer.run(Dns::new(source).with_recent_answers(recent.unwrap_or_default())).await;
+        }
         Discovery::Http(source) => syncer.run(Http::new(source, &secrets)).await,
         Discovery::Consul(source) => syncer.run(Consul::new(source, &secrets)).await,
         Discovery::Etcd(source) => syncer.run(Etcd::new(source, &secrets)).await,
@@ -218,6 +226,8 @@ struct PoolSyncer<P, U> {
     source: Discovery,
     safeguards: Safeguards,
     bridges: Bridges,
+    /// The servers that were in maintenance mode when the source last responded.
+    in_maintenance: BTreeSet<SocketAddr>,
     proposer: P,
     state: watch::Receiver<Applied>,
     context: SourceContext<U>,
@@ -234,6 +244,7 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
                 }
                 Ok(found) => {
                     let warnings = found.warnings();
+                    self.in_maintenance = found.in_maintenance;
                     (Ok(found.real_servers), found.unhealthy, warnings)
                 }
                 Err(error) => {
@@ -317,15 +328,16 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
             return Err("the pool's source has changed".to_owned());
         }
         let (pool, previous) = (&self.pool, state.discovered(&self.pool));
-        let unhealthy =
+        let mut unhealthy =
             last_reported_unhealthy(result.as_deref().unwrap_or_default(), unhealthy, previous);
         let current = previous.map_or(&[][..], |it| &it.real_servers);
         self.bridges.record_listed(result.as_deref().unwrap_or_default(), current);
         let mut bridging = BTreeSet::new();
         let still_needed = |listed: &[RealServer], retiring: &[RealServer]| {
             let has_passed = |address| self.context.passing.contains(pool, address);
+            let unusable = &unhealthy | &self.in_maintenance;
             let mut needed =
-                servers_still_needed(&state, pool, listed, retiring, &unhealthy, has_passed);
+                servers_still_needed(&state, pool, listed, retiring, &unusable, has_passed);
             let listed: BTreeSet<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
             needed.retain(|it| listed.contains(it) || self.bridges.allows(*it));
             bridging = &needed - &listed;
@@ -333,6 +345,12 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         };
         let mut outcome =
             self.safeguards.evaluate(pool, result, previous, in_use.as_ref(), still_needed, now);
+        drain_for_maintenance(
+            &mut outcome.discovered,
+            &mut unhealthy,
+            &self.in_maintenance,
+            state.document(),
+        );
         // A removed server is draining, not down.
         let unhealthy = &unhealthy - &outcome.discovered.unlisted;
         note_unhealthy(

@@ -338,7 +338,8 @@ pub struct Discovered {
     pub real_servers: Vec<RealServer>,
     /// The real servers that the source reports as unhealthy. They count as down.
     pub unhealthy: BTreeSet<SocketAddr>,
-    /// The real servers that the source no longer lists. They stay with weight 0 while their connections drain.
+    /// The real servers that the source no longer lists, or lists in maintenance mode. They stay with weight 0 while
+    /// their connections drain.
     pub unlisted: BTreeSet<SocketAddr>,
     /// The real servers of an earlier source or static list that the current source has never listed.
     ///

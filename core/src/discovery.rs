@@ -4,6 +4,9 @@
 //! removes the pool from the document.
 
 mod file_sd;
+mod instances;
+mod maintenance;
+mod partial_answers;
 mod reported_health;
 mod safeguards;
 mod warnings;
@@ -22,6 +25,13 @@ pub mod internal {
 #[doc(hidden)]
 pub use file_sd::{GroupKey, TargetList, is_target, is_weight_label};
 pub use file_sd::{Targets, targets};
+#[doc(hidden)]
+pub use instances::{InstanceHealth, Instances};
+pub(crate) use maintenance::has_maintenance_mode;
+#[doc(hidden)]
+pub use maintenance::{drain_for_maintenance, unlisted_reason};
+#[doc(hidden)]
+pub use partial_answers::RecentAnswers;
 pub use safeguards::{SafeguardedResult, Safeguards};
 #[doc(hidden)]
 pub use warnings::Warnings;
@@ -78,14 +88,10 @@ pub fn merge_discovery_result(
 ) -> Discovered {
     let failure = match result {
         Ok(found) if !found.is_empty() => {
-            let mut by_address = BTreeMap::new();
-            for real_server in found {
-                by_address.entry(real_server.socket_addr()).or_insert(real_server);
-            }
             return Discovered {
                 pool: pool.to_owned(),
                 status: SourceStatus::Synced,
-                real_servers: by_address.into_values().collect(),
+                real_servers: Instances::healthy(found).into_targets().real_servers,
                 unhealthy: BTreeSet::new(),
                 unlisted: BTreeSet::new(),
                 inherited: BTreeSet::new(),

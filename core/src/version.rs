@@ -113,6 +113,9 @@ pub enum Feature {
     /// Events for the machine that serves a VIP group on trial, and none for a holder that holds nothing meanwhile.
     #[doc(hidden)]
     TrialEvents,
+    /// A slow start for a real server that leaves its registry's maintenance mode.
+    #[doc(hidden)]
+    SlowStartAfterMaintenance,
 }
 
 impl Feature {
@@ -178,7 +181,7 @@ impl Feature {
             | Self::SharedTokens => 7,
             Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
             Self::Trials | Self::OperatorEvents | Self::LinkLocalGateways => 9,
-            Self::RouterKeys | Self::TrialEvents => 10,
+            Self::RouterKeys | Self::TrialEvents | Self::SlowStartAfterMaintenance => 10,
         }
     }
 
@@ -234,6 +237,7 @@ impl Feature {
             Self::RouterKeys => {
                 "VIPs that keep their prefix, adverts on another link, and routes with onlink"
             }
+            Self::SlowStartAfterMaintenance => "slow start after Consul's maintenance mode",
             Self::OperatorEvents => {
                 "events for drained directors, and for `lvsctl rollback` of a pending change"
             }

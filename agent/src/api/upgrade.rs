@@ -45,6 +45,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::Trials,
         Feature::OperatorEvents,
         Feature::LinkLocalGateways,
+        Feature::SlowStartAfterMaintenance,
         Feature::RouterKeys,
         Feature::TrialEvents,
     ]);

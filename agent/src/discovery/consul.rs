@@ -3,10 +3,10 @@
 //! Uses blocking queries instead of polling: a request with the last response's index returns when something changes.
 
 use std::fmt::Write as _;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use lvsmesh_core::discovery::{Targets, Warnings};
+use lvsmesh_core::discovery::{InstanceHealth, Instances, Targets, Warnings};
 use lvsmesh_core::model::{ConsulSource, RealServer};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -28,6 +28,9 @@ const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(200);
 
+const HIDDEN_INSTANCES_WARNING: &str = "the removal of real servers that Consul hides from the token, \
+                                        which needs `service:read` and `node:read`";
+
 /// Discovery source that watches a Consul service.
 #[derive(Debug)]
 pub(super) struct Consul {
@@ -36,9 +39,20 @@ pub(super) struct Consul {
     /// `X-Consul-Index` of the last response, if any.
     last_consul_index: Option<u64>,
     /// The last result of `snapshot`. A changed ACL policy changes Consul's answer, but not its index.
-    reported_targets: Targets,
+    reported: Listing,
     /// Result of a blocking query that `snapshot` has not returned yet.
-    unreported_targets: Option<Targets>,
+    unreported: Option<Listing>,
+    /// The instances of the last unfiltered response that no response has listed since.
+    last_unfiltered: Instances,
+}
+
+/// One response of Consul.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Listing {
+    instances: Instances,
+    warnings: Warnings,
+    /// Whether Consul reports that it has omitted instances which the token may not see.
+    is_filtered: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -101,7 +115,20 @@ struct Weights {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Check {
+    #[serde(default, rename = "CheckID")]
+    id: String,
     status: String,
+}
+
+impl Check {
+    fn is_failing(&self) -> bool {
+        self.status != "passing" && self.status != "warning"
+    }
+
+    /// Whether this is one of the critical checks that `consul maint` adds to a node or a service.
+    fn is_maintenance(&self) -> bool {
+        self.id == "_node_maintenance" || self.id.starts_with("_service_maintenance:")
+    }
 }
 
 impl Consul {
@@ -112,8 +139,9 @@ impl Consul {
             source: source.clone(),
             api,
             last_consul_index: None,
-            reported_targets: Targets::default(),
-            unreported_targets: None,
+            reported: Listing::default(),
+            unreported: None,
+            last_unfiltered: Instances::default(),
         }
     }
 
@@ -121,7 +149,7 @@ impl Consul {
     async fn fetch_instances(
         &self,
         after_index: Option<u64>,
-    ) -> Result<(Option<u64>, Targets), ConsulError> {
+    ) -> Result<(Option<u64>, Listing), ConsulError> {
         let ConsulSource { service, datacenter, tags, .. } = &self.source;
         let mut path = format!("/v1/health/service/{}?", percent_encode(service));
         // Writing to a String cannot fail.
@@ -143,19 +171,38 @@ impl Consul {
         let response = self.api.request(path.trim_end_matches(['?', '&']), None, timeout).await?;
         let index = response.headers.get("x-consul-index");
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
+        let is_filtered = response
+            .headers
+            .get("x-consul-results-filtered-by-acls")
+            .is_some_and(|it| it == "true");
         let body = response
             .into_success_body()
             .map_err(|error| with_url(ResponseError::Unsuccessful(error)))?;
         let found = queue::DISCOVERY.run(body.len(), move || {
-            serde_json::from_slice(&body).map(|all: Vec<Instance>| instances_to_targets(&all))
+            serde_json::from_slice(&body).map(|all: Vec<Instance>| parse_instances(&all))
         });
         let found = found.await.map_err(|error| with_url(ResponseError::InvalidJson(error)))?;
-        match found.ignored.first() {
-            Some(warning) if found.real_servers.is_empty() => {
+        match found.warnings.kept.first() {
+            Some(warning) if found.instances.is_empty() => {
                 Err(with_url(ResponseError::NoUsableInstance { first_warning: warning.clone() }))
             }
-            Some(_) | None => Ok((index, found)),
+            Some(_) | None => Ok((index, Listing { is_filtered, ..found })),
         }
+    }
+
+    /// Adds the instances that have been missing ever since Consul began to filter its responses.
+    fn keep_hidden_instances(&mut self, listing: Listing) -> Targets {
+        let Listing { mut instances, mut warnings, is_filtered } = listing;
+        if is_filtered {
+            self.last_unfiltered.subtract(&instances);
+            self.last_unfiltered.iter().for_each(|(server, health)| instances.add(server, health));
+            if !self.last_unfiltered.is_empty() {
+                warnings.add(|| HIDDEN_INSTANCES_WARNING.to_owned());
+            }
+        } else {
+            self.last_unfiltered.clone_from(&instances);
+        }
+        instances.into_targets().with_warnings(warnings)
     }
 }
 
@@ -168,16 +215,14 @@ impl Source for Consul {
         while let Some(last_index) = self.last_consul_index {
             let retry_at = Instant::now() + RETRY_DELAY;
             match self.fetch_instances(Some(last_index)).await {
-                Ok((index, found))
-                    if index == Some(last_index) && found == self.reported_targets =>
-                {
+                Ok((index, found)) if index == Some(last_index) && found == self.reported => {
                     sleep(MIN_QUERY_INTERVAL).await;
                 }
                 Ok((index, found)) => {
                     // An index that goes backwards indicates that Consul was reset (Consul documentation, "Blocking
                     // Queries").
                     self.last_consul_index = index.filter(|&index| index >= last_index);
-                    self.unreported_targets = Some(found);
+                    self.unreported = Some(found);
                     return;
                 }
                 // The next snapshot reports the error.
@@ -190,7 +235,7 @@ impl Source for Consul {
     }
 
     async fn snapshot(&mut self) -> Result<Targets, ConsulError> {
-        let found = if let Some(pending) = self.unreported_targets.take() {
+        let found = if let Some(pending) = self.unreported.take() {
             pending
         } else {
             let result = self.fetch_instances(None).await;
@@ -198,42 +243,54 @@ impl Source for Consul {
                 result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
             result?.1
         };
-        self.reported_targets.clone_from(&found);
-        if found.real_servers.is_empty() { Err(ConsulError::Empty) } else { Ok(found) }
+        self.reported.clone_from(&found);
+        if found.instances.is_empty() {
+            return Err(ConsulError::Empty);
+        }
+        Ok(self.keep_hidden_instances(found))
     }
 }
 
 /// Converts instances to real servers, weighted as in Consul DNS: an instance with a warning gets its warning weight,
 /// and a failing instance is unhealthy.
-fn instances_to_targets(instances: &[Instance]) -> Targets {
-    let mut targets = Targets::default();
-    let mut warnings = Warnings::default();
+fn parse_instances(instances: &[Instance]) -> Listing {
+    let mut listing = Listing::default();
     for Instance { node, service, checks } in instances {
         let Service { id, address, port, weights } = service;
-        let has_status = |status: &str| checks.iter().any(|check| check.status == status);
-        let has_warning = has_status("warning");
-        let is_failing =
-            checks.iter().any(|check| check.status != "passing" && check.status != "warning");
+        let has_warning = checks.iter().any(|check| check.status == "warning");
+        let failing = || checks.iter().filter(|check| check.is_failing());
+        let is_in_maintenance = failing().any(Check::is_maintenance);
+        let is_failing = failing().any(|check| !check.is_maintenance());
+        let health = match (is_failing, is_in_maintenance) {
+            (true, true) => InstanceHealth::FailingInMaintenance,
+            (true, false) => InstanceHealth::Failing,
+            (false, true) => InstanceHealth::InMaintenance,
+            (false, false) if has_warning => InstanceHealth::Degraded,
+            (false, false) => InstanceHealth::Healthy,
+        };
         let address = if address.is_empty() { &node.address } else { address };
         let endpoint =
             address.parse::<IpAddr>().ok().zip(u16::try_from(*port).ok().filter(|&port| port > 0));
         let Some((address, port)) = endpoint else {
-            warnings.add(|| format!("instance {id}: invalid address {address}:{port}"));
+            listing.warnings.add(|| format!("instance {id}: invalid address {address}:{port}"));
             continue;
         };
         let weight =
             weights.as_ref().map_or(1, |it| if has_warning { it.warning } else { it.passing });
         let weight = u32::try_from(weight.clamp(0, 65_535)).unwrap_or_default();
-        let endpoint = SocketAddr::new(address, port);
-        targets.unhealthy.extend(is_failing.then_some(endpoint));
-        targets.real_servers.push(RealServer::new(endpoint.ip(), endpoint.port(), weight));
+        listing.instances.add(RealServer::new(address, port, weight), health);
     }
-    targets.with_warnings(warnings)
+    listing
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn instances_to_targets(instances: &[Instance]) -> Targets {
+        let Listing { instances, warnings, .. } = parse_instances(instances);
+        instances.into_targets().with_warnings(warnings)
+    }
 
     #[test]
     fn instances_are_weighted_as_in_consul_dns() {
@@ -260,7 +317,7 @@ mod tests {
             found.real_servers.iter().map(|it| format!("{} {}", it.socket_addr(), it.weight));
         assert_eq!(
             formatted.collect::<Vec<_>>(),
-            ["10.0.0.1:80 5", "10.0.0.2:80 2", "10.0.0.3:80 5", "10.0.0.9:81 5", "10.0.0.8:80 1"]
+            ["10.0.0.1:80 5", "10.0.0.2:80 2", "10.0.0.3:80 5", "10.0.0.8:80 1", "10.0.0.9:81 5"]
         );
         assert_eq!(
             found.ignored,

@@ -3,11 +3,13 @@
 //! If the address of one target cannot be resolved, the whole snapshot fails. Leaving the target out would remove it
 //! from the pool.
 
+mod answer_size;
 mod name_servers;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::proto::ProtoError;
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-use lvsmesh_core::discovery::Targets;
+use lvsmesh_core::discovery::{Instances, RecentAnswers, Targets};
 use lvsmesh_core::model::{DnsRecord, DnsSource, RealServer};
 use tokio::time::{sleep, timeout};
 
@@ -35,6 +37,7 @@ pub(super) struct Dns {
     pub(super) resolv_conf: ResolvConf,
     /// Cached resolvers. If `None`, the next snapshot creates them.
     name_servers: Option<NameServers>,
+    recent_answers: RecentAnswers,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +69,16 @@ enum ResolveError {
 
 impl Dns {
     pub(super) fn new(source: &DnsSource) -> Self {
-        Self { source: source.clone(), resolv_conf: ResolvConf::default(), name_servers: None }
+        Self {
+            source: source.clone(),
+            resolv_conf: ResolvConf::default(),
+            name_servers: None,
+            recent_answers: RecentAnswers::default(),
+        }
+    }
+
+    pub(super) fn with_recent_answers(self, recent_answers: RecentAnswers) -> Self {
+        Self { recent_answers, ..self }
     }
 
     async fn resolve_real_servers(&mut self) -> Result<Vec<RealServer>, ResolveError> {
@@ -82,21 +94,23 @@ impl Dns {
                 None => NameServers::new(addresses)?,
             };
         let servers = self.name_servers.insert(servers);
-        let found = match self.source.record {
+        let record_type = match self.source.record {
+            DnsRecord::Srv => RecordType::SRV,
+            DnsRecord::A => RecordType::A,
+            DnsRecord::Aaaa => RecordType::AAAA,
+        };
+        servers.start_poll(&name, record_type)?;
+        Ok(match self.source.record {
             DnsRecord::Srv => resolve_srv(servers, &name).await?,
             DnsRecord::A | DnsRecord::Aaaa => {
                 let port = self.source.port.ok_or(ResolveError::MissingPort)?;
-                resolve_addresses(servers, &name, self.source.record == DnsRecord::Aaaa)
+                resolve_addresses(servers, &name, record_type)
                     .await?
                     .into_iter()
-                    .map(|address| (SocketAddr::new(address, port), self.source.weight))
+                    .map(|address| RealServer::new(address, port, self.source.weight))
                     .collect()
             }
-        };
-        Ok(found
-            .into_iter()
-            .map(|(endpoint, weight)| RealServer::new(endpoint.ip(), endpoint.port(), weight))
-            .collect())
+        })
     }
 }
 
@@ -113,11 +127,14 @@ impl Source for Dns {
             .unwrap_or(Err(ResolveError::Timeout(SNAPSHOT_TIMEOUT)));
         if result.is_err() {
             // Reconnect for the next snapshot.
-            self.name_servers = None;
+            self.name_servers = self.name_servers.take().and_then(|it| it.reconnect().ok());
         }
         let real_servers =
             result.map_err(|cause| DnsError { name: self.source.name.clone(), cause })?;
-        Ok(Targets { real_servers, ..Targets::default() })
+        let mut found = Instances::healthy(real_servers).into_targets();
+        let may_be_partial = self.name_servers.as_ref().is_some_and(NameServers::may_be_partial);
+        found.ignored.extend(self.recent_answers.fill_in(&mut found.real_servers, may_be_partial));
+        Ok(found)
     }
 }
 
@@ -141,9 +158,8 @@ fn record_address(record: &Record) -> Option<IpAddr> {
 async fn resolve_addresses(
     servers: &NameServers,
     name: &Name,
-    is_ipv6: bool,
+    record_type: RecordType,
 ) -> Result<Vec<IpAddr>, ResolveError> {
-    let record_type = if is_ipv6 { RecordType::AAAA } else { RecordType::A };
     let answer = servers.lookup(name, record_type).await?;
     Ok(answer.iter().flat_map(|answer| answer.answers()).filter_map(record_address).collect())
 }
@@ -153,9 +169,9 @@ async fn resolve_srv_target(
     servers: &NameServers,
     name: Name,
 ) -> Result<(Name, Vec<IpAddr>), ResolveError> {
-    let mut addresses = resolve_addresses(servers, &name, false).await?;
+    let mut addresses = resolve_addresses(servers, &name, RecordType::A).await?;
     if addresses.is_empty() {
-        addresses = resolve_addresses(servers, &name, true).await?;
+        addresses = resolve_addresses(servers, &name, RecordType::AAAA).await?;
     }
     if addresses.is_empty() {
         Err(ResolveError::TargetWithoutAddress(Box::new(name)))
@@ -164,19 +180,18 @@ async fn resolve_srv_target(
     }
 }
 
-async fn resolve_srv(
-    servers: &NameServers,
-    name: &Name,
-) -> Result<BTreeMap<SocketAddr, u32>, ResolveError> {
+async fn resolve_srv(servers: &NameServers, name: &Name) -> Result<Vec<RealServer>, ResolveError> {
     let Some(answer) = servers.lookup(name, RecordType::SRV).await? else {
-        return Ok(BTreeMap::new());
+        return Ok(Vec::new());
     };
     #[expect(clippy::wildcard_enum_match_arm, reason = "an open set: DNS record types")]
     let services = answer.answers().iter().filter_map(|record| match &record.data {
         RData::SRV(service) => Some(service.clone()),
         _ => None,
     });
-    let services = keep_preferred_records(services.collect());
+    let mut services = keep_preferred_records(services.collect());
+    // Servers shuffle their records, so the first of two with the same address would differ from poll to poll.
+    services.sort_by_cached_key(|service| (service.target.clone(), Reverse(service.weight)));
     // Most servers include the addresses in the additional section. Missing addresses are queried.
     let mut targets: BTreeMap<Name, Vec<IpAddr>> = BTreeMap::new();
     for record in answer.additionals() {
@@ -193,13 +208,10 @@ async fn resolve_srv(
     let resolved: Vec<_> = queries.buffered(MAX_CONCURRENT_QUERIES).try_collect().await?;
     targets.extend(resolved);
 
-    let mut found = BTreeMap::new();
+    let mut found = Vec::new();
     for service in services {
         for address in targets.get(&service.target).into_iter().flatten() {
-            found.insert(
-                SocketAddr::new(*address, service.port),
-                srv_to_ipvs_weight(service.weight),
-            );
+            found.push(RealServer::new(*address, service.port, srv_to_ipvs_weight(service.weight)));
         }
     }
     Ok(found)

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use http::StatusCode;
-use lvsmesh_core::discovery::{Targets, Warnings};
+use lvsmesh_core::discovery::{InstanceHealth, Instances, Targets, Warnings};
 use lvsmesh_core::model::{NacosSource, RealServer, Secret};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -209,19 +209,17 @@ fn instances_to_targets(mut instances: Vec<Instance>, clusters: &[String]) -> Ta
     let all_integers =
         instances.iter().all(|it| weight_in_hundredths(it.weight).is_multiple_of(100));
     let divisor = if all_integers { 100 } else { 1 };
-    let mut targets = Targets::default();
+    // An address can be in several clusters, and Nacos lists those in arbitrary order.
+    instances.sort_by(|a, b| a.cluster_name.cmp(&b.cluster_name));
+    let mut found = Instances::default();
     let mut invalid = Vec::new();
     for Instance { ip, port, weight, healthy, .. } in instances {
         match (ip.trim_matches(['[', ']']).parse::<IpAddr>(), u16::try_from(port)) {
             (Ok(address), Ok(port @ 1..)) => {
-                if !healthy {
-                    targets.unhealthy.insert((address, port).into());
-                }
-                targets.real_servers.push(RealServer::new(
-                    address,
-                    port,
-                    weight_in_hundredths(weight) / divisor,
-                ));
+                let health =
+                    if healthy { InstanceHealth::Healthy } else { InstanceHealth::Failing };
+                let weight = weight_in_hundredths(weight) / divisor;
+                found.add(RealServer::new(address, port, weight), health);
             }
             _ => invalid.push((ip, port)),
         }
@@ -232,7 +230,7 @@ fn instances_to_targets(mut instances: Vec<Instance>, clusters: &[String]) -> Ta
     for (ip, port) in invalid {
         warnings.add(|| format!("invalid instance address {ip:?}, port {port}"));
     }
-    targets.with_warnings(warnings)
+    found.into_targets().with_warnings(warnings)
 }
 
 /// Converts a Nacos weight (0, or 0.01 to 10000) to hundredths.
@@ -276,6 +274,19 @@ mod tests {
         assert_eq!(weights_with("clusterName", json!("B")), (vec![2], 0));
         assert_eq!(weights_with("ip", json!("web.example")), (vec![2], 1));
         assert_eq!(weights_with("port", json!(70_000)), (vec![2], 1));
+    }
+
+    #[test]
+    fn healthy_duplicate_of_the_first_cluster_decides_in_any_order() {
+        let mut listed = [("A", 1.0, false), ("B", 2.0, true), ("C", 3.0, true)].map(|(cluster, weight, healthy)| {
+            json!({ "ip": "10.0.0.1", "port": 80, "weight": weight, "healthy": healthy, "clusterName": cluster })
+        });
+        for _ in 0..3 {
+            listed.rotate_left(1);
+            let found = instances_to_targets(serde_json::from_value(json!(listed)).unwrap(), &[]);
+            assert_eq!(found.real_servers, [RealServer::new([10, 0, 0, 1].into(), 80, 2)]);
+            assert!(found.unhealthy.is_empty());
+        }
     }
 
     #[test]

@@ -1,7 +1,10 @@
+mod consul_health;
 mod empty_service;
+mod partial_dns;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
@@ -190,6 +193,7 @@ struct MockNameServer {
     address: SocketAddr,
     records: Arc<Mutex<Option<Vec<Record>>>>,
     response_count: Arc<Mutex<usize>>,
+    ignores_tcp: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -197,6 +201,8 @@ struct ServerOptions {
     supports_tcp: bool,
     /// Silently truncates UDP responses to this many answers, unless the query uses EDNS.
     max_udp_answers: Option<usize>,
+    /// Silently truncates UDP responses to this many answers if the query uses EDNS.
+    max_edns_answers: Option<usize>,
     /// Whether SRV responses include the targets' addresses.
     sends_additionals: bool,
     udp_delay: Duration,
@@ -214,20 +220,30 @@ impl MockNameServer {
 
     async fn listen(address: SocketAddr, port: Arc<ReservedPort>, options: ServerOptions) -> Self {
         let socket = Arc::new(UdpSocket::bind(address).await.unwrap());
-        let server =
-            Self { address, port, records: Arc::default(), response_count: Arc::default() };
+        let server = Self {
+            address,
+            port,
+            records: Arc::default(),
+            response_count: Arc::default(),
+            ignores_tcp: Arc::default(),
+        };
         if options.supports_tcp {
             let listener = TcpListener::bind(address).await.unwrap();
             let (records, response_count) =
                 (Arc::clone(&server.records), Arc::clone(&server.response_count));
+            let ignores_tcp = Arc::clone(&server.ignores_tcp);
             tokio::spawn(async move {
                 while let Ok((mut stream, _)) = listener.accept().await {
+                    let ignores_tcp = Arc::clone(&ignores_tcp);
                     let (records, response_count) =
                         (Arc::clone(&records), Arc::clone(&response_count));
                     tokio::spawn(async move {
                         while let Ok(length) = stream.read_u16().await {
                             let mut query = vec![0; length.into()];
                             stream.read_exact(&mut query).await.unwrap();
+                            if ignores_tcp.load(Ordering::Relaxed) {
+                                continue;
+                            }
                             let Some(answer) = build_response(&query, &records, options, true)
                             else {
                                 continue;
@@ -275,8 +291,9 @@ fn build_response(
     let records = records.lock().unwrap().clone()?;
     let query = request.queries[0].clone();
     let mut answer = Message::new(request.metadata.id, MessageType::Response, OpCode::Query);
-    let max_answers =
-        options.max_udp_answers.filter(|_| !is_tcp && request.edns.is_none()).unwrap_or(usize::MAX);
+    let udp_limit =
+        if request.edns.is_some() { options.max_edns_answers } else { options.max_udp_answers };
+    let max_answers = udp_limit.filter(|_| !is_tcp).unwrap_or(usize::MAX);
     let matching = records.iter().filter(|record| {
         record.name == *query.name() && record.record_type() == query.query_type()
     });

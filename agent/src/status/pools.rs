@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::command::{SourceStatus, Verdict};
+use lvsmesh_core::discovery::unlisted_reason;
 use lvsmesh_core::kernel_planner::internal::discovery_pause;
 use lvsmesh_core::model::{Pool, PoolSource, RealServer};
 use lvsmesh_core::state::State;
@@ -68,7 +69,7 @@ fn server(state: &State, pool: &Pool, server: &RealServer) -> v1::PoolServer {
     let forced = state.overridden(server).filter(|it| !matches!(it.verdict, Verdict::Weight(_)));
     let (label, reason) =
         if state.discovered(&pool.name).is_some_and(|it| it.unlisted.contains(&address)) {
-            ("draining", "it has left the source".to_owned())
+            ("draining", unlisted_reason(pool).to_owned())
         } else if let Some((_, drain)) = state.drained(server, None) {
             ("drained", drain.to_string())
         } else if let Some(forced) = forced {

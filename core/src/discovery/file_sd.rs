@@ -29,6 +29,9 @@ pub struct Targets {
     pub real_servers: Vec<RealServer>,
     /// Real servers that the registry reports as unhealthy.
     pub unhealthy: BTreeSet<SocketAddr>,
+    /// Real servers that the registry lists in maintenance mode.
+    #[doc(hidden)]
+    pub in_maintenance: BTreeSet<SocketAddr>,
     /// Warnings about the first 100 items that were skipped.
     pub ignored: Vec<String>,
     /// The number of skipped items beyond those in `ignored`.

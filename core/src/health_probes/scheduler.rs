@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::{Discovered, DynamicWeight, HealthChange};
+use crate::discovery::has_maintenance_mode;
 use crate::health::{self, Check, Health, Unhealthy};
 use crate::model;
 use crate::state::State;
@@ -224,10 +225,14 @@ impl ProbeScheduler {
     }
 
     /// Probes the servers that their source reports as healthy again, because their predecessors stop soon after.
+    /// Also probes those that leave maintenance mode.
     fn probe_reported_recoveries(&mut self, previous_state: &State, state: &State, now: Mono) {
-        for (pool, Discovered { unhealthy, .. }) in state.discovery_results() {
+        for (pool, Discovered { unhealthy, unlisted, .. }) in state.discovery_results() {
             let Some(previous) = previous_state.discovered(pool) else { continue };
-            for address in previous.unhealthy.difference(unhealthy) {
+            let returned = previous.unlisted.difference(unlisted);
+            let returned =
+                returned.filter(|_| state.document().pool(pool).is_some_and(has_maintenance_mode));
+            for address in previous.unhealthy.difference(unhealthy).chain(returned) {
                 let server = self.servers.get_mut(&(pool.into(), *address));
                 for (_, check) in server.into_iter().flat_map(|it| &mut it.checks) {
                     if check.deadline().is_some() {

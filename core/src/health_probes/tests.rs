@@ -567,6 +567,32 @@ fn server_without_retries_is_down_at_its_first_failure_unless_it_has_passed_sinc
 }
 
 #[test]
+fn server_is_probed_at_once_when_it_leaves_maintenance_mode() {
+    let source = model::PoolSource::Discovery(model::Discovery::Consul(model::ConsulSource {
+        service: "web".into(),
+        url: model::ConsulSource::URL.into(),
+        datacenter: None,
+        tags: Vec::new(),
+        token_file: None,
+        verify: true,
+        tls: model::TlsFiles::default(),
+    }));
+    let mut fleet =
+        TestFleet::new(vec![Pool { source, ..pool_with_check("web", tcp_check(0), &[]) }]);
+    let result = |weight| {
+        let server = RealServer::new(server_addr(80).ip(), 80, weight);
+        crate::discovery::merge_discovery_result("web", Ok(vec![server]), None)
+    };
+    let unlisted = [server_addr(80)].into();
+    fleet.commit(Command::Discovered(crate::command::Discovered { unlisted, ..result(0) }));
+    fleet.advance(SECOND, |_| Some("refused"));
+    assert!(fleet.fault("web", 80).is_some());
+    fleet.commit(Command::Discovered(result(1)));
+    fleet.advance(Duration::ZERO, |_| None);
+    assert_eq!(fleet.fault("web", 80), None);
+}
+
+#[test]
 fn server_is_probed_at_once_when_its_source_reports_it_healthy_again() {
     let source = model::PoolSource::Discovery(model::Discovery::Push);
     let mut fleet =

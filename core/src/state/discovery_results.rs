@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::event_log::AffectedPools;
 use super::{State, discovery_reported_health};
 use crate::command::{Discovered, SourceStatus};
+use crate::discovery::has_maintenance_mode;
 use crate::events::{Event, Kind};
 use crate::model::{Discovery, Document, Pool, PoolSource, RealServer};
 use crate::version::Feature;
@@ -48,7 +49,12 @@ impl State {
         let listed = addresses(&discovered.real_servers);
         let previous = self.real_servers(pool).iter().map(RealServer::socket_addr);
         let removed: Vec<SocketAddr> = previous.filter(|it| !listed.contains(it)).collect();
+        let maintenance_changes = self.maintenance_changes(pool, &discovered);
         self.store_discovery_result(discovered);
+        for (key, was_inactive) in maintenance_changes {
+            let is_inactive = self.is_inactive_in_slow_start_pool(&key);
+            self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
+        }
 
         for address in &removed {
             let key = (pool.name.clone(), *address);
@@ -61,6 +67,23 @@ impl State {
             self.prune_removed_addresses();
         }
         self.mark_unprobed(unprobed);
+    }
+
+    /// Returns the servers of a pool with `slow_start` that may enter or leave maintenance mode with `next`, and whether
+    /// each is inactive so far.
+    fn maintenance_changes(
+        &self,
+        pool: &Pool,
+        next: &Discovered,
+    ) -> Vec<((String, SocketAddr), bool)> {
+        let applies = has_maintenance_mode(pool)
+            && self.recorded_cluster_version >= Feature::SlowStartAfterMaintenance.level();
+        let Some(last) = self.discovered(&pool.name).filter(|_| applies) else { return Vec::new() };
+        let changed = last.unlisted.symmetric_difference(&next.unlisted);
+        changed
+            .map(|address| (pool.name.clone(), *address))
+            .filter_map(|key| self.is_inactive_in_slow_start_pool(&key).map(|it| (key, it)))
+            .collect()
     }
 
     /// Stores a result from a snapshot, whose real servers are not new.

@@ -1,6 +1,7 @@
 //! Service discovery. The same tests run for every kind of source, against its real implementation.
 
 mod bridging;
+mod consul;
 mod healed_split;
 mod pair;
 mod registries;

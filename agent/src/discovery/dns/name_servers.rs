@@ -2,10 +2,12 @@
 //!
 //! A truncated list is worse than none, because the pool loses healthy members. Some servers truncate UDP answers, at a
 //! varying position, without setting the TC flag (Consul, unless `enable_truncate` is set). Queries therefore use TCP
-//! first, which every server must support (RFC 7766 §5), and fall back to UDP with EDNS.
+//! first, which every server must support (RFC 7766 §5), and fall back to UDP with EDNS. While UDP is in use, each
+//! poll tries TCP again in the background, so that a firewall that drops TCP delays no poll.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -16,8 +18,10 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::system_conf::parse_resolv_conf;
+use tokio::task::JoinSet;
 
 use super::ResolveError;
+use super::answer_size::{FULL_TCP_LEN, FULL_UDP_LEN, records_len};
 
 /// Timeout for one query to one server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,8 +62,18 @@ pub(super) struct NameServers {
     addresses: Vec<SocketAddr>,
     tcp_resolver: TokioResolver,
     udp_resolver: TokioResolver,
-    /// Set once a query has failed over TCP and succeeded over UDP.
-    is_udp_only: AtomicBool,
+    tcp: Arc<TcpHistory>,
+    /// At most one background query, which tests whether TCP works again.
+    tcp_retry: JoinSet<()>,
+    /// Whether the current poll has had an answer that may be truncated.
+    may_be_partial: AtomicBool,
+}
+
+#[derive(Default)]
+struct TcpHistory {
+    has_worked: AtomicBool,
+    /// Set when a query has failed over TCP and succeeded over UDP, until TCP works again.
+    is_failing: AtomicBool,
 }
 
 impl NameServers {
@@ -71,8 +85,49 @@ impl NameServers {
                 &[ConnectionConfig::udp(), ConnectionConfig::tcp()],
             )?,
             addresses,
-            is_udp_only: AtomicBool::new(false),
+            tcp: Arc::default(),
+            tcp_retry: JoinSet::new(),
+            may_be_partial: AtomicBool::new(false),
         })
+    }
+
+    /// Drops all connections. Remembers only whether TCP has ever worked.
+    pub(super) fn reconnect(self) -> Result<Self, ResolveError> {
+        let servers = Self::new(self.addresses)?;
+        servers
+            .tcp
+            .has_worked
+            .store(self.tcp.has_worked.load(Ordering::Relaxed), Ordering::Relaxed);
+        Ok(servers)
+    }
+
+    /// Starts a series of lookups. If TCP is failing, retries it with this query, without waiting for the result.
+    pub(super) fn start_poll(
+        &mut self,
+        name: &Name,
+        record_type: RecordType,
+    ) -> Result<(), ResolveError> {
+        self.may_be_partial = AtomicBool::new(false);
+        while self.tcp_retry.try_join_next().is_some() {}
+        if self.tcp.is_failing.load(Ordering::Relaxed) && self.tcp_retry.is_empty() {
+            // The old connection may be dead without having been closed.
+            self.tcp_resolver = build_resolver(&self.addresses, &[ConnectionConfig::tcp()])?;
+            let resolver = self.tcp_resolver.clone();
+            let name = name.clone();
+            let tcp = Arc::clone(&self.tcp);
+            self.tcp_retry.spawn(async move {
+                if no_records_as_none(resolver.lookup(name, record_type).await).is_ok() {
+                    tcp.has_worked.store(true, Ordering::Relaxed);
+                    tcp.is_failing.store(false, Ordering::Relaxed);
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Whether an answer since [`Self::start_poll`] may lack records.
+    pub(super) fn may_be_partial(&self) -> bool {
+        self.may_be_partial.load(Ordering::Relaxed)
     }
 
     pub(super) fn has_addresses(&self, addresses: &[SocketAddr]) -> bool {
@@ -85,17 +140,25 @@ impl NameServers {
         name: &Name,
         record_type: RecordType,
     ) -> Result<Option<Lookup>, ResolveError> {
-        if !self.is_udp_only.load(Ordering::Relaxed)
+        let is_full =
+            |answer: Option<&Lookup>, len| answer.is_some_and(|it| records_len(it) >= len);
+        let tries_tcp = !self.tcp.is_failing.load(Ordering::Relaxed);
+        if tries_tcp
             && let Ok(answer) =
                 no_records_as_none(self.tcp_resolver.lookup(name.clone(), record_type).await)
         {
+            self.tcp.has_worked.store(true, Ordering::Relaxed);
+            self.may_be_partial.fetch_or(is_full(answer.as_ref(), FULL_TCP_LEN), Ordering::Relaxed);
             return Ok(answer);
         }
-        let answer = no_records_as_none(self.udp_resolver.lookup(name.clone(), record_type).await);
-        if answer.is_ok() {
-            self.is_udp_only.store(true, Ordering::Relaxed);
-        }
-        answer.map_err(ResolveError::Lookup)
+        let answer = no_records_as_none(self.udp_resolver.lookup(name.clone(), record_type).await)
+            .map_err(ResolveError::Lookup)?;
+        self.tcp.is_failing.fetch_or(tries_tcp, Ordering::Relaxed);
+        // One failure does not show that the site has no TCP, because a new leader may start during an outage.
+        let expects_tcp = tries_tcp || self.tcp.has_worked.load(Ordering::Relaxed);
+        let may_be_partial = expects_tcp || is_full(answer.as_ref(), FULL_UDP_LEN);
+        self.may_be_partial.fetch_or(may_be_partial, Ordering::Relaxed);
+        Ok(answer)
     }
 }
 

@@ -1,10 +1,9 @@
 //! A Kubernetes service's EndpointSlices: objects of up to 100 endpoints, labelled `kubernetes.io/service-name`.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
-use lvsmesh_core::discovery::Targets;
+use lvsmesh_core::discovery::{InstanceHealth, Instances, Targets};
 use lvsmesh_core::model::RealServer;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -188,7 +187,7 @@ impl Slices {
     ///
     /// A terminating endpoint that still serves gets weight 0, unless no endpoint is ready.
     pub(super) fn targets(&self, port: Option<&str>) -> Result<Targets, NoUsableEndpoint> {
-        let mut found: BTreeMap<SocketAddr, (Phase, u32)> = BTreeMap::new();
+        let mut found = Instances::default();
         let mut ignored = BTreeSet::new();
         // The slice of a service without pods has no ports either.
         for slice in self.by_name.values().filter(|slice| !slice.is_empty()) {
@@ -209,7 +208,7 @@ impl Slices {
                 continue;
             };
             for endpoint in slice.endpoints.iter().flatten() {
-                let Some(phase) = endpoint.conditions.phase() else { continue };
+                let Some(health) = endpoint.conditions.health() else { continue };
                 let Some(Ok(address)) =
                     endpoint.addresses.first().map(|first| first.parse::<IpAddr>())
                 else {
@@ -218,26 +217,19 @@ impl Slices {
                         .insert(format!("slice {name}: unsupported address type {address_type}"));
                     continue;
                 };
-                let candidate = (phase, u32::from(weight));
                 // While an endpoint moves from one slice to another, it is in both.
-                match found.entry(SocketAddr::new(address, port_number)) {
-                    Entry::Vacant(entry) => _ = entry.insert(candidate),
-                    Entry::Occupied(mut entry) => _ = entry.insert(candidate.max(*entry.get())),
-                }
+                found.add(RealServer::new(address, port_number, weight.into()), health);
             }
         }
         if let (true, Some(first)) = (found.is_empty(), ignored.first()) {
             return Err(NoUsableEndpoint { first_warning: first.clone() });
         }
-        let none_ready = !found.values().any(|(phase, _)| *phase == Phase::Ready);
-        let unready = found.iter().filter(|(_, (phase, _))| *phase == Phase::Unready);
-        let unhealthy = unready.map(|(port_number, _)| *port_number).collect();
-        let real_servers = found.into_iter().map(|(port_number, (phase, weight))| {
-            let weight = if phase != Phase::Terminating || none_ready { weight } else { 0 };
-            RealServer::new(port_number.ip(), port_number.port(), weight)
+        let has_ready = found.iter().any(|(_, health)| health == InstanceHealth::Healthy);
+        let weighted = found.iter().map(|(server, health)| {
+            let is_draining = has_ready && health == InstanceHealth::Degraded;
+            (RealServer { weight: if is_draining { 0 } else { server.weight }, ..server }, health)
         });
-        let found =
-            Targets { real_servers: real_servers.collect(), unhealthy, ..Targets::default() };
+        let found = weighted.collect::<Instances>().into_targets();
         Ok(found.with_warnings(ignored.into_iter().collect()))
     }
 
@@ -251,7 +243,7 @@ impl Slices {
 
 impl Slice {
     fn is_empty(&self) -> bool {
-        self.endpoints.iter().flatten().all(|endpoint| endpoint.conditions.phase().is_none())
+        self.endpoints.iter().flatten().all(|endpoint| endpoint.conditions.health().is_none())
     }
 
     fn has_same_targets(&self, other: &Self) -> bool {
@@ -289,23 +281,14 @@ impl Slice {
     }
 }
 
-/// Endpoint state, ordered from worst to best.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
-    Unready,
-    /// Terminating but still serving.
-    Terminating,
-    Ready,
-}
-
 impl Conditions {
     /// Returns `None` for a terminating endpoint that no longer serves.
-    fn phase(self) -> Option<Phase> {
+    fn health(self) -> Option<InstanceHealth> {
         let ready = self.ready.unwrap_or(true);
         match (ready, self.serving.unwrap_or(ready), self.terminating.unwrap_or(false)) {
-            (_, true, true) => Some(Phase::Terminating),
-            (true, _, false) => Some(Phase::Ready),
-            (false, _, false) => Some(Phase::Unready),
+            (_, true, true) => Some(InstanceHealth::Degraded),
+            (true, _, false) => Some(InstanceHealth::Healthy),
+            (false, _, false) => Some(InstanceHealth::Failing),
             (_, false, true) => None,
         }
     }

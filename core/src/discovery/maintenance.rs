@@ -1,0 +1,57 @@
+//! Real servers that their registry lists in maintenance mode.
+//!
+//! The pool treats them like servers that have left the source, but keeps them for as long as they are listed. This
+//! happens after the [safeguards](super::Safeguards), which therefore delay nothing.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use crate::command::Discovered;
+use crate::model::{Discovery, Document, Pool, PoolSource, Scheduler};
+
+/// Gives the servers `in_maintenance` weight 0, and marks each as either unlisted or `unhealthy`.
+pub fn drain_for_maintenance(
+    next: &mut Discovered,
+    unhealthy: &mut BTreeSet<SocketAddr>,
+    in_maintenance: &BTreeSet<SocketAddr>,
+    document: &Document,
+) {
+    if in_maintenance.is_empty() {
+        return;
+    }
+    let can_drain = document.pool(&next.pool).is_some_and(|pool| can_drain(document, pool));
+    for server in &mut next.real_servers {
+        let address = server.socket_addr();
+        if !in_maintenance.contains(&address) {
+            continue;
+        }
+        server.weight = 0;
+        if can_drain && !unhealthy.contains(&address) {
+            next.unlisted.insert(address);
+        } else {
+            next.unlisted.remove(&address);
+            unhealthy.insert(address);
+        }
+    }
+}
+
+/// Whether a server may stay in IPVS with weight 0. `dh` would refuse its clients for the whole maintenance.
+fn can_drain(document: &Document, pool: &Pool) -> bool {
+    let mut hashing = document.services.iter().filter(|it| it.scheduler == Scheduler::Dh);
+    !pool.guard.drain.is_zero()
+        && !hashing.any(|service| document.tiers(service).any(|tier| tier.name == pool.name))
+}
+
+pub(crate) const fn has_maintenance_mode(pool: &Pool) -> bool {
+    matches!(pool.source, PoolSource::Discovery(Discovery::Consul(_)))
+}
+
+/// Returns why an [unlisted](Discovered::unlisted) server of `pool` gets no new clients.
+#[must_use]
+pub const fn unlisted_reason(pool: &Pool) -> &'static str {
+    if has_maintenance_mode(pool) {
+        "it has left the source, or is in maintenance mode"
+    } else {
+        "it has left the source"
+    }
+}
