@@ -82,7 +82,7 @@ fn real_server_statuses(
             () if !pool_is_active && !view.failing && (view.meant || view.reason.is_none()) => {
                 RealServerState::Standby
             }
-            () if view.reason.is_none() => RealServerState::Idle,
+            () if view.reason.is_none() || view.is_spare_family => RealServerState::Idle,
             () if view.meant => RealServerState::Drained,
             () => RealServerState::Down,
         }
@@ -123,6 +123,7 @@ pub(super) fn add_service_warnings(
             warnings.set_context(Severity::Trouble, &command);
         }
         warnings.add_real_server_warnings(&view.name, view.real_servers.iter());
+        add_spare_family_note(warnings, view);
     }
     for view in services {
         warnings.is_about_trial = facts.trials.contains_key(&view.vip);
@@ -132,4 +133,18 @@ pub(super) fn add_service_warnings(
         );
     }
     warnings.is_about_trial = false;
+}
+
+fn add_spare_family_note(warnings: &mut Warnings, view: &ServiceView) {
+    let sorry_servers = view.sorry.iter().flat_map(|sorry| &sorry.real_servers);
+    if let Some(unused) =
+        view.real_servers.iter().chain(sorry_servers).find(|it| it.is_spare_family)
+    {
+        let family = if unused.address.is_ipv6() { "IPv6" } else { "IPv4" };
+        warnings.set_context(Severity::Note, format!("lvsctl explain {}", view.name));
+        warnings.push(format!(
+            "service {} has no {family} VIP, so its discovered {family} real servers get no traffic",
+            view.name
+        ));
+    }
 }

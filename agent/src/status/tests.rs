@@ -154,6 +154,26 @@ fn real_servers_with_the_same_fault_are_reported_together() {
 }
 
 #[test]
+fn discovered_servers_of_a_spare_family_are_only_a_note() {
+    let mut document = reference_document();
+    document.pools[0].source = PoolSource::Discovery(Discovery::Push);
+    let mut fleet = TestFleet::with_document(document);
+    let [ipv4, ipv6] =
+        ["10.0.0.1", "2001:db8::1"].map(|it| RealServer::new(it.parse().unwrap(), 80, 1));
+    let mut status_with = |servers: &[RealServer]| {
+        let found =
+            lvsmesh_core::discovery::merge_discovery_result("web", Ok(servers.into()), None);
+        fleet.apply_command(Command::Discovered(found));
+        let status = build_status(&fleet, &healthy_responses(&fleet));
+        let weights = Vec::from_iter(status.concerns.iter().map(|it| it.weight.as_str())).join(" ");
+        let service = &status.services[0];
+        format!("{weights}; {}; {}", service.verdict, service.real_servers.last().unwrap().state)
+    };
+    assert_eq!(status_with(&[ipv4, ipv6]), "note; serving; idle");
+    assert_eq!(status_with(&[ipv6]), "outage trouble; down; down");
+}
+
+#[test]
 fn drained_real_server_produces_no_warning() {
     let mut fleet = TestFleet::new();
     let place = Place::all_ports(ip(3));

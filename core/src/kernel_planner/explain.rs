@@ -7,6 +7,7 @@ use super::eligibility::{self, Assessment};
 use super::ipvs_table::service_key;
 use super::lookup_cache::LookupCache;
 use super::sorry_pools;
+use crate::discovery::unlisted_reason;
 use crate::model::{NodeName, Pool, Service, Vip};
 use crate::plan::ServiceKey;
 use crate::state::State;
@@ -64,6 +65,10 @@ pub struct RealServerView {
     pub drained: bool,
     /// Whether the real server is suspect. It may keep its weight.
     pub suspect: bool,
+    /// Whether it is a discovered server of an address family that the service does not need. A source cannot be
+    /// limited to one family, so that is no fault.
+    #[doc(hidden)]
+    pub is_spare_family: bool,
 }
 
 impl ServiceView {
@@ -259,24 +264,35 @@ impl PoolViewBuilder {
             meant: is_intentional,
             drained: inputs.drain.is_some(),
             suspect: suspicion.is_some(),
+            is_spare_family: false,
         });
     }
 
     /// Returns the views, including real servers that no service address can use.
     fn finish(mut self, state: &State, pool: &Pool) -> Vec<RealServerView> {
+        let discovered = state.discovered(&pool.name);
+        let has_usable_family = !self.views.is_empty();
         for (index, real_server) in state.real_servers(pool).iter().enumerate() {
             let socket_addr = real_server.socket_addr();
             if !self.index_by_address.contains_key(&socket_addr) {
+                let is_unlisted = discovered.is_some_and(|it| it.unlisted.contains(&socket_addr));
+                let is_spare_family = discovered.is_some() && has_usable_family && !is_unlisted;
+                let reason = if is_unlisted {
+                    unlisted_reason(pool).to_owned()
+                } else {
+                    family_mismatch_reason(socket_addr)
+                };
                 let view = RealServerView {
                     address: socket_addr,
                     weight: real_server.weight,
                     node: None,
                     failing: false,
                     serving: false,
-                    reason: Some(family_mismatch_reason(socket_addr)),
-                    meant: false,
+                    reason: Some(reason),
+                    meant: is_unlisted || is_spare_family,
                     drained: false,
                     suspect: false,
+                    is_spare_family,
                 };
                 self.views.insert(index.min(self.views.len()), view);
             }

@@ -15,6 +15,7 @@ use super::sorry_pools::{self, Tier};
 use super::suspects::Suspicion;
 use super::weights::WeightScaler;
 use crate::command::{Drain, FULL_WEIGHT_TENTHS, Override, SourceStatus, Verdict};
+use crate::discovery::unlisted_reason;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::{By, Check, NodeId, NodeName, Pool, PoolSource, Service, text};
@@ -123,9 +124,17 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
             let in_pool_order = state.real_servers(pool).iter().map(|real_server| {
                 by_address.remove(&real_server.socket_addr()).unwrap_or_else(|| {
                     let socket_addr = real_server.socket_addr();
+                    let discovered = state.discovered(&pool.name);
+                    let obstacle = if discovered
+                        .is_some_and(|it| it.unlisted.contains(&socket_addr))
+                    {
+                        ExplanationStep::blocking("drain", unlisted_reason(pool).to_owned(), "")
+                    } else {
+                        ExplanationStep::blocking("vip", family_mismatch_reason(socket_addr), "")
+                    };
                     let links = vec![
                         explain_weight_source(state, pool, real_server.weight, socket_addr),
-                        ExplanationStep::blocking("vip", family_mismatch_reason(socket_addr), ""),
+                        obstacle,
                     ];
                     WeightExplanation { address: socket_addr, node: None, weight: None, links }
                 })

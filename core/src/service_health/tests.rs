@@ -15,6 +15,7 @@ fn servers(letters: &str) -> Vec<RealServerView> {
         meant: "ud".contains(letter),
         drained: letter == 'd',
         suspect: "sS".contains(letter),
+        is_spare_family: false,
     };
     letters.chars().zip(1..).map(server).collect()
 }

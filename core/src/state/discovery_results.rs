@@ -69,8 +69,8 @@ impl State {
         self.mark_unprobed(unprobed);
     }
 
-    /// Returns the servers of a pool with `slow_start` that may enter or leave maintenance mode with `next`, and whether
-    /// each is inactive so far.
+    /// Returns the servers of a pool with `slow_start` that may enter or leave maintenance mode with `next`, and
+    /// whether each is inactive so far.
     fn maintenance_changes(
         &self,
         pool: &Pool,
