@@ -21,6 +21,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 use std::time::SystemTime;
 
+use lvsmesh_common::otlp::{Signal, dropped_items};
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
@@ -138,6 +139,7 @@ const METRICS: &[Measure] = &[
     gauge("raft.leader_known", "1 if this node knows a leader", |s| bool_sample(raft_status(s).leader.is_some())),
     gauge("raft.log_failed", "1 while the Raft log cannot be written; the node then neither votes nor acknowledges entries", |s| bool_sample(s.raft.fault().is_some())),
     counter("log.dropped_lines", "Log lines that were dropped because standard error was blocked", |_| value_sample(crate::telemetry::stderr::dropped_lines())),
+    counter("telemetry.dropped", "Spans, data points and log records that did not reach the OTLP receiver, or that it rejected", |_| dropped_telemetry_samples()),
     gauge("member", "0 if this machine has learned that it is no longer a fleet member", |s| bool_sample(s.membership.non_member().is_none())),
     gauge("raft.commit", "Index of the last committed log entry", |s| value_sample(raft_status(s).commit)),
     gauge("raft.applied", "Index of the last applied log entry", |s| value_sample(raft_status(s).applied)),
@@ -361,6 +363,15 @@ fn failover_samples(sources: &Sources) -> Vec<Sample> {
         samples
     };
     state.document().failover_sets().into_iter().filter(|_| is_director).flat_map(sample).collect()
+}
+
+fn dropped_telemetry_samples() -> Vec<Sample> {
+    let sample = |signal: Signal| {
+        let mut samples = value_sample(dropped_items(signal));
+        samples[0].labels.push(("signal", signal.name().to_owned()));
+        samples
+    };
+    [Signal::Traces, Signal::Metrics, Signal::Logs].into_iter().flat_map(sample).collect()
 }
 
 fn link_loss_samples(sources: &Sources) -> Vec<Sample> {

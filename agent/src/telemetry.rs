@@ -13,18 +13,18 @@ mod sampler;
 pub mod stderr;
 pub mod trace_buffer;
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use lvsmesh_common::otlp::{Endpoint, InvalidEnvVar, Signal};
+use lvsmesh_common::otlp::{Endpoint, Exports, InvalidEnvVar, Signal};
 use lvsmesh_kernel::chain;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 use opentelemetry::metrics::MeterProvider as _;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
-use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::SdkLoggerProvider;
 use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
@@ -43,8 +43,6 @@ use crate::config::{LogFormat, Telemetry as Config};
 pub use exemplars::Exemplars;
 pub use log_buffer::LogBuffer;
 
-/// A batch is dropped if its export takes longer than this.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for flushing the exporters at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -81,6 +79,8 @@ pub struct Telemetry {
     traces: SdkTracerProvider,
     metrics: Option<SdkMeterProvider>,
     logs: Option<SdkLoggerProvider>,
+    exports: Exports,
+    exports_traces: bool,
     log_filter: LogFilter,
     trace_buffer: TraceBuffer,
     exemplars: Exemplars,
@@ -117,8 +117,8 @@ impl Telemetry {
         writer: BoxMakeWriter,
     ) -> Result<Self, TelemetryError> {
         let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&config.log)?);
-        let (telemetry, exporter_errors) =
-            Self::build_providers(config, build_resource(fleet, node), LogFilter(handle));
+        let (mut telemetry, exporter_errors) =
+            Self::build_providers(config, resource_attributes(fleet, node), LogFilter(handle));
         let tracer = telemetry.tracer();
         let traces =
             tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(is_traced));
@@ -134,11 +134,13 @@ impl Telemetry {
         }
         let log_layers = log_layers.with_filter(filter);
         tracing_subscriber::registry().with(log_layers).with(traces).try_init()?;
-        for error in exporter_errors {
-            tracing::warn!(
-                error = chain(&error),
-                "cannot set up an OpenTelemetry exporter; continuing without it"
-            );
+        // A variable may be invalid for all three signals.
+        for error in exporter_errors.iter().map(|error| chain(error)).collect::<BTreeSet<_>>() {
+            tracing::warn!(error, "cannot set up an OpenTelemetry exporter; continuing without it");
+        }
+        let warnings = telemetry.exports.environment.take_warnings();
+        if telemetry.exports_traces || telemetry.metrics.is_some() || telemetry.logs.is_some() {
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         }
         Ok(telemetry)
     }
@@ -148,43 +150,56 @@ impl Telemetry {
     /// agent from serving.
     fn build_providers(
         config: &Config,
-        resource: Resource,
+        attributes: Vec<KeyValue>,
         log_filter: LogFilter,
     ) -> (Self, Vec<TelemetryError>) {
         let mut errors = Vec::new();
-        let spans = build_exporter(config, Signal::Traces, &mut errors, |endpoint| {
-            endpoint.spans(EXPORT_TIMEOUT)
-        });
-        let metrics = build_exporter(config, Signal::Metrics, &mut errors, |endpoint| {
-            endpoint.metrics(EXPORT_TIMEOUT)
-        });
-        let logs = build_exporter(config, Signal::Logs, &mut errors, |endpoint| {
-            endpoint.logs(EXPORT_TIMEOUT)
-        });
+        let mut exports = Exports::new(|problem| tracing::warn!("{problem}"));
+        let resource = exports.environment.resource(attributes);
+        let spans = build_exporter(config, Signal::Traces, &mut errors, |it| exports.spans(it));
+        let metrics =
+            build_exporter(config, Signal::Metrics, &mut errors, |it| exports.metrics(it));
+        let logs = build_exporter(config, Signal::Logs, &mut errors, |it| exports.logs(it));
+        let exports_traces = spans.is_some();
 
         let trace_buffer = TraceBuffer::default();
         let exemplars = Exemplars::default();
         let mut traces = SdkTracerProvider::builder()
             .with_resource(resource.clone())
-            .with_sampler(RecordingSampler::from_env(|name| std::env::var(name).ok()))
+            .with_sampler(RecordingSampler(exports.environment.sampler()))
             .with_span_processor(trace_buffer.clone());
-        if let Some(exporter) = spans {
-            traces = traces.with_batch_exporter(exporter).with_span_processor(exemplars.clone());
+        if let Some(processor) = spans {
+            traces = traces.with_span_processor(processor).with_span_processor(exemplars.clone());
         }
-        let metrics = metrics.map(|exporter| {
+        let metrics = metrics.map(|reader| {
             let metrics = SdkMeterProvider::builder().with_resource(resource.clone());
             let real_servers = config.real_servers;
-            let metrics = metrics.with_periodic_exporter(exporter);
+            let metrics = metrics.with_reader(reader);
             metrics
                 .with_view(move |it: &Instrument| real_server_metrics_view(it, real_servers))
                 .build()
         });
-        let logs = logs.map(|exporter| {
+        let logs = logs.map(|processor| {
             let logs = SdkLoggerProvider::builder().with_resource(resource.clone());
-            logs.with_batch_exporter(exporter).build()
+            logs.with_log_processor(processor).build()
         });
         let (traces, log_buffer) = (traces.build(), LogBuffer::default());
-        (Self { traces, metrics, logs, log_filter, trace_buffer, exemplars, log_buffer }, errors)
+        let telemetry = Self {
+            traces,
+            metrics,
+            logs,
+            exports,
+            exports_traces,
+            log_filter,
+            trace_buffer,
+            exemplars,
+            log_buffer,
+        };
+        (telemetry, errors)
+    }
+
+    pub(crate) const fn exports_traces(&self) -> bool {
+        self.exports_traces
     }
 
     /// Returns the handle for changing the log filter.
@@ -222,16 +237,20 @@ impl Telemetry {
         self.metrics.as_ref().map(|provider| provider.meter("lvs-agent"))
     }
 
-    /// Flushes the exporters for at most two seconds. Waits on a blocking thread, because the exporters' threads need
-    /// the runtime meanwhile.
+    /// Flushes the exporters for at most two seconds.
     pub async fn shut_down(self) {
-        let flush = tokio::task::spawn_blocking(move || {
+        let encode = tokio::task::spawn_blocking(move || {
             let spans = self.traces.shutdown_with_timeout(FLUSH_TIMEOUT);
             let metrics =
                 self.metrics.map_or(Ok(()), |metrics| metrics.shutdown_with_timeout(FLUSH_TIMEOUT));
             let logs = self.logs.map_or(Ok(()), |logs| logs.shutdown_with_timeout(FLUSH_TIMEOUT));
             spans.and(metrics).and(logs)
         });
+        let flush = async {
+            let result = encode.await;
+            self.exports.close().await;
+            result
+        };
         match tokio::time::timeout(FLUSH_TIMEOUT, flush).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(error))) => {
@@ -261,10 +280,8 @@ fn build_exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
         .ok()
 }
 
-/// Builds the OpenTelemetry resource for this agent. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` take
-/// precedence.
-fn build_resource(fleet: Option<String>, node: &str) -> Resource {
-    let environment = Resource::builder().build();
+/// Returns the default attributes of this agent's OpenTelemetry resource.
+fn resource_attributes(fleet: Option<String>, node: &str) -> Vec<KeyValue> {
     let mut defaults = vec![
         KeyValue::new("service.name", "lvs-agent"),
         KeyValue::new("service.instance.id", node.to_owned()),
@@ -273,12 +290,7 @@ fn build_resource(fleet: Option<String>, node: &str) -> Resource {
     let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
     defaults.extend(host.map(|host| KeyValue::new("host.name", host)));
     defaults.extend(fleet.map(|fleet| KeyValue::new("service.namespace", fleet)));
-    defaults.retain(|defaults| {
-        // The SDK substitutes `unknown_service` if no name is set.
-        let from_env = environment.get(&defaults.key);
-        from_env.is_none_or(|from_env| from_env.as_str().starts_with("unknown_service"))
-    });
-    Resource::builder().with_attributes(defaults).build()
+    defaults
 }
 
 /// Raises the cardinality limit of metrics with one or two series per real server. Other metrics keep the default,

@@ -2,3 +2,4 @@
 
 pub(crate) mod aliases;
 mod methods;
+mod sdk_exporters;

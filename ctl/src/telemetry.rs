@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lvsmesh_common::otlp::{Endpoint, Signal};
+use lvsmesh_common::otlp::{Endpoint, Exports, Problem, ProblemKind, Signal};
+use opentelemetry::KeyValue;
 use opentelemetry::propagation::TextMapPropagator as _;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -20,6 +20,7 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::error::{Exit, Failure};
+use crate::output::print_stderr;
 
 const TRACEPARENT_ENV: &str = "TRACEPARENT";
 const TRACEPARENT_HEADER: &str = "traceparent";
@@ -29,7 +30,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Tracing state of the process. Call `shut_down` to flush pending spans.
 #[derive(Debug, Default)]
 pub(crate) struct Telemetry {
-    tracer_provider: Option<SdkTracerProvider>,
+    tracing: Option<(SdkTracerProvider, Exports)>,
     traceparent: Option<String>,
 }
 
@@ -40,19 +41,23 @@ pub(crate) fn start() -> Result<Telemetry, Failure> {
     let endpoint = Endpoint::find(Signal::Traces, None, env_var)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot export traces: {error}")))?;
     if endpoint.is_none() && traceparent.is_none() {
-        return Ok(Telemetry { tracer_provider: None, traceparent });
+        return Ok(Telemetry { tracing: None, traceparent });
     }
-    let mut resource = Resource::builder()
-        .with_attribute(opentelemetry::KeyValue::new("service.version", env!("CARGO_PKG_VERSION")));
-    if env_var("OTEL_SERVICE_NAME").is_none() {
-        resource = resource.with_service_name("lvsctl");
-    }
-    let mut traces = SdkTracerProvider::builder().with_resource(resource.build());
+    let mut exports = Exports::new(report_problem);
+    let resource = exports.environment.resource(vec![
+        KeyValue::new("service.name", "lvsctl"),
+        KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
+    ]);
+    let sampler = exports.environment.sampler();
+    let mut traces = SdkTracerProvider::builder().with_resource(resource).with_sampler(sampler);
     if let Some(endpoint) = endpoint {
-        let exporter = endpoint.spans(FLUSH_TIMEOUT).map_err(|error| {
+        let processor = exports.spans(&endpoint).map_err(|error| {
             Failure::new(Exit::Failed, format!("cannot export to {endpoint}: {error}"))
         })?;
-        traces = traces.with_batch_exporter(exporter);
+        traces = traces.with_span_processor(processor);
+    }
+    for warning in exports.environment.take_warnings() {
+        print_stderr(&format!("warning: {warning}"));
     }
     let traces = traces.build();
     let layer = tracing_opentelemetry::layer()
@@ -63,7 +68,14 @@ pub(crate) fn start() -> Result<Telemetry, Failure> {
         .with(layer)
         .try_init()
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot start tracing: {error}")))?;
-    Ok(Telemetry { tracer_provider: Some(traces), traceparent })
+    Ok(Telemetry { tracing: Some((traces, exports)), traceparent })
+}
+
+/// An unreachable collector is not worth reporting to the operator.
+fn report_problem(problem: &Problem) {
+    if problem.kind == ProblemKind::PartialSuccess {
+        print_stderr(&format!("warning: {problem}"));
+    }
 }
 
 impl Telemetry {
@@ -76,12 +88,14 @@ impl Telemetry {
         }
     }
 
-    /// Flushes pending spans. Waits on a blocking thread, because the exporter needs the runtime to make progress.
+    /// Flushes pending spans.
     pub(crate) async fn shut_down(self) {
-        let Some(traces) = self.tracer_provider else { return };
-        let flush =
-            tokio::task::spawn_blocking(move || traces.shutdown_with_timeout(FLUSH_TIMEOUT));
-        // A lost trace is not worth reporting to the operator.
+        let Some((traces, exports)) = self.tracing else { return };
+        let flush = async {
+            let encode = move || traces.shutdown_with_timeout(FLUSH_TIMEOUT);
+            drop(tokio::task::spawn_blocking(encode).await);
+            exports.close().await;
+        };
         drop(tokio::time::timeout(FLUSH_TIMEOUT, flush).await);
     }
 }

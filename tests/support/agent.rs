@@ -44,6 +44,7 @@ pub struct Agent {
     max_open_files: Option<u32>,
     trusted_ca: Option<PathBuf>,
     core_count: Option<u32>,
+    environment: Vec<(String, String)>,
     imitates_rhel8: bool,
     process: Option<Process>,
 }
@@ -63,6 +64,7 @@ impl Agent {
             max_open_files: None,
             trusted_ca: None,
             core_count: None,
+            environment: Vec::new(),
             imitates_rhel8: std::env::var_os("LVSMESH_RHEL8").is_some(),
             process: None,
         };
@@ -211,11 +213,18 @@ impl Agent {
         if let Some(count) = self.core_count {
             command.env("TOKIO_WORKER_THREADS", count.to_string());
         }
+        command.envs(self.environment.clone());
         command.args(arguments).arg("--config").arg(self.config_path());
         if !self.uses_tls {
             command.arg("--insecure");
         }
         command
+    }
+
+    /// Sets the environment variables of the next start, from `NAME=VALUE` pairs separated by white space.
+    pub fn set_environment(&mut self, variables: &str) {
+        let pairs = variables.split_whitespace().filter_map(|pair| pair.split_once('='));
+        self.environment = pairs.map(|(name, value)| (name.into(), value.into())).collect();
     }
 
     /// Runs `lvs-agent ARGUMENTS --config …` and waits for it to exit.

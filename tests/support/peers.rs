@@ -40,7 +40,7 @@ pub use nginx::Nginx;
 pub use nonconforming::start_nonconforming_servers;
 pub use pool_client::PoolClient;
 pub use prometheus::Prometheus;
-pub use receiver::{OtlpReceiver, Span};
+pub use receiver::{LogRecord, OtlpReceiver, Span};
 pub use reflecting_client::call_with_python;
 pub use tshark::{DecodedAdvert, Tshark};
 

@@ -29,8 +29,8 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),
     ("ctl", &[
-        "lib", "completion", "args", "command", "quorum_refusal", "options", "client", "config", "manifest", "output",
-        "telemetry", "tls", "private_file", "error",
+        "lib", "completion", "args", "command", "quorum_refusal", "options", "client", "config", "manifest",
+        "telemetry", "output", "tls", "private_file", "error",
         "render", "completion_argument_kinds", "completion_shells",
     ]),
 ];

@@ -11,6 +11,17 @@ pub enum Signal {
 }
 
 impl Signal {
+    /// Returns the signal's name as used in URLs, labels and messages.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Traces => "traces",
+            Self::Metrics => "metrics",
+            Self::Logs => "logs",
+        }
+    }
+
     /// Returns the signal's name as used in environment variable names.
     pub(super) const fn env_name(self) -> &'static str {
         match self {
@@ -92,7 +103,7 @@ impl Endpoint {
             }
         };
         let endpoint = if http && !is_signal_specific {
-            format!("{}/v1/{}", endpoint.trim_end_matches('/'), signal_name.to_ascii_lowercase())
+            format!("{}/v1/{}", endpoint.trim_end_matches('/'), signal.name())
         } else {
             endpoint
         };

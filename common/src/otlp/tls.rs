@@ -7,7 +7,7 @@ use tonic::transport::{ClientTlsConfig, Identity};
 
 use super::Signal;
 
-pub(super) struct Tls {
+pub(crate) struct Tls {
     roots: RootCertStore,
     client_cert_and_key_pem: Option<(Vec<u8>, Vec<u8>)>,
 }
@@ -15,7 +15,7 @@ pub(super) struct Tls {
 impl Tls {
     /// Loads the certificates. A signal-specific variable overrides the general one. Without a CA file, the system's
     /// CAs are trusted.
-    pub(super) fn load_from_env(
+    pub(crate) fn load_from_env(
         endpoint: &str,
         signal: Signal,
         environment: impl Fn(&str) -> Option<String>,
@@ -49,7 +49,7 @@ impl Tls {
         Ok(Self { client_cert_and_key_pem: certificate.zip(key), ..tls })
     }
 
-    pub(super) fn into_grpc_config(self) -> ClientTlsConfig {
+    pub(crate) fn into_grpc_config(self) -> ClientTlsConfig {
         let config = ClientTlsConfig::new().trust_anchors(self.roots.roots);
         match self.client_cert_and_key_pem {
             Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
@@ -57,7 +57,7 @@ impl Tls {
         }
     }
 
-    pub(super) fn into_http_config(self) -> Result<ClientConfig, String> {
+    pub(crate) fn into_http_config(self) -> Result<ClientConfig, String> {
         let builder = ClientConfig::builder().with_root_certificates(self.roots);
         let Some((certificate, key)) = self.client_cert_and_key_pem else {
             return Ok(builder.with_no_client_auth());

@@ -146,9 +146,7 @@ fn assert_all_signals_arrive(endpoint: String) {
             let spans = receiver.spans().into_iter().filter(|it| it.name == span);
             let traces: BTreeSet<String> = spans.map(|span| span.trace).collect();
             let logs = receiver.logs();
-            logs.iter()
-                .any(|(message, trace_id)| message == line && traces.contains(trace_id))
-                .then_some(())
+            logs.iter().any(|it| it.message == line && traces.contains(&it.trace)).then_some(())
         });
     }
     // Metrics are exported once a minute, and when an agent stops.

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
+
 use super::{start_process, venv_with_package};
 use crate::lab::{Lab, Node};
 use crate::process::Process;
@@ -56,11 +58,37 @@ impl OtlpReceiver {
             .collect()
     }
 
-    /// Returns the log messages received so far, each with its trace ID, which may be empty.
+    /// Returns the log records received so far.
     #[must_use]
-    pub fn logs(&self) -> Vec<(String, String)> {
+    pub fn logs(&self) -> Vec<LogRecord> {
         parse_logs(&self.process.output())
     }
+
+    /// Returns the numbers of batches of traces, metrics and logs whose resource has this `service.name`.
+    #[must_use]
+    pub fn count_batches(&self, service: &str) -> [usize; 3] {
+        let (output, attribute) = (self.process.output(), format!("service.name: Str({service})"));
+        ["ResourceSpans #", "ResourceMetrics #", "ResourceLog #"].map(|heading| {
+            let resources = output.split(heading).skip(1).filter_map(|it| it.split("Scope").next());
+            resources.filter(|resource| resource.contains(&attribute)).count()
+        })
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        self.process.signal(signal);
+    }
+}
+
+/// A log record, parsed from the receiver's output.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogRecord {
+    /// The resource's `service.instance.id`.
+    pub node: String,
+    pub severity: String,
+    pub message: String,
+    /// Trace ID, in hexadecimal. May be empty.
+    pub trace: String,
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// A span, parsed from the receiver's output.
@@ -91,17 +119,33 @@ fn rotel_path() -> PathBuf {
     found.unwrap_or_else(|| panic!("no rotel in {}", root.display()))
 }
 
-/// Parses Rotel's debug output into pairs of log message and trace ID.
-fn parse_logs(text: &str) -> Vec<(String, String)> {
+/// Parses a line such as `-> service.instance.id: Str(lvs-1)`, without the type.
+fn parse_attribute(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.strip_prefix("-> ")?.split_once(": ")?;
+    let untyped = value.split_once('(').and_then(|(_, value)| value.strip_suffix(')'));
+    Some((name, untyped.unwrap_or(value)))
+}
+
+fn parse_logs(text: &str) -> Vec<LogRecord> {
     let mut logs = Vec::new();
-    for line in text.lines().map(str::trim) {
-        if let Some(body) = line.strip_prefix("Body: Str(") {
-            logs.push((body.strip_suffix(')').unwrap_or(body).to_owned(), String::new()));
-        } else if let (Some(trace), Some((_, trace_id))) =
-            (line.strip_prefix("Trace ID"), logs.last_mut())
-            && trace_id.is_empty()
-        {
-            trace.trim_start_matches([' ', ':']).clone_into(trace_id);
+    for batch in text.split("ResourceLog #").skip(1) {
+        let mut parts = batch.split("LogRecord #").map(|part| part.lines().map(str::trim));
+        let mut resource = parts.next().into_iter().flatten().filter_map(parse_attribute);
+        let node = resource.find(|(name, _)| *name == "service.instance.id").unwrap_or_default().1;
+        for lines in parts {
+            let mut record = LogRecord { node: node.to_owned(), ..LogRecord::default() };
+            for line in lines.take_while(|line| !line.starts_with("Resource")) {
+                if let Some((name, value)) = parse_attribute(line) {
+                    record.attributes.insert(name.to_owned(), value.to_owned());
+                } else if let Some(body) = line.strip_prefix("Body: Str(") {
+                    body.strip_suffix(')').unwrap_or(body).clone_into(&mut record.message);
+                } else if let Some(severity) = line.strip_prefix("SeverityText: ") {
+                    severity.clone_into(&mut record.severity);
+                } else if let Some(trace) = line.strip_prefix("Trace ID") {
+                    trace.trim_start_matches([' ', ':']).clone_into(&mut record.trace);
+                }
+            }
+            logs.push(record);
         }
     }
     logs
@@ -127,14 +171,7 @@ fn parse_spans(text: &str) -> Vec<Span> {
             in_resource = false;
         } else if line.starts_with("Span #") {
             spans.push(Span { resource: resource.clone(), ..Span::default() });
-        } else if let Some((name, value)) =
-            line.strip_prefix("-> ").and_then(|pair| pair.split_once(": "))
-        {
-            // Strip the type from a value such as `Str(lvs-1)`.
-            let value = value
-                .split_once('(')
-                .and_then(|(_, value)| value.strip_suffix(')'))
-                .unwrap_or(value);
+        } else if let Some((name, value)) = parse_attribute(line) {
             let attributes = if in_resource {
                 Some(&mut resource)
             } else {
@@ -196,9 +233,11 @@ Body: Str(started)
 
     #[test]
     fn parses_log_message_with_trace_id() {
-        let (applied, started) = ("revision 3 applied".to_owned(), "started".to_owned());
-        let trace = "4d356d8af8302d0261cf89d6ba41ca44".to_owned();
-        assert_eq!(parse_logs(SAMPLE_OUTPUT), [(applied, trace), (started, String::new())]);
+        let logs = parse_logs(SAMPLE_OUTPUT);
+        assert_eq!(
+            Vec::from_iter(logs.iter().map(|it| (it.message.as_str(), it.trace.as_str()))),
+            [("revision 3 applied", "4d356d8af8302d0261cf89d6ba41ca44"), ("started", "")]
+        );
     }
 
     #[test]
