@@ -57,6 +57,7 @@ use crate::discovery::warnings::SourceWarnings;
 use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
+use crate::fleet::failover_traces::FailoverTraces;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::join_tracker::JoinTracker;
 use crate::fleet::leader_forwarding::Leader;
@@ -309,6 +310,7 @@ impl Agent {
             reports: StatusReports::default(),
             failback: local.failback.clone(),
             set_handovers: SetHandovers::default(),
+            failover_traces: FailoverTraces::new(telemetry.exports_traces()),
         };
 
         let wiring = Wiring::new(fleet, local, senders, sessions, telemetry);

@@ -25,6 +25,7 @@ pub mod membership;
 pub mod override_expiry;
 pub(crate) mod peer_paths;
 pub mod real_server_readiness;
+pub(crate) mod release_trace;
 pub(crate) mod routing_rollback;
 pub(crate) mod set_authority;
 pub(crate) mod sole_voter_consent;

@@ -11,6 +11,7 @@ pub(crate) mod drains_and_overrides;
 pub(crate) mod evidence;
 pub mod failback_handle;
 pub mod failover_readiness;
+pub(crate) mod failover_traces;
 pub mod failure_impact;
 pub(crate) mod fitness_report;
 pub mod fleet_service_health;

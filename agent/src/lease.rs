@@ -16,7 +16,6 @@
 //! | `failover_timing.rs`, `clock.rs` | timestamps of a failover, for its trace; the clock and suspend detection |
 //! | `persisted_lease_promise.rs`, `realtime.rs` | the promise record; CPU priority |
 //! | `work_budget.rs` | the time that one iteration may spend on single addresses |
-//! | `vip_list.rs` | VIP groups and their addresses in log lines |
 
 mod address_renewal;
 mod advert_mismatch;
@@ -43,7 +42,6 @@ mod status;
 mod tests;
 mod thread;
 mod vip_group;
-mod vip_list;
 mod work_budget;
 
 pub use advert_mismatch::Reason;
@@ -51,6 +49,7 @@ pub use commands::{LeaseCommand, LeaseInputs, LeaseReceiver, WithoutQuorum, queu
 pub use config::{LeaseStartError, LeaseThreadConfig};
 pub use counters::Counters;
 pub use egress_filter::remove_egress_filters;
+pub(crate) use failover_timing::Release;
 pub use failover_timing::Takeover;
 pub use handle::LeaseHandle;
 pub(crate) use listening_sockets::ListeningSockets;
@@ -58,6 +57,7 @@ pub use realtime::{Demotion, RealTimeHandle};
 pub use status::{FilterFault, Foreign, LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
 pub(crate) use vip_group::DisplayMac;
-pub(crate) use vip_list::{format_addresses, format_vips};
+
+pub(crate) use crate::telemetry::vip_list::{format_addresses, format_vips};
 
 pub use crate::released_paths::aliases::lease::*;

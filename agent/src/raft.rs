@@ -11,6 +11,7 @@
 //! ```
 
 pub mod applied_index;
+mod command_name;
 mod disk_health;
 mod driver;
 mod error;

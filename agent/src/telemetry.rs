@@ -4,6 +4,7 @@
 //! Logs go to standard error. Traces, metrics and logs also go to an OTLP receiver, if one is configured. Traces of
 //! recent changes are kept in the [`trace_buffer`]. The metrics are defined in [`crate::metrics`].
 
+pub(crate) mod event_logger;
 mod exemplars;
 mod log_buffer;
 mod log_escaping;
@@ -12,6 +13,7 @@ pub mod propagate;
 mod sampler;
 pub mod stderr;
 pub mod trace_buffer;
+pub(crate) mod vip_list;
 
 use std::collections::BTreeSet;
 use std::error::Error;

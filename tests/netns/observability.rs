@@ -3,6 +3,7 @@
 mod bundle;
 mod doctor;
 mod failovers;
+mod incident;
 mod otel_variables;
 mod record;
 mod stalls;

@@ -41,7 +41,9 @@ pub(super) fn local_spans(traces: &Traces, request: &RecallRequest) -> RecallRes
         begun_unix_us: step.begun_us,
         took_us: step.took_us,
     });
-    RecallResponse { trace_id, steps: steps.collect(), unix_us: now_us() }
+    let takeovers = (request.revision == 0).then(|| traces.fleet.failover_traces.takeovers());
+    let takeovers = takeovers.into_iter().flatten().collect();
+    RecallResponse { trace_id, steps: steps.collect(), unix_us: now_us(), takeovers }
 }
 
 pub(super) async fn trace_change(

@@ -18,8 +18,8 @@ use crate::controllers::trial_observer::TrialObserverTask;
 use crate::controllers::{
     auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
     failback, failover_trace, hash_scheduler_sync, local_journal_commit, mandatory_tracking,
-    membership, override_expiry, peer_paths, real_server_readiness, routing_rollback,
-    set_authority, sole_voter_consent, uplinks, vip_handover,
+    membership, override_expiry, peer_paths, real_server_readiness, release_trace,
+    routing_rollback, set_authority, sole_voter_consent, uplinks, vip_handover,
 };
 use crate::crash_guard::Guard;
 use crate::data_path::DataPath;
@@ -597,6 +597,10 @@ impl<'a> Wiring<'a> {
                 stop(),
             )),
         );
+        if telemetry.exports_traces() {
+            let task = release_trace::run(self.fleet(), telemetry.tracer(), stop());
+            spawn.spawn_task("release traces", self.when_director_or_voter(task));
+        }
         let prober = failover_readiness::Prober {
             fleet: self.fleet(),
             config: self.local_node.current_config.clone(),

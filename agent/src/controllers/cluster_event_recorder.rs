@@ -14,8 +14,7 @@ use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::{
-    ClusterSample, Fact, FailureTracker, Kind, Leadership, MonitoredComponent, NodeMonitor,
-    OutageStarts,
+    ClusterSample, Fact, FailureTracker, Leadership, MonitoredComponent, NodeMonitor, OutageStarts,
 };
 use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::health_probes::HealthView;
@@ -28,14 +27,16 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, Span};
 
 use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::fleet_service_health::path_faults_by_service;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::trial_groups::trial_facts;
-use crate::lease::{Tenure, format_vips};
+use crate::lease::Tenure;
 use crate::raft::RaftStatus;
+use crate::telemetry::propagate;
 
 /// Interval between evaluations of locally available state.
 const LOCAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -238,9 +239,9 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
         return;
     }
     let facts = join_all(facts.into_iter().map(|fact| with_reason(fleet, &state, fact))).await;
-    match fleet.serving.submit(Command::Seen(facts)).await {
-        Ok(()) => log_takeovers(&fleet.serving.state(), state.events().reported_state().last),
-        Err(error) => tracing::debug!(%error, "cannot commit events, retrying"),
+    let span = planned_move_span(fleet, &facts);
+    if let Err(error) = fleet.serving.submit(Command::Seen(facts)).instrument(span).await {
+        tracing::debug!(%error, "cannot commit events, retrying");
     }
 }
 
@@ -277,16 +278,21 @@ fn prepend_reason(first: String, reason: &mut String) {
     reason.insert_str(0, &(first + separator));
 }
 
-/// Logs the moves after event number `last`. Unlike the lease thread, an event knows why the previous holder lost its
-/// VIPs.
-fn log_takeovers(state: &State, last: u64) {
-    for event in state.events().after(last).filter(|event| event.kind == Kind::VipsMoved) {
-        let set = SetName::new(&event.failover_set);
-        let vips = format_vips(state.document().groups_in(&set));
-        if !vips.is_empty() {
-            tracing::info!(vips, "{event}");
+/// Returns a span that puts the event of a planned move into the trace of its handover.
+fn planned_move_span(fleet: &FleetHandle, facts: &[Fact]) -> Span {
+    let handover = facts.iter().find_map(|fact| {
+        if let Fact::Holds { node, .. } = fact {
+            fleet.failover_traces.handover_to(&SetName::DEFAULT, *node)
+        } else if let Fact::HoldsSet { set, node, .. } = fact {
+            fleet.failover_traces.handover_to(set, *node)
+        } else {
+            None
         }
-    }
+    });
+    let Some(handover) = handover else { return Span::none() };
+    let span = tracing::info_span!("failover.record");
+    propagate::set_parent(&span, &handover.traceparent);
+    span
 }
 
 /// Returns the failing discovery sources, registries, notification targets and replicas, each with the reason.

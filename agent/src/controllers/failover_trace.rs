@@ -1,14 +1,16 @@
 //! Emits one trace for each failover to this node, from the timestamps that the lease thread recorded.
+//!
+//! A planned failover continues the trace of the previous holder's handover.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use lvsmesh_core::events::Kind;
+use lvsmesh_core::events::{Event, Kind};
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use opentelemetry::KeyValue;
-use opentelemetry::trace::{Span as _, TraceContextExt as _, Tracer as _};
+use opentelemetry::trace::{Link, Span as _, TraceContextExt as _, Tracer as _};
 use opentelemetry_sdk::trace::SdkTracer;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -16,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::fleet::handle::FleetHandle;
 use crate::lease::{Takeover, format_vips};
+use crate::telemetry::propagate;
 
 /// Maximum wait for a failover's event, whose reason may need a call to the previous holder.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,22 +38,22 @@ pub async fn run(fleet: FleetHandle, tracer: SdkTracer, shutdown: CancellationTo
             }
             let (fleet, tracer, shutdown) = (fleet.clone(), tracer.clone(), shutdown.clone());
             tasks.spawn(async move {
-                let reason = shutdown.run_until_cancelled(recorded_reason(&fleet, &set)).await;
-                emit_trace(&fleet, &tracer, &set, takeover, reason.flatten().unwrap_or_default());
+                let event = shutdown.run_until_cancelled(recorded_event(&fleet, &set)).await;
+                emit_trace(&fleet, &tracer, &set, takeover, event.flatten());
             });
         }
     }
     tasks.join_all().await;
 }
 
-/// Waits for the event that names this node as the holder of `set`, and returns its reason.
-async fn recorded_reason(fleet: &FleetHandle, set: &SetName) -> Option<String> {
+/// Waits for the event that names this node as the holder of `set`.
+async fn recorded_event(fleet: &FleetHandle, set: &SetName) -> Option<Event> {
     let (mut served, name) = (fleet.serving.subscribe(), fleet.identity.name.as_str());
     let recorded =
         served.wait_for(|it| it.state.events().reported_state().current_holder(set) == Some(name));
     let state = timeout(EVENT_TIMEOUT, recorded).await.ok()?.ok()?.state.clone();
     let mut moves = state.events().all().filter(|it| it.kind == Kind::VipsMoved);
-    moves.rfind(|it| SetName::new(&it.failover_set) == *set).map(|it| it.reason.clone())
+    moves.rfind(|it| SetName::new(&it.failover_set) == *set).cloned()
 }
 
 fn emit_trace(
@@ -58,27 +61,33 @@ fn emit_trace(
     tracer: &SdkTracer,
     set: &SetName,
     takeover: Takeover,
-    reason: String,
+    event: Option<Event>,
 ) {
     let Takeover { from, released, beat, free, won, claimed, announced } = takeover;
     let (now, wall_now) = (raw_now(), SystemTime::now());
     let to_wall_time = |instant: Mono| wall_now - now.since(instant);
+    let parent = fleet.failover_traces.take_handover(set, from, fleet.identity.id);
+    let parent = propagate::to_context(&parent.unwrap_or_default());
+    let event_span = event.as_ref().and_then(|it| fleet.raft.event_logger.span_of_move(it));
+    let links = event_span.filter(|it| it.trace_id() != parent.span().span_context().trace_id());
     let from =
         fleet.applied_state().member(from).map_or_else(|| from.to_string(), |it| it.name.clone());
     let attributes = [
         KeyValue::new("from", from.clone()),
         KeyValue::new("to", fleet.identity.name.clone()),
         KeyValue::new("cause", if released { "released" } else { "silent" }),
-        KeyValue::new("reason", reason),
+        KeyValue::new("reason", event.map(|it| it.reason).unwrap_or_default()),
         KeyValue::new("set", set.to_string()),
         KeyValue::new("vips", format_vips(fleet.applied_state().document().groups_in(set))),
     ];
     let root = tracer
         .span_builder("failover")
         .with_start_time(to_wall_time(beat))
+        .with_links(links.map(Link::with_context).into_iter().collect())
         .with_attributes(attributes);
-    let empty_context = opentelemetry::Context::new();
-    let root = empty_context.with_span(root.start_with_context(tracer, &empty_context));
+    let root = parent.with_span(root.start_with_context(tracer, &parent));
+    let traceparent = propagate::to_traceparent(&root);
+    fleet.failover_traces.record_takeover(set, &takeover, traceparent);
     for (name, started_at, ended_at) in [
         ("failover.detect", beat, free),
         ("failover.elect", free, won),
@@ -89,6 +98,7 @@ fn emit_trace(
         step.start_with_context(tracer, &root).end_with_timestamp(to_wall_time(ended_at));
     }
     root.span().end_with_timestamp(to_wall_time(announced));
+    let _for_the_log_record = root.clone().attach();
     tracing::info!(
         from,
         %set,

@@ -25,11 +25,13 @@ use lvsmesh_proto::internal::v1::{SelfResponse, SyncLogRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::Code;
+use tracing::Instrument as _;
 
 use crate::config::Config;
 use crate::fleet::call_error::CallError;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::failover_readiness::FailoverReadiness;
+use crate::fleet::failover_traces::handover_span;
 use crate::fleet::fleet_view;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
@@ -191,8 +193,22 @@ fn new_handover_state_machine(fleet: &FleetHandle, to: NodeId, route: Route) -> 
     failover::Handover::new(raw_now(), to, route, fleet.raft.status.borrow().voters.len())
 }
 
-/// Drives the handover state machine until this node may step down. Returns the next leader.
+/// Prepares a handover within its span, until this node may step down. Returns the next leader.
 async fn prepare_handover(
+    fleet: &FleetHandle,
+    machine: failover::Handover,
+    target: &Member,
+    trigger: Trigger<'_>,
+) -> Result<NodeId, CallError> {
+    if !fleet.serving.is_holder() {
+        return drive_handover(fleet, machine, target, trigger).await;
+    }
+    let span = handover_span(&SetName::DEFAULT, &target.name, &trigger.reason(&target.name));
+    span.in_scope(|| fleet.record_set_handover(&SetName::DEFAULT, target.id, String::new()));
+    drive_handover(fleet, machine, target, trigger).instrument(span).await
+}
+
+async fn drive_handover(
     fleet: &FleetHandle,
     mut machine: failover::Handover,
     target: &Member,
@@ -320,6 +336,7 @@ fn handover_facts(holder: Option<NodeId>, reason: String) -> Vec<Fact> {
 /// Replaces the reason of a failed handover with an expired one, so that a later takeover does not report it. Does not
 /// wait for the commit.
 fn withdraw_handover_reason(fleet: &FleetHandle) {
+    fleet.withdraw_set_handover(&SetName::DEFAULT);
     let is_leader = fleet.raft.status.borrow().leading;
     if is_leader && fleet.applied_state().allows(Feature::Events) {
         let raft = fleet.raft.clone();

@@ -13,6 +13,7 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;
 
 use super::failback_handle::FailbackHandle;
+use super::failover_traces::FailoverTraces;
 use super::leader_forwarding::Leader;
 use super::removal_detection::MembershipState;
 use super::served_state::ServedState;
@@ -66,6 +67,7 @@ pub struct FleetHandle {
     pub reports: StatusReports,
     pub(crate) failback: FailbackHandle,
     pub(crate) set_handovers: SetHandovers,
+    pub(crate) failover_traces: FailoverTraces,
 }
 
 impl FleetHandle {

@@ -273,7 +273,12 @@ impl ServedState {
         }
         let mut view = State::clone(&self.served_state_tx.borrow().state);
         let number = journal.next_number();
+        let last_event = view.events().reported_state().last;
         journal.push(&base_state.state, &mut view, unix_ms(), command);
+        let scope =
+            self.is_leader_or_any_holder().then(|| self.authority.borrow().scope(view.document()));
+        let is_own = |event: &Event| scope.as_ref().is_some_and(|it| it.has_event(event));
+        self.raft.event_logger.log_uncommitted(&view, last_event, is_own);
         self.served_state_tx.send_replace(Applied { state: Arc::new(view), ..Applied::default() });
         Ok(number)
     }

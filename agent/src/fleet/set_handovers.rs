@@ -1,4 +1,4 @@
-//! The reasons for planned moves of named failover sets.
+//! The reasons for planned moves of named failover sets, and the traces of all planned moves.
 //!
 //! Only a set's holder knows why it hands over, but another node may record the event, by which time the holder may
 //! have stopped. The holder therefore tells every voter beforehand. The move does not wait for that.
@@ -9,12 +9,14 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, HandoverNotice};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::handle::FleetHandle;
+use crate::telemetry::propagate;
 
 /// Maximum time between a notice and the move whose event uses its reason.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(30);
@@ -23,6 +25,7 @@ const NOTICE_LIFETIME: Duration = Duration::from_secs(30);
 struct Notice {
     to: NodeId,
     reason: String,
+    traceparent: String,
     noted_at: Instant,
     /// Whether this node is the holder, and has not told the voters yet.
     is_unsent: bool,
@@ -34,7 +37,8 @@ pub(crate) struct SetHandovers(watch::Sender<BTreeMap<SetName, Notice>>);
 
 impl SetHandovers {
     fn insert(&self, set: SetName, to: NodeId, reason: String, is_unsent: bool) {
-        let notice = Notice { to, reason, noted_at: Instant::now(), is_unsent };
+        let traceparent = if is_unsent { propagate::current_traceparent() } else { String::new() };
+        let notice = Notice { to, reason, traceparent, noted_at: Instant::now(), is_unsent };
         self.0.send_modify(|notices| {
             notices.insert(set, notice);
         });
@@ -65,7 +69,14 @@ impl SetHandovers {
             for (set, notice) in notices.iter_mut().filter(|(_, notice)| notice.is_unsent) {
                 notice.is_unsent = false;
                 let (set, reason) = (set.as_str().to_owned(), notice.reason.clone());
-                requests.push(HandoverNotice { from: from.0, to: notice.to.0, set, reason });
+                let traceparent = notice.traceparent.clone();
+                requests.push(HandoverNotice {
+                    from: from.0,
+                    to: notice.to.0,
+                    set,
+                    reason,
+                    traceparent,
+                });
             }
             false
         });
@@ -74,16 +85,34 @@ impl SetHandovers {
 }
 
 impl FleetHandle {
-    /// Records why this node is about to hand the named `set` to node `to`, for the event of that move.
+    /// Records why this node is about to hand `set` to node `to`, for the event of that move, and that the move belongs
+    /// to the current trace.
     pub(crate) fn record_set_handover(&self, set: &SetName, to: NodeId, reason: String) {
-        self.set_handovers.insert(set.clone(), to, reason, true);
+        // The default set's reason travels in the log. An agent without failover sets would misread the notice.
+        let is_useful =
+            self.failover_traces.is_exported && self.applied_state().allows(Feature::FailoverSets);
+        if is_useful || !set.is_default() {
+            let traceparent = propagate::current_traceparent();
+            self.failover_traces.record_handover(set, self.identity.id, to, traceparent);
+            self.set_handovers.insert(set.clone(), to, reason, true);
+        }
+    }
+
+    /// Replaces the notice of a failed handover, so that a later failover does not use its reason or trace.
+    pub(crate) fn withdraw_set_handover(&self, set: &SetName) {
+        self.record_set_handover(set, self.identity.id, String::new());
     }
 
     /// Stores another holder's notice. Ignores a set that the document does not have.
     pub(crate) fn handle_handover_notice(&self, request: HandoverNotice) {
-        let set = SetName::new(&request.set);
-        if self.applied_state().document().named_sets().any(|known| *known == set) {
-            self.set_handovers.insert(set, NodeId(request.to), request.reason, false);
+        let (set, from, to) =
+            (SetName::new(&request.set), NodeId(request.from), NodeId(request.to));
+        let is_named = self.applied_state().document().named_sets().any(|known| *known == set);
+        if is_named || set.is_default() {
+            self.failover_traces.record_handover(&set, from, to, request.traceparent);
+        }
+        if is_named {
+            self.set_handovers.insert(set, to, request.reason, false);
         }
     }
 

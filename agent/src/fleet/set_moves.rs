@@ -5,7 +5,9 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::vip_engine::internal::MoveError;
 use lvsmesh_proto::internal::v1::AnnounceRequest;
 use tokio::time::timeout;
+use tracing::Instrument as _;
 
+use super::failover_traces::handover_span;
 use super::handle::FleetHandle;
 use crate::lease::format_vips;
 use crate::transport::channels::one_line;
@@ -28,18 +30,21 @@ impl FleetHandle {
         let state = self.applied_state();
         let name = state.member(to).ok_or(MoveError::InvalidTarget)?.name.clone();
         let vips = format_vips(state.document().groups_in(set));
-        tracing::info!(%set, to = name, vips, reason, "handing over the failover set");
-        self.record_set_handover(set, to, reason);
-        let result = self.lease.inputs.move_set(set.clone(), to).await;
-        match result {
-            Ok(()) => tracing::info!(%set, to = name, vips, "handed over the failover set"),
-            Err(error) => {
-                // Replace the notice, so that a later failover does not report its reason.
-                self.record_set_handover(set, self.identity.id, String::new());
-                tracing::warn!(%set, to = name, %error, "cannot hand over the failover set");
+        let span = handover_span(set, &name, &reason);
+        let handover = async {
+            tracing::info!(%set, to = name, vips, reason, "handing over the failover set");
+            self.record_set_handover(set, to, reason);
+            let result = self.lease.inputs.move_set(set.clone(), to).await;
+            match result {
+                Ok(()) => tracing::info!(%set, to = name, vips, "handed over the failover set"),
+                Err(error) => {
+                    self.withdraw_set_handover(set);
+                    tracing::warn!(%set, to = name, %error, "cannot hand over the failover set");
+                }
             }
-        }
-        result
+            result
+        };
+        handover.instrument(span).await
     }
 
     /// Tells the director `to` to keep `set` instead of failing back. A director that misses the notification still

@@ -13,7 +13,7 @@ use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
 
 use super::advert_mismatch::Reason;
-use super::failover_timing::Takeover;
+use super::failover_timing::{Release, Takeover};
 use crate::telemetry::peak_gauge::Peak;
 
 /// Statistics of the lease thread since the agent started. Any thread may read them.
@@ -69,6 +69,8 @@ pub struct Counters {
     pub lag: Peak,
     /// For each failover set: how often this node has taken it over from another director, and the latest timestamps.
     pub(crate) failovers: watch::Sender<BTreeMap<SetName, (u64, Takeover)>>,
+    /// For each failover set: the end of this node's last tenure.
+    pub(crate) last_releases: watch::Sender<BTreeMap<SetName, Release>>,
     /// The loss of heartbeats on the link to each voter that has answered this node in the last half minute.
     pub(crate) link_loss: watch::Sender<BTreeMap<NodeId, LinkLoss>>,
     pub(crate) probe_senders: ProbeSenders,

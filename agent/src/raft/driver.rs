@@ -36,6 +36,7 @@ use super::state_machine::StateMachine;
 use super::status::{Applied, RaftStatus};
 use super::storage::{FIRST_TERM, LogStore, StoreError};
 use super::transport::MAX_BATCH_BYTES;
+use crate::telemetry::event_logger::EventLogger;
 
 /// Ticks that a non-voter processes per wakeup. It neither votes nor sends heartbeats, and most nodes of a large fleet
 /// are non-voters.
@@ -140,9 +141,10 @@ where
     }
     let (state_tx, state_rx) = watch::channel(Applied::default());
     let (status_tx, status_rx) = watch::channel(RaftStatus::default());
+    let event_logger = EventLogger::default();
     let mut driver = Driver {
         node,
-        state_machine: StateMachine::default(),
+        state_machine: StateMachine::new(proposer, event_logger.clone()),
         applied_index,
         inbox: receiver,
         outbound,
@@ -172,8 +174,15 @@ where
     let (leader_seen_at, write_monitor) =
         (Arc::clone(&driver.leader_seen_at), Arc::clone(&driver.write_monitor));
     driver.node.retry_writes(Arc::clone(&write_monitor).retry_handler(driver.status_tx.clone()));
-    let handle =
-        RaftHandle::new(state_rx, status_rx, voted_before, sender, leader_seen_at, write_monitor);
+    let handle = RaftHandle::new(
+        state_rx,
+        status_rx,
+        voted_before,
+        sender,
+        leader_seen_at,
+        write_monitor,
+        event_logger,
+    );
     let thread = std::thread::Builder::new()
         .name("raft".to_owned())
         .spawn(move || driver.run())

@@ -19,10 +19,12 @@ use raft::eraftpb::Message;
 use tokio::sync::{Notify, oneshot, watch};
 use tracing::{Instrument, info_span};
 
+use super::command_name::command_name;
 use super::disk_health::WriteMonitor;
 use super::error::{BadBatch, ProposeError};
 use super::inbox::{DirectWrite, Directive, Inbox, Job};
 use super::status::{Applied, RaftStatus};
+use crate::telemetry::event_logger::EventLogger;
 use crate::telemetry::propagate;
 use crate::transport::authenticator::Authenticator;
 
@@ -46,6 +48,7 @@ pub struct RaftHandle {
     /// Whether this node may have voted or led before the agent started, and so may have made lease promises that it
     /// has no record of.
     pub voted_before: bool,
+    pub(crate) event_logger: EventLogger,
     inbox: Inbox,
     leader_seen_at: Arc<AtomicU64>,
     write_monitor: Arc<WriteMonitor>,
@@ -62,12 +65,14 @@ impl RaftHandle {
         inbox: Inbox,
         leader_seen_at: Arc<AtomicU64>,
         write_monitor: Arc<WriteMonitor>,
+        event_logger: EventLogger,
     ) -> Self {
         let peer_reported_addresses = Arc::new(watch::Sender::default());
         Self {
             state,
             status,
             voted_before,
+            event_logger,
             inbox,
             leader_seen_at,
             write_monitor,
@@ -128,7 +133,7 @@ impl RaftHandle {
             self.inbox.send(Job::Propose { request, data, reply });
             wait_for_reply(reply_rx).await
         };
-        proposal.instrument(info_span!("raft.propose")).await
+        proposal.instrument(info_span!("raft.propose", command = command_name(&command))).await
     }
 
     /// Proposes a single membership change and waits until it is applied locally. This node must be the leader. A
@@ -318,7 +323,15 @@ impl RaftHandle {
         let (_, state) = watch::channel(applied);
         let (_, status) = watch::channel(RaftStatus::default());
         let (inbox, _) = super::inbox::new_inbox(1);
-        Self::new(state, status, false, inbox, Arc::default(), Arc::default())
+        Self::new(
+            state,
+            status,
+            false,
+            inbox,
+            Arc::default(),
+            Arc::default(),
+            EventLogger::default(),
+        )
     }
 }
 

@@ -14,6 +14,7 @@ use tracing::info_span;
 use super::error::RaftError;
 use super::node::Committed;
 use super::status::Applied;
+use crate::telemetry::event_logger::{EntryOrigin, EventLogger};
 use crate::telemetry::propagate;
 
 /// Number of log entries between checkpoints. The last state before each multiple of this number is kept.
@@ -23,6 +24,9 @@ const CHECKPOINT_INTERVAL: u64 = 64;
 #[derive(Debug, Default)]
 pub(super) struct StateMachine {
     state: State,
+    /// The ID in the entries that this process has proposed.
+    proposer_id: u64,
+    event_logger: EventLogger,
     traceparent: String,
     revision_traceparent: String,
     /// Up to two earlier states, oldest first, taken at the same log indexes on all nodes so that they can be compared.
@@ -37,11 +41,16 @@ pub(super) struct StateMachine {
 }
 
 impl StateMachine {
+    pub(super) fn new(proposer_id: u64, event_logger: EventLogger) -> Self {
+        Self { proposer_id, event_logger, ..Self::default() }
+    }
+
     /// Replaces the state with a snapshot.
     pub(super) fn restore(&mut self, index: u64, data: &[u8]) -> Result<(), RaftError> {
         let state = convert::decode_snapshot(data)
             .map_err(|source| RaftError::Snapshot { index, source })?;
-        *self = Self { state, snapshot_index: index, ..Self::default() };
+        let empty = Self::new(self.proposer_id, self.event_logger.clone());
+        *self = Self { state, snapshot_index: index, ..empty };
         Ok(())
     }
 
@@ -56,7 +65,16 @@ impl StateMachine {
         Ok(span.in_scope(|| {
             self.traceparent = propagate::current_traceparent();
             let previous_revision = self.state.revision();
+            let last_event = self.state.events().reported_state().last;
+            let origin = if entry.proposer != self.proposer_id {
+                EntryOrigin::OtherNode
+            } else if matches!(entry.command, Command::Merge(_)) {
+                EntryOrigin::Journal
+            } else {
+                EntryOrigin::ThisNode
+            };
             let outcome = self.execute(committed, entry.unix_ms, entry.command, cpu_time_before);
+            self.event_logger.log_committed(&self.state, last_event, origin);
             if self.state.revision() != previous_revision {
                 span.record("revision", self.state.revision());
                 self.revision_traceparent.clone_from(&self.traceparent);

@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 
+use opentelemetry::Context;
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -16,9 +17,19 @@ const TRACEPARENT: &str = "traceparent";
 /// The current span as a W3C `traceparent`; empty if there is no trace to continue.
 #[must_use]
 pub fn current_traceparent() -> String {
+    to_traceparent(&Span::current().context())
+}
+
+pub(crate) fn to_traceparent(context: &Context) -> String {
     let mut carrier = HashMap::new();
-    TraceContextPropagator::new().inject_context(&Span::current().context(), &mut carrier);
+    TraceContextPropagator::new().inject_context(context, &mut carrier);
     carrier.remove(TRACEPARENT).unwrap_or_default()
+}
+
+/// Returns a context with the span in `traceparent`, or without a span if that is empty or malformed.
+pub(crate) fn to_context(traceparent: &str) -> Context {
+    let carrier = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
+    TraceContextPropagator::new().extract_with_context(&Context::new(), &carrier)
 }
 
 /// Makes `span` a child of the possibly remote span in `traceparent`. Must be called before `span` is first entered. An

@@ -1,4 +1,4 @@
-//! Each failover is one event, one count in Prometheus and one trace at a collector.
+//! Each failover is one event, one log line, one count in Prometheus and one trace at a collector.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -56,6 +56,21 @@ fn assert_each_failover_is_reported_once(no_quorum: &str, set: &str) {
         eventually(&query, TIMEOUT, || prometheus.count_series(&query).filter(|found| *found == 1));
         let events = fleet.ctl_via(to).run(&["events"]).expect_success();
         assert_eq!(events.matches("moved from").count(), count, "{events}");
+        // A node that returns to a pair as its leader may record an event of its own, which lacks the reason.
+        let logged = eventually("the move is logged", TIMEOUT, || {
+            let mut logs = receiver.logs();
+            logs.retain(|it| it.message.contains("moved from") && it.message.contains(reason));
+            Some(logs).filter(|it| !it.is_empty())
+        });
+        assert_eq!(logged.len(), 1, "{logged:#?}");
+        last.trace.clone()
+    };
+    let wait_for_spans = |trace: String, names: &[&str]| {
+        for name in names {
+            eventually(&format!("the failover's trace has a span {name}"), TIMEOUT, || {
+                receiver.spans().into_iter().find(|it| it.trace == trace && it.name == *name)
+            });
+        }
     };
     eventually("the first holder is recorded", TIMEOUT, || {
         let held = if set == "default" { String::new() } else { format!(" failover set {set}") };
@@ -63,10 +78,16 @@ fn assert_each_failover_is_reported_once(no_quorum: &str, set: &str) {
     });
     run(&fleet, "node can-stop lvs-1");
     run(&fleet, "failover --vip web --to lvs-2");
-    assert_reported(&fleet, 1, LVS_2.0, "released", "requested by");
+    wait_for_spans(
+        assert_reported(&fleet, 1, LVS_2.0, "released", "requested by"),
+        &["lvsctl failover", "api.failover", "failover.handover", "failover.release"],
+    );
 
     std::fs::write(&item, "1").expect("the directory is writable");
-    assert_reported(&fleet, 2, LVS_1.0, "released", "/app contains 1");
+    wait_for_spans(
+        assert_reported(&fleet, 2, LVS_1.0, "released", "/app contains 1"),
+        &["failover.release"],
+    );
     std::fs::write(&item, "0").expect("the directory is writable");
     run(&fleet, "node can-stop lvs-1");
 

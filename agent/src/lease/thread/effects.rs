@@ -125,6 +125,7 @@ impl LeaseThread {
                     reason,
                     "holding"
                 );
+                self.record_lease_change(None);
             }
             // Nothing to do: each emission checks the lease itself.
             LeaseEffect::Extend { .. } => {}
@@ -135,6 +136,7 @@ impl LeaseThread {
                 self.outputs.counters.lapses.add();
             }
             LeaseEffect::Release { epoch, why } => {
+                self.record_lease_change(Some(why));
                 let silent = self.take_time_since_lease_expiry();
                 tracing::info!(
                     epoch,

@@ -1,5 +1,6 @@
-//! Counts this node's tenures, and publishes each failover to it once.
+//! Counts this node's tenures, and publishes each failover to or from it once.
 
+use lvsmesh_core::lease::Loss;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::vip_engine::internal::{Engine, Group, GroupEffect, GroupId};
 
@@ -19,7 +20,8 @@ impl LeaseThread {
             Tenure::Holding { .. } if was_holder => {}
             Tenure::Holding { .. } => {
                 let has_vips = groups_in(&self.engine, set).next().is_some();
-                recorder.record_holding(self.engine.last_holder_sign(set).filter(|_| has_vips));
+                recorder
+                    .record_holding(now, self.engine.last_holder_sign(set).filter(|_| has_vips));
             }
             Tenure::Preparing { .. } => {
                 // A holder that gets its lease back keeps its VIPs meanwhile.
@@ -44,9 +46,25 @@ impl LeaseThread {
         }
     }
 
-    /// Publishes the failovers whose groups are all claimed or blocked.
+    /// Records that the lease has ended with `loss`, or else that it has begun.
+    pub(super) fn record_lease_change(&mut self, loss: Option<Loss>) {
+        let ended_at = self.outputs.lapsed_since.unwrap_or_else(|| self.clock.now());
+        if let Some(recorder) = self.outputs.takeover_recorders.get_mut(&SetName::DEFAULT) {
+            match loss {
+                Some(loss) => recorder.release.record_lease_loss(ended_at, loss),
+                None => recorder.release.forget_reasons(),
+            }
+        }
+    }
+
+    /// Publishes the tenures that have ended, and the failovers whose groups are all claimed or blocked.
     pub(super) fn publish_takeover_timing(&mut self) {
         for (set, recorder) in &mut self.outputs.takeover_recorders {
+            if let Some(release) = recorder.release.finish() {
+                self.outputs.counters.last_releases.send_modify(|by_set| {
+                    by_set.insert(set.clone(), release);
+                });
+            }
             if recorder.is_taking_over()
                 && !groups_in(&self.engine, set).any(Group::is_about_to_claim)
                 && let Some(takeover) = recorder.finish(self.clock.now())

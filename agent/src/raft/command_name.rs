@@ -1,0 +1,54 @@
+//! Names of commands, for the attribute `command` of the span `raft.propose`.
+
+use lvsmesh_core::command::Command;
+use lvsmesh_core::events::Fact;
+
+pub(super) fn command_name(command: &Command) -> &'static str {
+    match command {
+        Command::Asked { command: Some(inner), .. } => command_name(inner),
+        Command::Seen(facts) => facts.last().map_or("events", fact_name),
+        Command::Apply(_) | Command::Amend(_) | Command::Try(_) => "apply",
+        Command::Trial { .. } => "confirm",
+        Command::Admit(_) | Command::Enrol(_) => "join",
+        Command::Remove { .. } => "remove-node",
+        Command::CreateToken { .. } => "create-token",
+        Command::RevokeToken { .. } => "revoke-token",
+        Command::Ready(_) | Command::Reports(_) => "readiness",
+        Command::Health(_) => "health",
+        Command::Suspect(_) => "suspect",
+        Command::Shares(_) => "slow-start",
+        Command::Ratings(_) => "dynamic-weights",
+        Command::Discovered(_) => "discovery",
+        Command::Drain { .. } | Command::Rebooted { .. } => "drain",
+        Command::DrainDirector { .. } => "drain-director",
+        Command::Override { .. } | Command::EndOverrides { .. } => "override",
+        Command::Authority(_) => "rotate-ca",
+        Command::LeaseKey(_) => "rotate-lease-key",
+        Command::AddOperator { .. } => "add-operator",
+        Command::RevokeOperator { .. } => "revoke-operator",
+        Command::Asked { command: None, .. } => "audit",
+        Command::Routes { .. } => "routes",
+        Command::Finalize { .. } => "finalize-upgrade",
+        Command::SetFleetId(_) => "fleet-id",
+        Command::Merge(_) => "merge",
+    }
+}
+
+const fn fact_name(fact: &Fact) -> &'static str {
+    match fact {
+        Fact::Holds { .. } | Fact::HoldsSet { .. } => "vips-moved",
+        Fact::Unheld { .. } | Fact::SetUnheld { .. } => "vips-lost",
+        Fact::TrialServed { .. } => "trial-vip-moved",
+        Fact::Yields { .. } => "handover",
+        Fact::Silent(_) => "node-lost",
+        Fact::Answers(_) => "node-back",
+        Fact::Differs { .. } => "directors-disagree",
+        Fact::Agrees(_) => "directors-agree",
+        Fact::Repaired { .. } => "drift-repaired",
+        Fact::Ends { .. } => "certificate-ends",
+        Fact::Regained { .. } => "no-quorum",
+        Fact::Fails { .. } => "component-failed",
+        Fact::Works(_) => "component-back",
+        Fact::Sending { .. } | Fact::Sent { .. } => "notification",
+    }
+}
