@@ -36,7 +36,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         r#"skip_serializing_if = "String::is_empty""#,
         "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message \
         Event.target FailoverResponse.failover_set Revision.from NodeStatus.sign_of_life \
-        NodeStatus.unready VipStatus.verdict \
+        NodeStatus.unready NodeStatus.web_ui VipStatus.verdict \
         Event.failover_set VipStatus.failover_set",
     ),
     (

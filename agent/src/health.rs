@@ -10,6 +10,7 @@ mod connect;
 mod conntrack_drops;
 mod hinted_probes;
 pub(crate) mod hints;
+pub(crate) mod last_checks;
 pub(crate) mod on_demand;
 mod pending_results;
 mod probe;
@@ -108,6 +109,7 @@ async fn run_checks<P: Proposer>(
     let mut proposals = JoinSet::new();
     let (mut requests, mut requested_probes) =
         (checks.resources.on_demand.open_queue(), JoinSet::new());
+    let mut result_requests = checks.resources.last_checks.open_queue();
     let (mut flush_at, mut publish_at) = (Instant::now(), Instant::now());
     state.mark_changed();
     loop {
@@ -144,6 +146,7 @@ async fn run_checks<P: Proposer>(
                 let state = state.borrow().state.clone();
                 requested_probes.spawn(request.prepare(&checks, &state));
             }
+            Some(request) = result_requests.recv() => request.answer(&checks),
             () = sleep_until(publish_at), if checks.progress.is_stale() => {
                 checks.progress.publish(&checks.scheduler);
                 publish_at = Instant::now() + PROGRESS_INTERVAL;

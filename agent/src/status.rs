@@ -265,7 +265,7 @@ fn member_status(
 ) -> v1::NodeStatus {
     let base = base_node_status(member.id, &member.name, Some(member), raft);
     match response {
-        Some(Ok(SelfResponse { status: Some(reported), .. })) => v1::NodeStatus {
+        Some(Ok(SelfResponse { status: Some(reported), page, .. })) => v1::NodeStatus {
             // The name, roles, addresses and Raft role come from this node's state. The rest comes from the member's
             // response.
             id: base.id,
@@ -274,6 +274,7 @@ fn member_status(
             raft: base.raft,
             addresses: base.addresses,
             reachable: true,
+            web_ui: page.clone(),
             ..reported.clone()
         },
         Some(Ok(_) | Err(_)) | None => base,

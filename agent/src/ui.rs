@@ -7,9 +7,12 @@
 //! | `/login` | a login token | Consumes the token and sets a session cookie |
 //! | `/stream` | a session cookie | Fleet status, traffic and events, as server-sent events |
 //! | `/then?at=MS` | a session cookie | Fleet status at a past time |
+//! | `/checks?pool=NAME&server=ADDRESS:PORT` | a session cookie | The latest results of a real server's health checks |
 
 mod access_control;
 pub mod certificate;
+mod check_results;
+mod downtime;
 mod event_stream;
 mod listener;
 pub(crate) mod login_link;
@@ -68,6 +71,7 @@ fn router(ui: WebUi) -> Router {
     Router::new()
         .route("/stream", get(event_stream::get_event_stream))
         .route("/then", get(get_past_status))
+        .route("/checks", get(check_results::get_check_results))
         .route("/who", get(get_current_user))
         .route("/login", post(login))
         .route("/", static_file(HTML, include_str!("ui/assets/page.html")))
@@ -76,6 +80,8 @@ fn router(ui: WebUi) -> Router {
         .route("/details.js", static_file(SCRIPT, include_str!("ui/assets/details.js")))
         .route("/directors.js", static_file(SCRIPT, include_str!("ui/assets/directors.js")))
         .route("/summary.js", static_file(SCRIPT, include_str!("ui/assets/summary.js")))
+        .route("/filter.js", static_file(SCRIPT, include_str!("ui/assets/filter.js")))
+        .route("/servers.js", static_file(SCRIPT, include_str!("ui/assets/servers.js")))
         .route("/flow.js", static_file(SCRIPT, include_str!("ui/assets/flow.js")))
         .route("/time.js", static_file(SCRIPT, include_str!("ui/assets/time.js")))
         .route("/words.js", static_file(SCRIPT, include_str!("ui/assets/words.js")))

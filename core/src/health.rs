@@ -101,6 +101,8 @@ pub struct Check {
     consecutive_successes: u32,
     /// `None` while a probe is in flight.
     next_probe_at: Option<Mono>,
+    /// The latest probe's result, and when it arrived.
+    last_result: Option<(Mono, Result<(), String>)>,
 }
 
 impl Check {
@@ -121,6 +123,7 @@ impl Check {
             consecutive_failures: 0,
             consecutive_successes: 0,
             next_probe_at: Some(first_probe_at),
+            last_result: None,
         }
     }
 
@@ -144,6 +147,13 @@ impl Check {
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         self.next_probe_at
+    }
+
+    /// Returns the latest probe's result, and when it arrived. It may differ from the health while retries remain.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn last_result(&self) -> Option<&(Mono, Result<(), String>)> {
+        self.last_result.as_ref()
     }
 
     pub(crate) fn reschedule(&mut self, due: Mono) {
@@ -175,10 +185,11 @@ impl Check {
         if self.next_probe_at.is_some() && !confirms_state {
             return;
         }
-        match result {
+        match &result {
             Ok(()) => self.record_success(now),
-            Err(failure) => self.record_failure(&failure, now),
+            Err(failure) => self.record_failure(failure, now),
         }
+        self.last_result = Some((now, result));
     }
 
     fn record_success(&mut self, now: Mono) {

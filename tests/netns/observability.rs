@@ -10,5 +10,6 @@ mod stalls;
 mod trace;
 mod watching;
 mod web_ui;
+mod web_ui_on_call;
 mod web_ui_pair;
 mod web_ui_traffic;

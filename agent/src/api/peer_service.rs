@@ -230,6 +230,13 @@ impl Peer for PeerService {
         Ok(Response::new(self.handles.fleet.local.status()))
     }
 
+    async fn last_checks(
+        &self,
+        request: Request<wire::LastChecksRequest>,
+    ) -> Result<Response<wire::LastChecksResponse>, Status> {
+        Ok(Response::new(self.handles.ui.last_checks.read(request.into_inner()).await))
+    }
+
     async fn hash_state(
         &self,
         request: Request<wire::HashStateRequest>,

@@ -31,6 +31,7 @@ use crate::fleet::local_service_health::ObserverSenders;
 use crate::fleet::removal_detection::{self, MembershipCheck};
 use crate::fleet::status_reports;
 use crate::health::hints::{self, Hints};
+use crate::health::last_checks::LastChecks;
 use crate::health::on_demand::OnDemandChecks;
 use crate::health::{self, slow_start};
 use crate::lease::LeaseCommand;
@@ -149,6 +150,7 @@ impl<'a> Wiring<'a> {
             ui: WebUi {
                 fleet: fleet.clone(),
                 kernel: kernel_reader.clone(),
+                last_checks: LastChecks::default(),
                 sessions,
                 requires_login: local_node.credentials.is_some(),
                 login_rate_limiter,
@@ -360,6 +362,7 @@ impl<'a> Wiring<'a> {
             files: raise_open_file_limit(),
             programs: Arc::clone(&self.handles.allowed_programs),
             channels: self.handles.fleet.channels.clone(),
+            last_checks: self.handles.ui.last_checks.clone(),
             hints: self.handles.hints.clone(),
             on_demand: self.handles.on_demand_checks.clone(),
         };

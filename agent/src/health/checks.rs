@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::command::AllowedPrograms;
 use super::connect::ProbeResult;
 use super::hints::Hints;
+use super::last_checks::LastChecks;
 use super::on_demand::OnDemandChecks;
 use super::pending_results::Progress;
 use super::probe::{Probe, ProbeKind};
@@ -43,6 +44,7 @@ pub struct CheckResources {
     pub programs: Arc<AllowedPrograms>,
     /// gRPC channels to the agents that probe their own machines.
     pub channels: Channels,
+    pub(crate) last_checks: LastChecks,
     pub(crate) hints: Hints,
     pub(crate) on_demand: OnDemandChecks,
 }

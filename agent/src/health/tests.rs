@@ -86,6 +86,7 @@ pub(super) fn check_resources(own: NodeId) -> CheckResources {
         files: 99,
         programs: Arc::default(),
         channels,
+        last_checks: last_checks::LastChecks::default(),
         hints: hints::Hints::default(),
         on_demand: on_demand::OnDemandChecks::default(),
     }

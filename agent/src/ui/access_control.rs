@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::sessions::Session;
 use super::sessions::Sessions;
 use crate::fleet::handle::FleetHandle;
+use crate::health::last_checks::LastChecks;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::watch_limit::WatchLimit;
 use crate::status::{traffic, watch};
@@ -21,6 +22,7 @@ pub(super) const SESSION_COOKIE: &str = "__Host-lvsmesh";
 pub struct WebUi {
     pub(crate) fleet: FleetHandle,
     pub(crate) kernel: KernelReader,
+    pub(crate) last_checks: LastChecks,
     /// `None` if this node does not serve the web UI.
     pub(crate) sessions: Option<Sessions>,
     /// Whether browsers must log in, which is the case if the fleet uses TLS.

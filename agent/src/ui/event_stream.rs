@@ -90,8 +90,10 @@ impl Subscriber {
         let comparable_status = watch::without_volatile_fields(&status);
         if self.last_status.as_ref() != Some(&comparable_status) {
             let revision = state.history().summaries().next_back();
-            self.pending_events
-                .push_back(("fleet", view_model::fleet_json(&status, revision, unix_ms())));
+            let mut fleet = view_model::fleet_json(&status, revision, unix_ms());
+            // A holder without a quorum records events only in the state that it serves.
+            view_model::add_pool_details(&mut fleet, &status, &ui.fleet.serving.state());
+            self.pending_events.push_back(("fleet", fleet));
             self.last_status = Some(comparable_status);
         }
         // Read after `state`, so that an event that is committed in between is not listed twice.

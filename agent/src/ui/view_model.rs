@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::internal::{PoolIndex, SetName};
 use lvsmesh_core::released_text::internal::AuditedCommand;
+use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::DirectorState;
 use lvsmesh_proto::v1::{
@@ -15,8 +16,10 @@ use lvsmesh_proto::v1::{
 };
 use serde_json::{Value, json};
 
+use super::downtime::Outages;
+
 /// Maximum number of changes listed for a revision. `lvsctl history` shows all of them.
-const MAX_LISTED_CHANGES: usize = 3;
+const MAX_LISTED_CHANGES: usize = 5;
 
 /// Returns the fleet's status at time `now`, without traffic.
 #[must_use]
@@ -24,6 +27,9 @@ pub fn fleet_json(status: &StatusResponse, revision: Option<&RevisionSummary>, n
     let has_named_sets = status.vips.iter().any(VipStatus::is_in_named_set);
     let vips = status.vips.iter().map(|it| {
         let mut vip = json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder });
+        if let Some(machines) = served_by_others(it) {
+            vip["served_by_others"] = machines.into();
+        }
         if has_named_sets && it.routed.is_none() {
             vip["set"] = SetName::new(&it.failover_set).to_string().into();
         }
@@ -38,19 +44,97 @@ pub fn fleet_json(status: &StatusResponse, revision: Option<&RevisionSummary>, n
     });
     let revision = revision.map_or_else(
         || json!({ "number": 0 }),
-        |it| json!({ "number": it.revision, "author": it.author, "at": it.unix_ms, "message": it.message }),
+        |it| {
+            json!({
+                "number": it.revision,
+                "author": it.author,
+                "at": it.unix_ms,
+                "message": it.message,
+                "changes": listed_changes(it),
+            })
+        },
+    );
+    // The deadline is by this node's clock, which the page shows.
+    let pending = status.trial.as_ref().map(
+        |it| json!({ "revision": it.revision, "back_to": it.back_to, "deadline": now + it.left_ms }),
     );
     json!({
         "fleet": status.fleet,
         "node": status.answered_by,
         "now": now,
         "revision": revision,
+        "pending": pending,
         "leader": status.leader,
+        "quorum": status.quorum,
+        "awaits_takeover": awaits_takeover(status),
         "summary": status.summary,
         "vips": vips.collect::<Vec<_>>(),
         "nodes": status.nodes.iter().map(|it| node_json(status, it)).collect::<Vec<_>>(),
         "services": status.services.iter().map(service_json).collect::<Vec<_>>(),
     })
+}
+
+/// If the fleet leaves the group to another program, such as keepalived: the machines known to have its addresses.
+fn served_by_others(vip: &VipStatus) -> Option<&[String]> {
+    match &vip.trial {
+        Some(trial) => Some(&trial.served_by),
+        None => is_left_to_other_router(vip).then_some(vip.also_on.as_slice()),
+    }
+}
+
+fn is_left_to_other_router(vip: &VipStatus) -> bool {
+    let is_silent = vip.reasons.iter().any(|it| it.kind == "vip-silent");
+    is_silent && (vip.external_priority > 0 || vip.unclaimed_reason.is_empty())
+}
+
+/// Whether the fleet's state is `unknown` only because another VRRP router has VIP groups, as in a migration.
+fn awaits_takeover(status: &StatusResponse) -> bool {
+    let (left, own): (Vec<_>, Vec<_>) =
+        status.vips.iter().partition(|it| is_left_to_other_router(it));
+    let works = |level: Option<Level>| level < Some(Level::Unknown);
+    let is_explained = |service: &ServiceStatus| {
+        works(service.level())
+            || (service.level() == Some(Level::Unknown)
+                && left.iter().any(|it| it.name == service.vip))
+    };
+    !left.is_empty()
+        && own.iter().all(|it| works(it.level()) && it.also_on.is_empty())
+        && status.services.iter().all(is_explained)
+}
+
+/// Returns the first changes of a revision, and a last line that counts the rest.
+fn listed_changes(revision: &RevisionSummary) -> Vec<String> {
+    let mut lines: Vec<String> =
+        revision.changes.iter().take(MAX_LISTED_CHANGES).cloned().collect();
+    let rest = revision.changes.len() - lines.len();
+    lines.extend((rest > 0).then(|| format!("and {rest} more: see `lvsctl history`")));
+    lines
+}
+
+/// Adds to each service of [`fleet_json`] what the status lacks: its pool, whether its pools have health checks, and
+/// the downtime of its real servers.
+pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state: &State) {
+    let document = state.declared_document();
+    let (pools, outages) = (PoolIndex::new(document), Outages::new(state));
+    let pool_names: BTreeMap<&str, &str> =
+        document.services.iter().map(|it| (it.name.as_str(), it.pool.as_str())).collect();
+    let shown = fleet["services"].as_array_mut().into_iter().flatten();
+    for (json, service) in shown.zip(&status.services) {
+        let Some(own_pool) = pool_names.get(service.name.as_str()) else { continue };
+        let active_sorry = service.sorry.iter().find(|sorry| !sorry.reason.is_empty());
+        let tiers = std::iter::once((*own_pool, &service.real_servers))
+            .chain(active_sorry.map(|it| (it.pool.as_str(), &it.real_servers)));
+        let mut rows = json["servers"].as_array_mut().into_iter().flatten();
+        let mut details = Vec::new();
+        for (pool, servers) in tiers {
+            let is_checked = pools.get(pool).is_some_and(|it| !it.checks.is_empty());
+            details.push(json!({ "name": pool, "size": servers.len(), "checked": is_checked }));
+            for (server, row) in servers.iter().zip(rows.by_ref().filter_map(Value::as_array_mut)) {
+                row.extend(outages.downtime(pool, server).map(|it| json!(it)));
+            }
+        }
+        json["pools"] = details.into();
+    }
 }
 
 fn route_state(it: &DirectorRoute) -> &'static str {
@@ -107,6 +191,7 @@ fn node_json(status: &StatusResponse, it: &NodeStatus) -> Value {
         "stop_warning": it.stop_warning,
         "failure_outage": it.failure_outage,
         "sign_of_life": it.sign_of_life,
+        "web_ui": it.web_ui,
         "warnings": it.warnings,
     });
     if !it.unready.is_empty() {
@@ -188,7 +273,7 @@ pub(super) struct TimelineCursor {
 }
 
 /// Returns the timeline entries after `cursor` as `[time, kind, text]`, and advances the cursor. Returns `None` if
-/// nothing has changed, except on the first call.
+/// nothing has changed, except on the first call. A revision has a fourth element, the list of its changes.
 ///
 /// Every result has all `uncommitted` events, which replace those that the browser has.
 pub(super) fn timeline_json(
@@ -200,19 +285,9 @@ pub(super) fn timeline_json(
     let event = |it: &Event| json!([it.unix_ms, it.kind.name(), it.to_string()]);
     let events = state.events().after(before.last_event).map(event);
     let revision = |it: &RevisionSummary| {
-        let summary = match (it.message.as_str(), it.changes.as_slice()) {
-            ("", []) => String::new(),
-            ("", changes) if changes.len() > MAX_LISTED_CHANGES => {
-                format!(
-                    ": {} and {} more",
-                    changes[..MAX_LISTED_CHANGES].join("; "),
-                    changes.len() - MAX_LISTED_CHANGES
-                )
-            }
-            ("", changes) => format!(": {}", changes.join("; ")),
-            (message, _) => format!(": {message}"),
-        };
-        json!([it.unix_ms, "change", format!("Revision {} by {}{summary}", it.revision, it.author)])
+        let separator = if it.message.is_empty() { "" } else { ": " };
+        let text = format!("Revision {} by {}{separator}{}", it.revision, it.author, it.message);
+        json!([it.unix_ms, "change", text, listed_changes(it)])
     };
     let revisions = state.history().summaries().filter(|it| it.revision > before.last_revision);
     let audit_entries = state
@@ -243,7 +318,7 @@ pub(super) fn timeline_json(
 mod tests {
     use lvsmesh_core::command::{Command, Drain, Place};
     use lvsmesh_core::events::Kind;
-    use lvsmesh_proto::v1::{DirectorTraffic, RealServerTraffic, ServiceTraffic};
+    use lvsmesh_proto::v1::{DirectorTraffic, RealServerTraffic, Reason, ServiceTraffic};
 
     use super::*;
     use crate::fixtures::{TestFleet, ip};
@@ -310,6 +385,39 @@ mod tests {
         assert_eq!(first_set(&[""]), Value::Null);
         assert_eq!(first_set(&["", "db"]), "default");
         assert_eq!(first_set(&["db", ""]), "db");
+    }
+
+    #[test]
+    fn only_groups_left_to_another_router_await_a_takeover() {
+        let group = |kind: &str, unclaimed_reason: &str| VipStatus {
+            holder: "lvs-2".into(),
+            also_on: vec!["lvs-1".into()],
+            verdict: "unknown".into(),
+            reasons: vec![Reason { kind: kind.into(), ..Reason::default() }],
+            unclaimed_reason: unclaimed_reason.into(),
+            ..VipStatus::default()
+        };
+        let page = |vips, verdict: &str| {
+            let services = vec![ServiceStatus { verdict: verdict.into(), ..Default::default() }];
+            let fleet =
+                fleet_json(&StatusResponse { vips, services, ..Default::default() }, None, 0);
+            (fleet["awaits_takeover"] == true, fleet["vips"][0]["served_by_others"].clone())
+        };
+        let (left, failing) = (group("vip-silent", ""), group("tracked-item-fails", ""));
+        assert_eq!(page(vec![left.clone()], "unknown"), (true, json!(["lvs-1"])));
+        assert_eq!(page(vec![left.clone()], "down"), (false, json!(["lvs-1"])));
+        assert_eq!(page(vec![left, failing], "unknown"), (false, json!(["lvs-1"])));
+        assert_eq!(page(vec![group("vip-silent", "not yet")], "unknown"), (false, Value::Null));
+    }
+
+    #[test]
+    fn revision_with_a_message_lists_its_first_changes() {
+        let fleet = TestFleet::new();
+        let mut revision = fleet.state.history().summaries().next_back().unwrap().clone();
+        revision.message = "deploy".into();
+        revision.changes = (1..=7).map(|it| it.to_string()).collect();
+        let expected = ["1", "2", "3", "4", "5", "and 2 more: see `lvsctl history`"];
+        assert_eq!(listed_changes(&revision), expected);
     }
 
     #[test]

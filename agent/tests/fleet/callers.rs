@@ -22,7 +22,7 @@ use crate::{WAIT_TIMEOUT, builtin_ca, roles};
 /// except to join or renew.
 const ACCESS_TABLE: &str = "
     director witness server: Raft Greet Self Report StatusReports Foresee Recall Resign Ping Rejoin HashState
-    director witness server: FetchLeaseKey PreviewDetails
+    director witness server: FetchLeaseKey LastChecks PreviewDetails
     director: WatchSelf Announce Probe SecondOpinion SyncLog Compare Order Merge ReportRoutes Entrust Consent SendSyns
     director witness server: ProbeService
     director: ReportRevert TryChange

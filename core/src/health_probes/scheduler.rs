@@ -464,6 +464,13 @@ impl ProbeScheduler {
         changes
     }
 
+    /// Returns the checks of a real server in one pool.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checks_of(&self, pool: &str, real_server: SocketAddr) -> &[(Query, Check)] {
+        self.servers.get(&(pool.into(), real_server)).map_or(&[], |server| &server.checks)
+    }
+
     /// Returns the dynamic weight changes after a successful probe reported `weight`: one for each real server whose
     /// replicated weight differs.
     #[must_use]

@@ -239,6 +239,13 @@ impl Peer for RecordingPeerService {
         Err(Status::unimplemented(""))
     }
 
+    async fn last_checks(
+        &self,
+        _: Request<wire::LastChecksRequest>,
+    ) -> Result<Response<wire::LastChecksResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn hash_state(
         &self,
         _: Request<wire::HashStateRequest>,

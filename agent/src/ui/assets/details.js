@@ -1,20 +1,33 @@
-// The dialog with a node's details. It follows the fleet's state while it is open.
-import { addressList, groupsOf, stateLabel, stateSince, trackedItem } from "./directors.js";
-import { causesOfNode } from "./summary.js";
-import { element, elapsedSince, focusNodeButton, mutedText, sinceText, withCodeSpans } from "./words.js";
+// The dialog with the details of a node or a real server. It follows the fleet's state while it is open.
+import { addressList, stateLabel, stateSince, trackedItem } from "./directors.js";
+import { fillServerSections, refreshServerSections, serverSections } from "./servers.js";
+import { causesOfNode, isInOutage } from "./summary.js";
+import {
+  element,
+  elapsedSince,
+  factList,
+  focusButton,
+  mutedText,
+  section,
+  sinceText,
+  webUiLink,
+  withCodeSpans,
+} from "./words.js";
 
 const dialog = document.getElementById("details");
+const body = document.getElementById("details-body");
 let currentFleet = null,
-  selectedName = null;
+  selected = null; // Has the name of a `node`, or the address of a `server`.
 
 export function initDetails() {
   document.getElementById("flow").addEventListener("click", ({ target }) => {
-    const name = target.closest("[data-node]")?.dataset.node;
+    const data = target.closest("[data-node], [data-server]")?.dataset;
     // Selecting an address in order to copy it also ends with a click.
     const isSelectingText = !target.closest("button") && !getSelection().isCollapsed;
-    if (name === undefined || isSelectingText) return;
-    selectedName = name;
+    if (data === undefined || isSelectingText) return;
+    selected = { node: data.node, server: data.server };
     renderDetails(currentFleet);
+    refreshServerSections(body);
     dialog.showModal();
   });
   document.getElementById("details-close").addEventListener("click", closeDetails);
@@ -23,54 +36,56 @@ export function initDetails() {
   dialog.addEventListener("close", () => {
     if (dialog.open) return; // The event is delayed, so another node's details may be open already.
     // The browser cannot restore the focus if an update has replaced the button.
-    if (!document.activeElement.matches("button.node")) focusNodeButton(selectedName);
-    selectedName = null;
+    if (selected && !document.activeElement.matches("button.node")) focusButton(selected);
+    selected = null;
+    body.replaceChildren();
   });
 }
 
 export const closeDetails = () => dialog.close();
 
+export const setDetailsTraffic = (traffic) => refreshServerSections(body, traffic);
+
 export function renderDetails(fleet) {
   currentFleet = fleet;
-  if (selectedName === null) return;
-  const node = fleet.nodes.find(({ name }) => name === selectedName);
-  document.getElementById("details-title").textContent = selectedName;
-  const sections = node ? nodeSections(fleet, node) : [mutedText("This node is not a member of the fleet.")];
-  document.getElementById("details-body").replaceChildren(...sections);
+  if (selected === null) return;
+  const node = fleet.nodes.find(({ name }) => name === selected.node);
+  document.getElementById("details-title").textContent = selected.node ?? selected.server;
+  const sections = node
+    ? nodeSections(fleet, node)
+    : serverSections(fleet, ({ address }) => address === selected.server);
+  const absence = selected.node ? "This node is not a member of the fleet." : "No service uses this real server.";
+  body.replaceChildren(...(sections.length ? sections : [mutedText(absence)]));
+  fillServerSections(body);
 }
 
 function nodeSections(fleet, node) {
   const state = element(
     "p",
     {},
-    node.director || !node.reachable ? stateLabel(node) : element("span", { class: "state good" }, "reachable"),
+    node.director || !node.reachable
+      ? stateLabel(fleet, node)
+      : element("span", { class: "state good" }, "reachable"),
     stateSince(node) ? element("span", {}, " since ", ...sinceText(stateSince(node), fleet.now)) : "",
   );
   const identity = [
     ["Addresses", node.addresses.join(", ")],
     ["Roles", node.roles.join(", ")],
-    ["VIPs", addressList(groupsOf(fleet, node))],
+    ["VIPs", addressList(fleet, node)],
   ];
   if (fleet.isPast) return [state, factList(identity), mutedText("The history has no other details.")];
   const facts = [...identity, ["Raft role", node.name === fleet.leader ? `${node.raft}, leader` : node.raft]];
-  if (!node.reachable) return [state, factList(facts), warningSection(fleet, node)];
+  const servers = serverSections(fleet, (server) => server.node === node.name);
+  if (!node.reachable) return [state, factList(facts), ...servers, warningSection(fleet, node)];
   facts.push(
     ["Version", node.version],
     ["Agent uptime", node.started ? elapsedSince(node.started) : ""],
     ["Revision", `${node.revision}, ${node.converged ? "in effect" : "not fully in effect"}`],
+    ["Web UI", node.name === fleet.node ? "" : webUiLink(node.web_ui, node.web_ui)],
   );
-  return [state, factList(facts), trackedSection(fleet, node), impactSection(node), warningSection(fleet, node)];
+  const others = [trackedSection(fleet, node), impactSection(fleet, node), warningSection(fleet, node)];
+  return [state, factList(facts), ...servers, ...others];
 }
-
-const section = (title, ...children) => element("section", {}, element("h3", {}, title), ...children);
-
-// Each fact is [title, value]. Facts without a value are omitted.
-const factList = (facts) =>
-  element(
-    "dl",
-    {},
-    ...facts.flatMap(([title, value]) => (value ? [element("dt", {}, title), element("dd", {}, value)] : [])),
-  );
 
 function trackedSection(fleet, node) {
   if (!node.director) return "";
@@ -89,17 +104,21 @@ function trackedSection(fleet, node) {
   return section("Tracked items", element("ul", { class: "tracked" }, ...node.tracked.map(itemRow)));
 }
 
-function impactSection({ stop_outage: stopOutage, stop_warning: stopWarning, failure_outage: failureOutage }) {
+function impactSection(fleet, { stop_outage: stopOutage, stop_warning: stopWarning, failure_outage: failureOutage }) {
   if (stopOutage === null) return "";
+  // The prediction compares with the present, so it is no good news during an outage.
+  const harmless = (text) =>
+    isInOutage(fleet) ? mutedText("No further outage") : element("span", { class: "good" }, text);
   const impact = (outage, safeText, warning = "") =>
     element(
       "div",
       {},
-      element("span", { class: outage ? "bad" : "good" }, outage ? "Outage" : safeText),
+      outage ? element("span", { class: "bad" }, "Outage") : harmless(safeText),
       ...[outage, warning].filter(Boolean).map((line) => element("p", {}, ...withCodeSpans(line))),
     );
   return section(
     "If this machine goes down",
+    isInOutage(fleet) ? element("p", { class: "bad" }, "Clients may already get no answer.") : "",
     factList([
       ["Clean stop", impact(stopOutage, "No outage", stopWarning)],
       ["Crash", impact(failureOutage, "The VIPs stay available")],

@@ -16,11 +16,12 @@ const DIRECTOR_STYLES = {
 const RESULT_STYLES = { failing: ["✕", "bad"], pending: ["○", "soft"], passing: ["✓", "good"] };
 
 // Returns the VIP groups whose traffic the node gets. A router uses the directors whose route is as good as that of the
-// group's `holder`.
+// group's `holder`. A group that is left to another program is where that program has it.
 export const groupsOf = (fleet, { name }) =>
-  fleet.vips.filter(({ holder, routes }) =>
-    routes ? holder && routes[name]?.[0] === routes[holder][0] : holder === name,
-  );
+  fleet.vips.filter(({ holder, routes, served_by_others: others }) => {
+    if (others) return others.includes(name);
+    return routes ? holder && routes[name]?.[0] === routes[holder][0] : holder === name;
+  });
 
 // Returns `STATE: REASON` of the node's first route that is not ready, or an empty string.
 const routeProblem = (fleet, { name }) =>
@@ -33,7 +34,10 @@ const routeProblem = (fleet, { name }) =>
 // Returns when the node's state began, or 0 if that is unknown.
 export const stateSince = ({ since }) => since;
 
-export function stateLabel({ state }) {
+export function stateLabel(fleet, node) {
+  const heldGroups = fleet.vips.filter(({ holder, routes }) => !routes && holder === node.name);
+  const isYielding = heldGroups.length > 0 && heldGroups.every((group) => group.served_by_others);
+  const state = isYielding ? "yielding" : node.state;
   const [symbol, color] = DIRECTOR_STYLES[state] ?? ["◐", "odd"];
   return element("span", { class: `state ${color}` }, element("span", { ariaHidden: "true" }, symbol), ` ${state}`);
 }
@@ -49,9 +53,9 @@ function truncated(rows, limit) {
   return [...rows.slice(0, limit - 1), element("li", { class: "soft" }, `and ${rows.length - limit + 1} more`)];
 }
 
-export function addressList(groups, limit = Infinity) {
-  const rows = groups.flatMap(({ name, addresses, set }) => {
-    const label = set ? `${name} · set ${set}` : name;
+export function addressList(fleet, node, limit = Infinity) {
+  const rows = groupsOf(fleet, node).flatMap(({ name, addresses, set, served_by_others: others }) => {
+    const label = [name, set && `set ${set}`, others && "by another program"].filter(Boolean).join(" · ");
     return addresses.length
       ? addresses.map((address) => element("li", { class: "number" }, address, " ", mutedText(label)))
       : [element("li", {}, label)];
@@ -93,11 +97,11 @@ export const directorCard = (fleet, node) =>
     element(
       "p",
       {},
-      stateLabel(node),
+      stateLabel(fleet, node),
       stateSince(node) ? element("span", { class: "soft" }, " for ", elapsedSince(stateSince(node))) : "",
     ),
     reasonLine(fleet, node),
-    addressList(groupsOf(fleet, node), MAX_LISTED_ADDRESSES),
+    addressList(fleet, node, MAX_LISTED_ADDRESSES),
     element("p", { class: "soft number load" }),
     trackedList(node),
   );
@@ -106,9 +110,9 @@ export function directorTable(fleet, directors) {
   // An older agent reports neither its start time nor its tracked items.
   const trackedCell = (node) => trackedList(node) || mutedText(node.reachable && node.started ? "none" : "unknown");
   const columns = [
-    ["State", (node) => [stateLabel(node), reasonLine(fleet, node)]],
+    ["State", (node) => [stateLabel(fleet, node), reasonLine(fleet, node)]],
     !fleet.isPast && ["Since", (node) => (stateSince(node) ? sinceText(stateSince(node), fleet.now) : [])],
-    ["VIPs", (node) => [addressList(groupsOf(fleet, node), MAX_LISTED_ADDRESSES)]],
+    ["VIPs", (node) => [addressList(fleet, node, MAX_LISTED_ADDRESSES)]],
     !fleet.isPast && ["Tracked items", (node) => [trackedCell(node)]],
   ].filter(Boolean);
   const row = (node) =>
@@ -134,10 +138,10 @@ export function directorTable(fleet, directors) {
   );
 }
 
-// Lists the nodes that appear neither as a director nor as a service's real server, such as a witness.
-export function otherNodes(fleet) {
+// Lists the candidates that appear neither as a director nor as a service's real server, such as a witness.
+export function otherNodes(fleet, candidates) {
   const realServers = new Set(fleet.services.flatMap(({ servers }) => servers.map(([, node]) => node)));
-  const nodes = fleet.nodes.filter(({ name, director }) => !director && !realServers.has(name));
+  const nodes = candidates.filter(({ name, director }) => !director && !realServers.has(name));
   const item = ({ name, reachable }) =>
     element("li", {}, nodeButton(name), reachable ? "" : element("span", { class: "bad" }, " unreachable"));
   return nodes.length

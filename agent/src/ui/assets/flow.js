@@ -1,14 +1,17 @@
 // The topology view: directors, services, real servers, and the traffic between them.
 import { directorCard, directorTable, groupsOf, otherNodes } from "./directors.js";
+import { applyFilter, initFilter } from "./filter.js";
 import {
   STATE_STYLES,
   formatNumber,
   pluralize,
   formatByteRate,
+  elapsedSince,
   element,
-  focusNodeButton,
+  focusButton,
   mutedText,
   nodeButton,
+  serverButton,
   withCodeSpans,
 } from "./words.js";
 
@@ -27,18 +30,20 @@ let currentFleet = null,
 
 export function renderTopology(fleet) {
   currentFleet = fleet;
-  const focusedNode = document.activeElement.dataset.node;
+  const focused = document.activeElement.closest("button.node")?.dataset;
+  const shown = applyFilter(fleet);
+  // Beside services, every director stays, because the links start there.
   const hasServices = fleet.services.length > 0,
-    nodes = fleet.nodes.filter((node) => node.director);
+    nodes = (hasServices ? fleet : shown).nodes.filter((node) => node.director);
   document.getElementById("flow").classList.toggle("with-services", hasServices);
   document.getElementById("services").hidden = !hasServices;
   directors.replaceChildren(
     ...(hasServices ? nodes.map((node) => directorCard(fleet, node)) : [directorTable(fleet, nodes)]),
-    otherNodes(fleet),
+    otherNodes(fleet, shown.nodes),
   );
-  const sorted = [...fleet.services].sort((a, b) => verdictRank(a) - verdictRank(b));
+  const sorted = shown.services.sort((a, b) => verdictRank(a.service) - verdictRank(b.service));
   services.replaceChildren(...sorted.map(serviceRow));
-  if (focusedNode) focusNodeButton(focusedNode);
+  if (focused) focusButton(focused);
   renderTraffic();
 }
 
@@ -55,7 +60,7 @@ export function setTraffic(traffic) {
 
 const verdictRank = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1;
 
-function serviceRow(service) {
+function serviceRow({ service, servers }) {
   const head = element("div", { class: "card", data: { service: service.name, vip: service.vip } });
   const [symbol, color] = [
     ["✕", "bad"],
@@ -79,22 +84,15 @@ function serviceRow(service) {
     status,
     element("p", { class: "soft number load" }),
   );
-  return element("article", { class: "service" }, head, poolCard(service));
+  return element("article", { class: "service" }, head, poolCard(service, servers));
 }
 
-function poolCard(service) {
-  const servers = service.servers.map(([address, node, weight, state, reason]) => ({
-    address,
-    node,
-    weight,
-    state,
-    reason,
-  }));
+function poolCard(service, servers) {
   servers.sort((a, b) => STATE_ORDER[a.state] - STATE_ORDER[b.state]);
   const card = element("div", { class: "card pool", data: { pool: service.name } });
   if (servers.length <= MAX_SERVER_ROWS) {
     card.append(element("div", { class: "rows" }, ...servers.map((server) => realServerRow(server, true))));
-    if (!servers.length) card.append(mutedText("No real servers"));
+    if (!servers.length) card.append(mutedText(service.servers.length ? "No real server matches" : "No real servers"));
     return card;
   }
   const states = Object.keys(STATE_ORDER)
@@ -161,12 +159,14 @@ function poolCard(service) {
 
 function realServerRow(server, hasLink) {
   const [symbol, color, label] = STATE_STYLES[server.state];
+  const downSince = server.downtime?.since;
   const name = element(
     "span",
     {},
-    server.node ? nodeButton(server.node) : element("b", {}, server.address),
+    server.node ? nodeButton(server.node) : serverButton(server.address),
     " ",
     mutedText(`${server.node ? `${server.address} · ` : ""}weight ${server.weight}`),
+    downSince ? element("span", { class: "soft" }, " · down for ", elapsedSince(downSince)) : "",
   );
   const row = element("div", {
     class: "real",
@@ -216,7 +216,8 @@ function renderTraffic() {
       const [rate, , connections] = servers[row.dataset.at] ?? noTraffic;
       const share = totalRate ? (100 * rate) / totalRate : 0,
         load = row.querySelector(".load");
-      if (row.dataset.state === "serves") load.textContent = currentTraffic ? `${formatNumber(rate)} new/s` : "";
+      const figures = `${formatNumber(rate)} new/s · ${formatNumber(connections)} open`;
+      if (row.dataset.state === "serves") load.textContent = currentTraffic?.services[name] ? figures : "";
       else load.textContent = row.dataset.words + (connections ? `, ${formatNumber(connections)} still open` : "");
       const bar = row.querySelector(".bar i");
       if (bar) bar.style.width = `${share}%`;
@@ -280,4 +281,5 @@ function drawLinks() {
   }
 }
 
+initFilter(() => renderTopology(currentFleet));
 new ResizeObserver(drawLinks).observe(document.getElementById("flow"));

@@ -1,14 +1,16 @@
 // Entry point of the web UI: logs in, subscribes to the event stream, and renders the fleet's status.
-import { closeDetails, initDetails, renderDetails } from "./details.js";
+import { closeDetails, initDetails, renderDetails, setDetailsTraffic } from "./details.js";
 import { setTraffic, renderTopology } from "./flow.js";
-import { renderDisconnected, renderSummary } from "./summary.js";
+import { renderDisconnected, renderOtherWebUis, renderPending, renderSummary } from "./summary.js";
 import { clearEvents, initTimeline, addEvents, hasUncommittedEventsUntil, setCurrentTime } from "./time.js";
 import { elapsedSince, formatExactTime, setClock } from "./words.js";
 
 const STALE_AFTER_MS = 8000; // The agent sends a message every two seconds.
+const MAX_OTHER_WEB_UIS = 5;
 
 const byId = (id) => document.getElementById(id);
 let liveFleet = null; // The latest state, also while a past time is shown.
+const webUis = new Map(); // URLs by node name. An unreachable node reports none, but may be the one that survives.
 let selectedTime = null; // Null in the live view.
 let lastMessageAt = 0,
   stream = null;
@@ -32,6 +34,7 @@ function openStream() {
     });
   on("fleet", (fleet) => {
     liveFleet = fleet;
+    for (const { name, reachable, web_ui: url } of fleet.nodes) if (reachable) webUis.set(name, url);
     if (selectedTime === null) renderFleet(fleet);
   });
   on("traffic", (traffic) => {
@@ -40,6 +43,7 @@ function openStream() {
     if (selectedTime === null) {
       setClock(traffic.now);
       setTraffic(traffic);
+      setDetailsTraffic(traffic);
     }
     updateStaleness();
   });
@@ -60,6 +64,7 @@ async function handleStreamError() {
   for (const id of ["wrong", "flow", "time"]) byId(id).hidden = isLoggedOut || (id === "time" && !liveFleet);
   if (isLoggedOut) {
     closeDetails();
+    byId("pending").hidden = true;
     renderDisconnected("Not logged in.");
     byId("seen").textContent = "";
   }
@@ -70,11 +75,19 @@ function updateStaleness() {
   const isStale = liveFleet !== null && Date.now() - lastMessageAt > STALE_AFTER_MS;
   if (isStale === document.body.classList.contains("silent")) return;
   document.body.classList.toggle("silent", isStale);
+  renderOtherWebUis(isStale ? otherWebUis() : []);
   if (isStale)
     renderDisconnected(
       `No data from ${liveFleet.node} since ${formatExactTime(lastMessageAt, Date.now())}. Reconnecting.`,
     );
   else if (selectedTime === null) renderFleet(liveFleet);
+}
+
+// Returns [name, URL] of other nodes with a web UI, directors first.
+function otherWebUis() {
+  const nodes = liveFleet.nodes.filter(({ name }) => name !== liveFleet.node && webUis.get(name));
+  nodes.sort((a, b) => b.director - a.director);
+  return nodes.slice(0, MAX_OTHER_WEB_UIS).map(({ name }) => [name, webUis.get(name)]);
 }
 
 function renderFleet(fleet) {
@@ -89,6 +102,7 @@ function renderFleet(fleet) {
     : [];
   byId("seen").replaceChildren(...revision, `${number ? " · seen" : "Seen"} by ${fleet.node}`);
   renderSummary(fleet);
+  renderPending(fleet);
   renderTopology(fleet);
   renderDetails(fleet);
 }

@@ -1,5 +1,5 @@
 // The top of the page: whether clients are served, and each cause of trouble with its consequences and next step.
-import { element, pluralize, withCodeSpans } from "./words.js";
+import { changeList, element, formatExactTime, pluralize, remainingUntil, webUiLink, withCodeSpans } from "./words.js";
 
 // CSS class, present title and past title of each fleet state.
 const FLEET_STATES = {
@@ -10,7 +10,14 @@ const FLEET_STATES = {
   empty: ["", "No VIP groups yet.", "No VIP groups yet."],
 };
 
+// The fleet cannot verify that another router serves, but that is expected during a migration.
+const AWAITS_TAKEOVER = ["odd", "Left to another router."];
+
 const byId = (id) => document.getElementById(id);
+
+// Whether clients may get no answer now.
+export const isInOutage = ({ summary, awaits_takeover: awaitsTakeover }) =>
+  ["down", "unknown"].includes(summary.state) && !awaitsTakeover;
 
 // Returns the causes that need attention and affect the node.
 export const causesOfNode = (fleet, name) =>
@@ -19,21 +26,74 @@ export const causesOfNode = (fleet, name) =>
 export function renderSummary(fleet) {
   const { state, headline, causes } = fleet.summary;
   const warnings = causes.filter(({ weight }) => weight !== "note"),
-    notes = causes.filter(({ weight }) => weight === "note");
+    allNotes = causes.filter(({ weight }) => weight === "note");
+  // A recent revision is the likeliest cause of an outage, so that note is not folded. The banner already names it.
+  const hints = allNotes.filter(
+    ({ next_step: nextStep }) => isInOutage(fleet) && !fleet.pending && nextStep.includes("lvsctl rollback"),
+  );
+  const notes = allNotes.filter((note) => !hints.includes(note));
   const hasOutage = warnings.some(({ weight }) => weight === "outage");
-  const [color, title, pastTitle] = FLEET_STATES[state] ?? FLEET_STATES.unknown;
+  const [color, title, pastTitle] = fleet.awaits_takeover
+    ? AWAITS_TAKEOVER
+    : (FLEET_STATES[state] ?? FLEET_STATES.unknown);
   setTitle(
     [hasOutage ? "bad" : color, fleet.isPast ? pastTitle : title],
     warnings.length ? [hasOutage ? "bad" : "odd", `${pluralize(warnings.length, "warning", "warnings")}.`] : undefined,
   );
   byId("word").dataset.state = state;
   byId("headline").replaceChildren(...withCodeSpans(headline));
-  byId("causes").replaceChildren(...warnings.map(causeItem));
+  byId("causes").replaceChildren(...[...hints, ...warnings].map(causeItem));
   byId("notes").hidden = !notes.length;
   byId("notes").querySelector("summary").textContent = pluralize(notes.length, "note", "notes");
   byId("notes")
     .querySelector("ul")
     .replaceChildren(...notes.map(causeItem));
+}
+
+// Shows the revision that is rolled back unless it is confirmed.
+export function renderPending({ pending, revision, quorum, now }) {
+  byId("pending").hidden = !pending;
+  if (!pending) return;
+  const { revision: number, back_to: backTo, deadline } = pending;
+  const { author, message, changes } = revision;
+  const step = (label, command) =>
+    element(
+      "p",
+      { class: "next" },
+      element("span", { class: "label" }, label),
+      element("span", {}, element("code", { class: "command" }, command)),
+    );
+  byId("pending").replaceChildren(
+    element(
+      "p",
+      { class: "what" },
+      `Revision ${number} will be rolled back${backTo ? ` to revision ${backTo}` : ""} `,
+      ...(quorum
+        ? ["in ", remainingUntil(deadline), `, at ${formatExactTime(deadline, now)}`]
+        : ["after the fleet has a quorum again"]),
+      ", unless it is confirmed.",
+    ),
+    ...(revision.number === number
+      ? [element("p", {}, `By ${author}${message && `: ${message}`}`), changeList(changes)]
+      : []),
+    step("Keep it", `lvsctl confirm ${number}`),
+    step("Undo it", `lvsctl rollback --pending ${number}`),
+  );
+}
+
+// Links to the web UIs of other nodes. Each entry is [name, URL].
+export function renderOtherWebUis(entries) {
+  const links = entries.flatMap(([name, url], index) => [index ? ", " : "", webUiLink(url, name)]);
+  byId("elsewhere").hidden = !entries.length;
+  if (!entries.length) return;
+  byId("elsewhere").replaceChildren(
+    element("p", {}, "Try the web UI of ", ...links, "."),
+    element(
+      "p",
+      { class: "soft" },
+      ...withCodeSpans(`If it asks for a login, run \`lvsctl open --node ${entries[0][0]}\`.`),
+    ),
+  );
 }
 
 // Shows that the fleet's state is not known to this page.

@@ -1,5 +1,5 @@
 // The event timeline, and the slider that selects a past time.
-import { formatExactTime, formatHourMinute, element, formatEventTime, withCodeSpans } from "./words.js";
+import { changeList, formatExactTime, formatHourMinute, element, formatEventTime, withCodeSpans } from "./words.js";
 
 const HOUR = 3600e3;
 const TIME_RANGES = [
@@ -82,15 +82,15 @@ export function initTimeline(onSelect) {
   new ResizeObserver(renderTimeline).observe(byId("lanes"));
 }
 
-// Each event is [time, kind, text]. `uncommitted` replaces all earlier uncommitted events. `earliest` is the earliest
-// time that can be selected.
+// Each event is [time, kind, text], and for a revision its changes. `uncommitted` replaces all earlier uncommitted
+// events. `earliest` is the earliest time that can be selected.
 export function addEvents(committed, uncommitted, earliest) {
   const isFirstBatch = allEvents.length === 0;
   const wasListed = (at, text) =>
     allEvents.some((event) => event.uncommitted && event.at === at && event.text === text);
   allEvents = [
     ...allEvents.filter((event) => !event.uncommitted),
-    ...committed.map(([at, kind, text]) => ({ at, kind, text, fresh: !isFirstBatch })),
+    ...committed.map(([at, kind, text, changes]) => ({ at, kind, text, changes, fresh: !isFirstBatch })),
     ...uncommitted.map(([at, kind, text]) => ({
       at,
       kind,
@@ -236,7 +236,14 @@ function eventRow(event) {
     { class: event.fresh ? "new" : "", data: { kind: event.kind } },
     when,
     element("span", { class: color, ariaHidden: "true" }, symbol),
-    element("span", {}, ...withCodeSpans(event.text), " ", event.uncommitted ? uncommittedTag() : ""),
+    element(
+      "div",
+      {},
+      ...withCodeSpans(event.text),
+      " ",
+      event.uncommitted ? uncommittedTag() : "",
+      changeList(event.changes ?? []),
+    ),
   );
   event.fresh = false;
   return item;

@@ -31,10 +31,33 @@ export const withCodeSpans = (text) =>
 export const nodeButton = (name) =>
   element("button", { type: "button", class: "node", ariaHasPopup: "dialog", data: { node: name } }, name);
 
-export const focusNodeButton = (name) =>
+// Returns a button that opens the details of a real server without an agent.
+export const serverButton = (address) =>
+  element("button", { type: "button", class: "node", ariaHasPopup: "dialog", data: { server: address } }, address);
+
+// Focuses the button of a node, or else of a real server.
+export const focusButton = ({ node, server }) =>
   [...document.querySelectorAll("button.node")]
-    .find((button) => button.dataset.node === name)
+    .find(({ dataset }) => dataset.node === node && dataset.server === server)
     ?.focus({ preventScroll: true });
+
+// Returns a link to a node's web UI, or an empty string if it has none.
+export const webUiLink = (url, text) => (/^https?:\/\//.test(url) ? element("a", { href: url }, text) : "");
+
+export const section = (title, ...children) => element("section", {}, element("h3", {}, title), ...children);
+
+// Each fact is [title, value]. Facts without a value are omitted.
+export const factList = (facts) =>
+  element(
+    "dl",
+    {},
+    ...facts.flatMap(([title, value]) => (value ? [element("dt", {}, title), element("dd", {}, value)] : [])),
+  );
+
+export const changeList = (changes) =>
+  changes.length
+    ? element("ul", { class: "changes" }, ...changes.map((line) => element("li", {}, ...withCodeSpans(line))))
+    : "";
 
 export const pluralize = (number, singular, plural) =>
   `${number.toLocaleString("en")} ${number === 1 ? singular : plural}`;
@@ -66,7 +89,7 @@ export const formatEventTime = (at, now) => (now - at < 3600e3 ? secondFormat.fo
 export const formatExactTime = (at, now) =>
   isToday(at, now) ? secondFormat.format(at) : `${dayFormat.format(at)}, ${secondFormat.format(at)}`;
 
-function formatDuration(milliseconds) {
+export function formatDuration(milliseconds) {
   const seconds = Math.floor(Math.max(0, milliseconds) / 1000);
   if (seconds < 90) return `${seconds} s`;
   if (seconds < 5400) return `${Math.round(seconds / 60)} min`;
@@ -80,10 +103,15 @@ let clock = 0; // The agent's time, or the selected past time.
 export const elapsedSince = (at) =>
   element("span", { class: "elapsed number", data: { since: at } }, formatDuration(clock - at));
 
+// Likewise, with the time that remains until `at`.
+export const remainingUntil = (at) =>
+  element("span", { class: "elapsed number", data: { until: at } }, formatDuration(at - clock));
+
 export function setClock(now) {
   clock = now;
   for (const node of document.querySelectorAll(".elapsed")) {
-    const text = formatDuration(clock - node.dataset.since);
+    const { since, until } = node.dataset;
+    const text = formatDuration(until ? until - clock : clock - since);
     if (node.textContent !== text) node.textContent = text;
   }
 }
