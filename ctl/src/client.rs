@@ -184,6 +184,13 @@ impl Client {
         })
     }
 
+    /// Makes later calls start with the first endpoint that matches, if one does.
+    pub(crate) fn prefer_endpoint(&self, is_preferred: impl Fn(&str) -> bool) {
+        if let Some(index) = self.endpoints.iter().position(|it| is_preferred(it)) {
+            self.current_endpoint.store(index, Ordering::Relaxed);
+        }
+    }
+
     /// Makes later calls try another agent first.
     pub(crate) fn rotate_endpoints(&self) {
         self.current_endpoint.fetch_add(1, Ordering::Relaxed);

@@ -76,6 +76,7 @@ mod rollback;
 mod service;
 mod simulate;
 mod snapshot;
+mod snmp;
 mod status;
 mod submit_revision;
 mod token;
@@ -110,6 +111,7 @@ commands! {
         Status(status::Status),
         Top(top::Top),
         Open(open_ui::Open),
+        Snmp(snmp::Snmp),
         Explain(explain::Explain),
         Probe(probe::Probe),
         Doctor(doctor::Doctor),

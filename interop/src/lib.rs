@@ -1,5 +1,5 @@
 //! Support for the keepalived and ipvsadm formats. [`import`] converts them to a document, [`export`] does the reverse,
-//! and [`ipvsadm`] parses and prints IPVS tables.
+//! and [`ipvsadm`] parses and prints IPVS tables. `snmp` presents a director's state as keepalived's MIB.
 //!
 //! # Stability
 //!
@@ -13,3 +13,5 @@ pub mod import;
 pub mod ipvsadm;
 #[doc(hidden)]
 mod released_paths;
+#[doc(hidden)]
+pub mod snmp;

@@ -33,6 +33,7 @@ mod ipvs_readme;
 mod ipvs_reboot;
 mod ipvs_repair;
 mod ipvs_routed;
+mod ipvs_snmp;
 mod ipvs_suspects;
 mod ipvs_sync;
 mod ipvs_table;

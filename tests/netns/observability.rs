@@ -6,6 +6,7 @@ mod failovers;
 mod incident;
 mod otel_variables;
 mod record;
+mod snmp;
 mod stalls;
 mod trace;
 mod watching;

@@ -52,6 +52,7 @@ pub mod readme;
 pub mod reference;
 pub mod routed;
 pub mod site;
+pub mod snmp;
 pub mod split_brain;
 pub mod suspects;
 pub mod timing;

@@ -19,6 +19,7 @@ mod pool_client;
 mod prometheus;
 mod receiver;
 mod reflecting_client;
+mod snmpd;
 mod tshark;
 
 use std::path::PathBuf;
@@ -42,6 +43,7 @@ pub use pool_client::PoolClient;
 pub use prometheus::Prometheus;
 pub use receiver::{LogRecord, OtlpReceiver, Span};
 pub use reflecting_client::call_with_python;
+pub use snmpd::{Snmpd, Walk};
 pub use tshark::{DecodedAdvert, Tshark};
 
 use crate::lab::Node;

@@ -54,7 +54,7 @@ impl CertificateAuthority {
     /// Issues a node certificate, valid for both server and client authentication.
     #[must_use]
     pub fn issue_node(&self, directory: &Path, name: &str) -> CertificateFiles {
-        self.issue(directory, "node", name, None)
+        self.issue(directory, "node", name, None, None)
     }
 
     /// Issues a node certificate that expires after `lifetime`.
@@ -65,12 +65,17 @@ impl CertificateAuthority {
         name: &str,
         lifetime: Duration,
     ) -> CertificateFiles {
-        self.issue(directory, "node", name, Some(lifetime))
+        self.issue(directory, "node", name, Some(lifetime), None)
     }
 
     #[must_use]
     pub fn issue_operator(&self, directory: &Path, name: &str) -> CertificateFiles {
-        self.issue(directory, "operator", name, None)
+        self.issue(directory, "operator", name, None, None)
+    }
+
+    #[must_use]
+    pub fn issue_viewer(&self, directory: &Path, name: &str) -> CertificateFiles {
+        self.issue(directory, "operator", name, None, Some("lvsmesh:role/viewer"))
     }
 
     fn issue(
@@ -79,14 +84,16 @@ impl CertificateAuthority {
         kind: &str,
         name: &str,
         lifetime: Option<Duration>,
+        role_uri: Option<&str>,
     ) -> CertificateFiles {
         let key = KeyPair::generate().expect("a P-256 key needs only randomness");
         let mut params =
             CertificateParams::new(vec!["lvsmesh".to_owned()]).expect("a plain host name");
         let identity = format!("spiffe://{}/{kind}/{name}", self.fleet);
-        params
-            .subject_alt_names
-            .push(SanType::URI(Ia5String::try_from(identity).expect("names are ASCII")));
+        for uri in std::iter::once(identity.as_str()).chain(role_uri) {
+            let uri = Ia5String::try_from(uri).expect("names are ASCII");
+            params.subject_alt_names.push(SanType::URI(uri));
+        }
         // If the name is an IP address, add it as a SAN for clients that connect by address.
         params.subject_alt_names.extend(name.parse().map(SanType::IpAddress));
         params.distinguished_name.push(DnType::CommonName, name);

@@ -27,7 +27,7 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
         "fleet", "reconcile", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
         "blocking",
     ]),
-    ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),
+    ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm", "snmp"]),
     ("ctl", &[
         "lib", "completion", "args", "command", "quorum_refusal", "options", "client", "config", "manifest",
         "telemetry", "output", "tls", "private_file", "error",

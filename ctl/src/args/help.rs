@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Maintenance commands", &["node", "simulate", "override", "upgrade", "snapshot"]),
     ("Migration commands", &["import", "export"]),
     ("Access commands", &["token", "operator", "login", "context", "auth", "ca"]),
-    ("Other commands", &["completion", "version"]),
+    ("Other commands", &["snmp", "completion", "version"]),
 ];
 
 pub(super) const FOOTER: &str = "\

@@ -45,6 +45,7 @@ pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
     verb("status",             &["Status"]),
     verb("top",                &["WatchTraffic"]),
     verb("open",               &["OpenPage"]),
+    verb("snmp",               &["Status", "Get", "ListIpvs"]),
     verb("explain",            &["Explain"]),
     verb("probe",              &["ProbeService"]),
     verb("doctor",             &["Examine"]),

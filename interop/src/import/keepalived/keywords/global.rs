@@ -5,7 +5,11 @@ use super::definition::{Context, Keyword, changed, imported, not_needed, unsuppo
 const ALERTS_NOTE: &str =
     "all recipients get all events; each event is sent once per fleet, not once per director";
 const SCRIPTS_NOTE: &str = "no script is run at startup or shutdown: use a systemd unit, or `notify.script` in `agent.toml`";
-const SNMP_NOTE: &str = "no SNMP: metrics are available through Prometheus and OTLP";
+const SNMP_NOTE: &str =
+    "add `lvsctl snmp` to snmpd.conf: it serves the main tables of KEEPALIVED-MIB";
+const SNMP_RFC_NOTE: &str =
+    "`lvsctl snmp` serves only KEEPALIVED-MIB, not the MIBs of the VRRP RFCs";
+const SNMP_INTERVAL_NOTE: &str = "`lvsctl snmp` refreshes its tables every two seconds";
 const FIFO_NOTE: &str = "`notify.fifo` in `agent.toml`";
 const FIFO_SCRIPT_NOTE: &str =
     "`notify.fifo` in `agent.toml` does not start a reader: run it as a separate service";
@@ -111,13 +115,16 @@ pub(super) const GLOBAL_DEFS: &[Keyword] = &[
     unsupported("enable_snmp_keepalived", SNMP_NOTE),
     unsupported("enable_snmp_vrrp", SNMP_NOTE),
     unsupported("enable_snmp_checker", SNMP_NOTE),
-    unsupported("enable_snmp_rfc", SNMP_NOTE),
-    unsupported("enable_snmp_rfcv2", SNMP_NOTE),
-    unsupported("enable_snmp_rfcv3", SNMP_NOTE),
-    unsupported("enable_traps", SNMP_NOTE),
-    unsupported("snmp_vrrp_stats_update_interval", SNMP_NOTE).newer_versions_only(),
-    unsupported("snmp_vs_stats_update_interval", SNMP_NOTE).newer_versions_only(),
-    unsupported("snmp_rs_stats_update_interval", SNMP_NOTE).newer_versions_only(),
+    unsupported("enable_snmp_rfc", SNMP_RFC_NOTE),
+    unsupported("enable_snmp_rfcv2", SNMP_RFC_NOTE),
+    unsupported("enable_snmp_rfcv3", SNMP_RFC_NOTE),
+    unsupported(
+        "enable_traps",
+        "`lvsctl snmp` sends no traps; a notify script can call `snmptrap`",
+    ),
+    unsupported("snmp_vrrp_stats_update_interval", SNMP_INTERVAL_NOTE).newer_versions_only(),
+    unsupported("snmp_vs_stats_update_interval", SNMP_INTERVAL_NOTE).newer_versions_only(),
+    unsupported("snmp_rs_stats_update_interval", SNMP_INTERVAL_NOTE).newer_versions_only(),
     unsupported("enable_dbus", "no D-Bus: use lvsctl or gRPC"),
     unsupported("dbus_service_name", "no D-Bus: use lvsctl or gRPC"),
     unsupported("dbus_no_interface_name", "no D-Bus: use lvsctl or gRPC").newer_versions_only(),

@@ -5,7 +5,7 @@ use super::definition::{Context, Keyword, changed, imported, not_needed, unsuppo
 const SCRIPTS_NOTE: &str = "`notify.script` in `agent.toml`";
 const ALERTS_NOTE: &str =
     "all recipients get all events; each event is sent once per fleet, not once per director";
-const SNMP_NOTE: &str = "no SNMP: metrics are labelled with the names of services and pools";
+const SNMP_NOTE: &str = "`lvsctl snmp` reports the names of services, and none for real servers";
 
 pub(super) const VIRTUAL_SERVER: &[Keyword] = &[
     imported("lb_algo", "`services[].scheduler`"),
