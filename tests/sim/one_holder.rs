@@ -51,6 +51,8 @@ scenario_tests! {
     stranger_causes_a_warning_and_blocks_no_takeover,
     rolling_restart_beside_a_stranger_ends_with_a_holder,
     first_claim_yields_to_any_host_that_answers,
+    wrong_password_without_the_address_moves_nothing,
+    wrong_password_with_the_address_takes_it,
     hung_holder_is_no_stranger,
     removed_holder_is_no_stranger,
     virtual_mac_is_no_stranger,

@@ -11,6 +11,7 @@
 //! | `survey.rs` | the holder's probes for such hosts |
 //! | `learning.rs` | a starting standby's probes for what the holder serves |
 //! | `adverts.rs`, `routers.rs` | received adverts, and what they show of other routers |
+//! | `unauthenticated.rs` | adverts that fail authentication |
 //! | `shared_router.rs` | the other groups of the same virtual router |
 //! | `shared_vrid.rs` | an unrelated master that uses the same VRID |
 //! | `first_claim.rs` | waiting for the VRRP daemon that the fleet is to replace |
@@ -35,6 +36,7 @@ mod strangers;
 mod survey;
 mod takeover_record;
 mod unadvertised_master;
+mod unauthenticated;
 mod unleased;
 
 use self::addresses::Addresses;
@@ -50,6 +52,7 @@ use self::strangers::Strangers;
 use self::survey::Survey;
 pub(super) use self::survey::pace_surveys;
 use self::unadvertised_master::UnadvertisedMaster;
+use self::unauthenticated::Unauthenticated;
 use super::context::Context;
 use super::effect::Event;
 use super::input::{Link, Packet};
@@ -75,6 +78,7 @@ pub struct Group {
     addresses: Addresses,
     routers: Routers,
     strangers: Strangers,
+    unauthenticated: Unauthenticated,
     survey: Survey,
     learning: Learning,
     vrid_use: VridUse,
@@ -125,6 +129,7 @@ impl Group {
             fallback,
             addresses: Addresses::default(),
             strangers: Strangers::default(),
+            unauthenticated: Unauthenticated::default(),
             survey: Survey::default(),
             learning: Learning::default(),
             history: History::default(),
@@ -191,6 +196,7 @@ impl Group {
             self.addresses.conflicts = old.addresses.conflicts;
             self.routers.learned_member_sources = old.routers.learned_member_sources;
             self.routers.unreported_sources = old.routers.unreported_sources;
+            self.unauthenticated = old.unauthenticated;
             self.strangers = old.strangers;
             self.strangers
                 .served

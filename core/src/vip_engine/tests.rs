@@ -11,6 +11,7 @@ mod routes;
 mod shared_routers;
 mod states;
 mod strangers;
+mod unauthenticated;
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -8,10 +8,11 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::peers::{Instance, Keepalived};
-use lvsmesh_tests::{Lab, eventually};
+use lvsmesh_tests::{Lab, eventually, timing};
 use socket2::{Domain, Protocol, Socket, Type};
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
+const CHECKSUM: std::ops::Range<usize> = 6..8;
 
 fn fleet_with_keepalived_master(instance: Instance) -> (Fleet, Keepalived) {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
@@ -63,6 +64,17 @@ fn send_vrrp(node: &Node, ttl: u32, message: &[u8]) {
         .expect("root may send");
 }
 
+/// Returns a version 2 advert for the VIP with priority 255.
+fn owners_advert(password: &[u8; 4]) -> Vec<u8> {
+    let mut wire = [&[0x21, 51, 255, 1, 1, 1, 0, 0][..], &VIP.octets(), password, &[0; 4]].concat();
+    let decoded = Advert::decode(&wire, PEER.1, lvsmesh_core::vrrp::GROUP);
+    let Err(lvsmesh_core::vrrp::DecodeError::Checksum { expected, .. }) = decoded else {
+        panic!("{decoded:?}");
+    };
+    wire[CHECKSUM].copy_from_slice(&expected.to_be_bytes());
+    wire
+}
+
 #[test]
 fn adverts_with_wrong_ttl_or_checksum_are_dropped_and_reported() {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
@@ -71,19 +83,10 @@ fn adverts_with_wrong_ttl_or_checksum_are_dropped_and_reported() {
     fleet.apply(&document);
     fleet.wait_until_held_by(LVS_1.0);
     let peer = fleet.lab.node(PEER.0);
-    // A priority-255 advert with a zero checksum. If it were valid, the holder would yield.
-    let hex = "2133ff0101010000c0a8036431313131";
-    let mut wire: Vec<u8> = (0..hex.len())
-        .step_by(2)
-        .map(|offset| u8::from_str_radix(&hex[offset..offset + 2], 16).expect("hexadecimal"))
-        .collect();
-    wire.extend([0; 4]);
-    let wrong_checksum = Advert::decode(&wire, PEER.1, lvsmesh_core::vrrp::GROUP);
-    let Err(lvsmesh_core::vrrp::DecodeError::Checksum { expected, .. }) = wrong_checksum else {
-        panic!("{wrong_checksum:?}");
-    };
-    let mut valid = wire.clone();
-    valid[6..8].copy_from_slice(&expected.to_be_bytes());
+    // If the advert were valid, the holder would yield.
+    let valid = owners_advert(b"1111");
+    let mut wire = valid.clone();
+    wire[CHECKSUM].fill(0);
     for _ in 0..3 {
         send_vrrp(peer, 254, &valid);
         send_vrrp(peer, 255, &wire);
@@ -103,5 +106,35 @@ fn adverts_with_wrong_ttl_or_checksum_are_dropped_and_reported() {
     send_vrrp(peer, 255, &valid);
     eventually("the holder is silent", Duration::from_secs(10), || {
         fleet.nodes_with_vip().is_empty().then_some(())
+    });
+}
+
+#[test]
+fn wrong_password_takes_the_vip_only_if_its_sender_has_the_address() {
+    let lab =
+        Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]).allow_double_answers(&[PEER.0, LVS_1.0]);
+    let fleet = Fleet::start_on(lab, &Options::default());
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    let advert = owners_advert(b"2222");
+    let holders_after_advert = || {
+        send_vrrp(fleet.lab.node(PEER.0), 255, &advert);
+        fleet.nodes_with_vip()
+    };
+    timing::assert_no_fault_for("the holder keeps the VIP", Duration::from_secs(4), || {
+        let holders = holders_after_advert();
+        (holders != [LVS_1.0]).then(|| format!("{holders:?}"))
+    });
+    fleet.wait_for_status("the adverts are reported", Duration::from_secs(20), |status| {
+        status.all_warnings().contains("a different password")
+    });
+
+    fleet.lab.run_on(PEER.0, &format!("ip address add {VIP}/32 dev eth0"));
+    eventually("the holder yields", Duration::from_secs(10), || {
+        holders_after_advert().is_empty().then_some(())
+    });
+    fleet.lab.run_on(PEER.0, &format!("ip address delete {VIP}/32 dev eth0"));
+    eventually("the holder serves again", Duration::from_secs(20), || {
+        (holders_after_advert() == [LVS_1.0]).then_some(())
     });
 }

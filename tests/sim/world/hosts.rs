@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use lvsmesh_core::model::Auth;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::vip_engine::internal::{AddressClaim, Packet};
 use lvsmesh_core::vrrp::Advert;
@@ -25,6 +26,8 @@ pub(super) enum Host {
     Announces,
     /// A VRRP master. It drops the fleet's adverts unless it `obeys` them.
     Master { priority: u8, obeys: bool },
+    /// A VRRP router with another password and the highest priority. It drops the fleet's adverts.
+    WrongPassword { has_address: bool },
     /// A VRRP backup, and when it last received a master's advert.
     Backup { priority: u8, heard_at: Time },
 }
@@ -58,6 +61,12 @@ impl World {
                 let advert = Advert { priority, ..Advert::from_vip(&self.segments.vips[0]) };
                 vec![claim(false), advert_packet(HOST_ADDRESS, false, &advert)]
             }
+            Host::WrongPassword { .. } => {
+                let auth = Some(Auth::Pass("other".to_owned()));
+                let advert =
+                    Advert { priority: 250, auth, ..Advert::from_vip(&self.segments.vips[0]) };
+                vec![advert_packet(HOST_ADDRESS, false, &advert)]
+            }
             Host::Backup { priority, heard_at } if self.now >= heard_at + MASTER_DOWN_INTERVAL => {
                 return self.set_host(Some(Host::Master { priority, obeys: true }));
             }
@@ -69,8 +78,15 @@ impl World {
     }
 
     pub(super) fn host_answers_for(&self, address: IpAddr) -> bool {
-        matches!(self.segments.host, Some(Host::Answers | Host::Announces | Host::Master { .. }))
-            && address == possible_addresses(0)[0]
+        matches!(
+            self.segments.host,
+            Some(
+                Host::Answers
+                    | Host::Announces
+                    | Host::Master { .. }
+                    | Host::WrongPassword { has_address: true }
+            )
+        ) && address == possible_addresses(0)[0]
     }
 
     pub(super) fn pass_advert_to_host(&mut self, advert: &Advert) {

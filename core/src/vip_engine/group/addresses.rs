@@ -136,6 +136,7 @@ impl Group {
         if !self.vip.probe || is_echo {
             return;
         }
+        self.confirm_unauthenticated_advert(claim, context);
         if !self.fallback.is_testing(context.now) && !self.awaits_learning_reply(context.now) {
             context.report(Event::AddressClaimed);
         }

@@ -25,6 +25,14 @@ const MAX_LEARNED_SOURCES: usize = 32;
 /// Time within which a director's reports have the source address of its adverts.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 
+/// What is needed of a foreign master's advert to act on it.
+#[derive(Debug)]
+pub(super) struct ForeignAdvert {
+    pub(super) master: Foreign,
+    /// Why that master cannot accept this group's adverts.
+    rejection: Option<String>,
+}
+
 impl Group {
     pub(super) fn receive_advert(&mut self, packet: ReceivedAdvert, context: &mut Context<'_>) {
         let (now, source) = (context.now, packet.source);
@@ -77,23 +85,17 @@ impl Group {
                 description,
             });
         }
-        match packet.decoded {
+        match &packet.decoded {
             Ok(Received { advert, .. })
                 if !is_outsider
                     && (packet.marked || source.is_ipv6())
-                    && self.recognize_member(source, &advert) =>
+                    && self.recognize_member(source, advert) =>
             {
                 self.coexist.require_probes();
                 self.record_presumed_member(source, advert.priority, packet.marked);
                 self.pass_advert_to_fallback((advert.priority, source), Sender::Member, context);
             }
-            Ok(received) => {
-                self.receive_foreign_advert(source, &received, context);
-                if self.foreign_master(now).is_some_and(|master| master.source == source) {
-                    self.routers.rejection =
-                        rejection(&self.vip, &received.advert, source, packet.destination);
-                }
-            }
+            Ok(received) => self.receive_foreign_advert(&packet, received, context),
             Err(error) => {
                 context.report(Event::InvalidAdvert {
                     source,
@@ -106,10 +108,11 @@ impl Group {
 
     fn receive_foreign_advert(
         &mut self,
-        source: IpAddr,
+        packet: &ReceivedAdvert,
         received: &Received,
         context: &mut Context<'_>,
     ) {
+        let source = packet.source;
         let advert = &received.advert;
         let mismatch = self
             .configured_advert()
@@ -122,12 +125,33 @@ impl Group {
                 description,
             });
         }
-        context.report(Event::ForeignAdvert { source, priority: advert.priority });
+        let foreign = ForeignAdvert {
+            master: Foreign::from_advert(advert, source),
+            rejection: rejection(&self.vip, advert, source, packet.destination),
+        };
+        if self.needs_confirmation(packet, received, context.settings) {
+            self.receive_unauthenticated_advert(advert, foreign, context);
+        } else {
+            self.count_foreign_advert(foreign, context);
+        }
+    }
+
+    /// Treats the advert's sender as a master of the group.
+    pub(super) fn count_foreign_advert(
+        &mut self,
+        advert: ForeignAdvert,
+        context: &mut Context<'_>,
+    ) {
+        let Foreign { source, priority, .. } = advert.master;
+        context.report(Event::ForeignAdvert { source, priority });
         self.strangers.record_foreign_master(context.now);
-        self.step_coexist(Input::Heard(Foreign::from_advert(advert, source)), context);
+        self.step_coexist(Input::Heard(advert.master), context);
         self.history.takeover.record_foreign_master(context.now);
         self.record_served_by_router();
-        self.pass_advert_to_fallback((advert.priority, source), Sender::Foreign, context);
+        self.pass_advert_to_fallback((priority, source), Sender::Foreign, context);
+        if self.foreign_master(context.now).is_some_and(|master| master.source == source) {
+            self.routers.rejection = advert.rejection;
+        }
     }
 
     /// Returns why the sender would drop this node's adverts, although their contents match.
@@ -225,7 +249,7 @@ impl Group {
         unreported.get(&source).is_some_and(|since| now.since(*since) >= REPORT_DELAY)
     }
 
-    fn is_learned_source(&self, source: IpAddr) -> bool {
+    pub(super) fn is_learned_source(&self, source: IpAddr) -> bool {
         self.routers.learned_member_sources.contains(&source)
     }
 

@@ -50,6 +50,11 @@ impl Group {
         self.vip.vrrp.coexist == CoexistPolicy::Yield && !self.history.was_served_by_fleet
     }
 
+    /// Whether this agent has served the group, or has heard an agent advertise it, since the last `vip yield`.
+    pub(super) const fn has_fleet_certainly_served(&self) -> bool {
+        self.history.was_served_by_fleet && !self.history.is_fleet_presumed
+    }
+
     /// Whether the change to `new`, or a request that arrives with it, returns the group to a foreign router.
     pub(super) fn is_handed_back_by(&self, new: &Vip, settings: &NodeSettings) -> bool {
         let is_requested = match settings.hand_back_requests.get(&new.name) {
@@ -97,7 +102,7 @@ impl Group {
             return;
         }
         if is_marked || (source.is_ipv6() && !self.history.has_daemon) {
-            let is_certain = self.history.was_served_by_fleet && !self.history.is_fleet_presumed;
+            let is_certain = self.has_fleet_certainly_served();
             self.record_served_by_fleet();
             self.history.is_fleet_presumed = !is_marked && !is_certain;
         } else if source.is_ipv4() {

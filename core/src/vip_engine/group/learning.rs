@@ -23,6 +23,13 @@ pub(super) struct Learning {
     replies_end_at: Mono,
 }
 
+impl Learning {
+    /// Records that this standby has sent a probe that the holder will answer.
+    pub(super) fn expect_replies(&mut self, now: Mono) {
+        self.replies_end_at = now.after(REPLY_TIMEOUT);
+    }
+}
+
 impl Group {
     /// Whether this standby is still finding out which addresses the holder serves.
     #[must_use]
@@ -68,7 +75,7 @@ impl Group {
         let rest = self.send_paced(remaining, probe, pacing, context);
         let learning = &mut self.learning;
         if can_recognize_holder {
-            learning.replies_end_at = now.after(REPLY_TIMEOUT);
+            learning.expect_replies(now);
         }
         learning.rounds_left -= u8::from(rest.is_none());
         (learning.next_index, learning.due_at) =

@@ -63,6 +63,18 @@ impl Strangers {
         self.follows_foreign_master = true;
     }
 
+    /// Records that the host at `mac` has turned out to be a master.
+    pub(super) fn record_master_mac(&mut self, mac: Mac) {
+        self.seen.remove(&mac);
+        self.record_router_mac(mac);
+    }
+
+    /// Whether the host at `mac` is reported, and was already a stranger for some time at `time`.
+    pub(super) fn was_known_before(&self, mac: Mac, time: Mono, now: Mono) -> bool {
+        let is_old = |it: &Sighting| now < it.expires_at && it.first_at.after(ADVERT_DELAY) <= time;
+        self.seen.get(&mac).is_some_and(is_old)
+    }
+
     fn record_sighting(
         &mut self,
         AddressClaim { address, mac, .. }: AddressClaim,

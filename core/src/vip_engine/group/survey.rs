@@ -77,6 +77,11 @@ impl Survey {
         }
     }
 
+    pub(super) fn record_probe(&mut self, address: IpAddr, now: Mono) {
+        self.probed.retain(|(_, at)| now.since(*at) < REPLY_TIMEOUT);
+        self.probed.push((address, now));
+    }
+
     pub(super) fn awaits_reply(&self, now: Mono, address: IpAddr) -> bool {
         self.probed.iter().any(|(it, at)| *it == address && now.since(*at) < REPLY_TIMEOUT)
     }
@@ -111,14 +116,13 @@ impl Group {
         if self.survey_deadline().is_none_or(|deadline| now < deadline) {
             return;
         }
-        self.survey.probed.retain(|(_, at)| now.since(*at) < REPLY_TIMEOUT);
         let turn = pace.offset(self.survey.next_index);
         while pace.offset(self.survey.next_index) == turn
             && let Some(&address) = self.vip.addresses.get(self.survey.next_index)
         {
             self.survey.next_index += 1;
             if self.may_use(address) {
-                self.survey.probed.push((address, now));
+                self.survey.record_probe(address, now);
                 context.emit(GroupEffect::Probe(address));
             }
         }

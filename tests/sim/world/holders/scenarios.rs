@@ -362,3 +362,27 @@ pub(crate) fn large_claim_or_release_that_is_cut_short_leaves_one_holder(
     }
     Ok(())
 }
+
+pub(crate) fn wrong_password_without_the_address_moves_nothing(world: &mut World) -> Outcome {
+    let site = world.either_site();
+    let holder = world.start_and_settle(&site, |_| {})?;
+    world.set_host(Some(Host::WrongPassword { has_address: false }));
+    world.expect_holder_stays(holder, 0, 15)?;
+    world.set_accidents(&[Accident::Off { node: holder }])?;
+    world.expect_takeover(1 - holder, 0)?;
+    world.expect_holder_stays(1 - holder, 0, 15)
+}
+
+pub(crate) fn wrong_password_with_the_address_takes_it(world: &mut World) -> Outcome {
+    let site = world.either_site();
+    let holder = world.start_and_settle(&site, |_| {})?;
+    let is_left_to_host = |world: &World| !world.claims_group(0, 0) && !world.claims_group(1, 0);
+    world.set_host(Some(Host::WrongPassword { has_address: true }));
+    world.expect_within(SECOND, "the holder yields", is_left_to_host)?;
+    world.expect_for(15 * SECOND, "no director answers", is_left_to_host)?;
+    world.set_accidents(&[Accident::Off { node: holder }])?;
+    world.expect_for(15 * SECOND, "the standby yields too", is_left_to_host)?;
+    world.set_host(Some(Host::WrongPassword { has_address: false }));
+    world.pass(5 * SECOND)?;
+    world.expect_takeover(1 - holder, 0)
+}
