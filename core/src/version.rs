@@ -116,6 +116,9 @@ pub enum Feature {
     /// A slow start for a real server that leaves its registry's maintenance mode.
     #[doc(hidden)]
     SlowStartAfterMaintenance,
+    /// `probe: false` under `no_quorum: auto` and `vrrp-fallback`.
+    #[doc(hidden)]
+    UnprobedFallback,
 }
 
 impl Feature {
@@ -181,7 +184,10 @@ impl Feature {
             | Self::SharedTokens => 7,
             Self::SecondPath | Self::OlderEvents | Self::OperatorLifetimes => 8,
             Self::Trials | Self::OperatorEvents | Self::LinkLocalGateways => 9,
-            Self::RouterKeys | Self::TrialEvents | Self::SlowStartAfterMaintenance => 10,
+            Self::RouterKeys
+            | Self::TrialEvents
+            | Self::SlowStartAfterMaintenance
+            | Self::UnprobedFallback => 10,
         }
     }
 
@@ -234,6 +240,9 @@ impl Feature {
                 "link-local VIPs alone, beside IPv4, and on several interfaces"
             }
             Self::TrialEvents => "events for failovers of another VRRP router during a trial",
+            Self::UnprobedFallback => {
+                "probe: false in a pair, for networks that answer every ARP request"
+            }
             Self::RouterKeys => {
                 "VIPs that keep their prefix, adverts on another link, and routes with onlink"
             }

@@ -48,6 +48,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::SlowStartAfterMaintenance,
         Feature::RouterKeys,
         Feature::TrialEvents,
+        Feature::UnprobedFallback,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

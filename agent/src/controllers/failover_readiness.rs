@@ -3,6 +3,7 @@
 //!
 //! The results are published as [`crate::fleet::failover_readiness::FailoverReadiness`].
 
+mod answering_network;
 mod prerequisites;
 mod voter_connectivity;
 
@@ -64,6 +65,7 @@ pub async fn run(prober: Prober, shutdown: CancellationToken) {
         () = monitor_other_vrrp_daemon(&prober), if is_director => {}
         () = prober.doctor.monitor_other_agents() => {}
         () = monitor_firewall(&prober), if is_director => {}
+        () = answering_network::monitor(&prober), if is_director => {}
         () = count_single_points_of_failure(&prober) => {}
     }
 }

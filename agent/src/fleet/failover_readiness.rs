@@ -27,6 +27,8 @@ pub struct FailoverReadiness {
     /// How this director's firewall certainly drops packets of services.
     pub(crate) firewall_drops: Vec<String>,
     pub(crate) is_conntrack_full: bool,
+    /// One warning for each VIP group that is unserved because the network answers every ARP request.
+    pub(crate) answering_network: Vec<String>,
     /// One finding for each conflicting agent in this network namespace.
     pub(crate) other_agents: Vec<Finding>,
     pub(crate) paths: PathStatus,
@@ -67,6 +69,7 @@ impl FailoverReadiness {
             .chain(modules)
             .map(|line| format!("not ready to take over: {line}"))
             .chain(scripts)
+            .chain(self.answering_network.iter().cloned())
             .collect()
     }
 }

@@ -86,6 +86,8 @@ pub struct LeaseStatus {
     pub unserved_addresses: BTreeMap<String, String>,
     /// By VIP group name: why the group is not claimed, although this node has the lease and sees no other master.
     pub blocked: BTreeMap<String, String>,
+    /// By name of such a group: the MAC address that answers for it, if that is no director's.
+    pub(crate) occupants: BTreeMap<String, [u8; 6]>,
     /// Groups with a VIP that another program on this machine has configured.
     pub local_conflicts: BTreeSet<String>,
     /// Groups whose multicast adverts are expected on the interface, where none has been received or sent since the

@@ -43,6 +43,7 @@ pub fn needs(document: &Document) -> Vec<Need> {
         needs.0.extend(vip::group_needs(&format!("vips[{index}]"), group));
     }
     vip::collect_shared_address_levels(vips, &mut needs);
+    vip::collect_unprobed_fallback_levels(document, &mut needs);
     for (index, pool) in pools.iter().enumerate() {
         pool::collect_pool_key_levels(index, pool, &mut needs);
     }

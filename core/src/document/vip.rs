@@ -15,7 +15,7 @@ use super::virtual_routers::VirtualRouters;
 use super::{address_labels, routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
-use crate::model::{Attach, Document, Garp, Member, NoQuorum, Vip, Vrrp};
+use crate::model::{Attach, Document, Garp, Member, Vip, Vrrp};
 
 settings! {
     VIP, SETTINGS: Vip { name, addresses, excluded, prefixes, interface, attach, garp, vrrp = Vrrp::new(0), routed }
@@ -54,7 +54,7 @@ settings! {
          `directors` and `trial`");
     Key::new("probe", Kind::Boolean,
         "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
-         every request. That needs `no_quorum: strict` or `sticky`").defaults_to(literal!(true)) => probe.since(5);
+         every request. With `no_quorum: auto` or `vrrp-fallback`, that needs cluster version 10").defaults_to(literal!(true)) => probe.since(5);
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
         "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`").up_to(220)
         => labels.since(6);
@@ -235,16 +235,6 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         validate_arbiters(&path, vip, &scoped_groups, findings);
         address_labels::validate(&path, vip, findings);
         routes_and_rules::validate(&path, vip, findings);
-        let policy = document.fleet.no_quorum;
-        if !vip.probe && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto) {
-            findings
-                .add(
-                    format!("{path}.probe"),
-                    format!("`no_quorum: {}` relies on the probe", policy.name()),
-                )
-                .hint("use `no_quorum: strict` with three voters, or a group with `addresses: []`")
-                .depends_on(["fleet.no_quorum".to_owned()]);
-        }
         if vip.advertised().is_empty() && vip.excluded > 0 {
             findings.add(
                 format!("{path}.addresses"),

@@ -17,6 +17,7 @@ pub fn advice(document: &Document) -> Vec<String> {
     lines.extend(source_nat_warnings(document));
     lines.extend(failback_warning(document));
     lines.extend(addressless_group_warning(document));
+    lines.extend(unprobed_group_warning(document));
     lines.extend(failover_sets::warnings::warnings(document));
     lines.extend(truncate_warnings(hash_scheduler_warnings(document)));
     lines.extend(truncate_warnings(connection_count_warnings(document)));
@@ -137,6 +138,20 @@ fn addressless_group_warning(document: &Document) -> Option<String> {
              once on each side; `strict` with three voters prevents that",
         summarize_names(&groups), policy.name()
     ))
+}
+
+fn unprobed_group_warning(document: &Document) -> Option<String> {
+    let policy = document.fleet.no_quorum;
+    let unprobed = document.held().filter(|it| !it.probe && !it.addresses.is_empty());
+    let groups: Vec<&str> = unprobed.map(|it| it.name.as_str()).collect();
+    (!groups.is_empty() && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto)).then(|| {
+        format!(
+            "vips[].probe: {} is not probed, so under `no_quorum: {}` lost adverts can give it two holders, as with \
+             keepalived; make sure that the network delivers the adverts",
+            summarize_names(&groups),
+            policy.name()
+        )
+    })
 }
 
 /// Returns the document's warnings ([`advice`]), plus those that matter only once the document is complete.

@@ -176,11 +176,11 @@ impl NodeSettings {
             has_arbiters,
             self.voters.len(),
         );
+        let policy = TakeoverPolicy { addressless: vip.probed().is_empty(), ..policy };
         if vip.failover_set.is_default() {
-            return TakeoverPolicy { addressless: vip.addresses.is_empty(), ..policy };
+            return policy;
         }
         TakeoverPolicy {
-            addressless: vip.probed().is_empty(),
             gateway_optional: !has_arbiters || policy.gateway_optional,
             standby_position: Some(set.standby_position()),
             ..policy

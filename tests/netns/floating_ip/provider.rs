@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, GATEWAY, NewClients, Topology};
-use lvsmesh_tests::document::{CLIENT, Document};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2};
 use lvsmesh_tests::process::Process;
 use lvsmesh_tests::{eventually, timing};
 
@@ -91,7 +91,7 @@ fn floating_ip_is_reassigned_when_old_holders_late_api_call_misroutes_it() {
         .apply(&floating_ip_document("probe: false"), &["--wait", "ready"])
         .expect_success();
     assert_ne!(provider.assignment_count.load(SeqCst), 0);
-    cluster.wait_for_output(A, "fleet set no_quorum=auto", 1, "relies on the probe");
+    cluster.wait_for_output(A, "fleet set no_quorum=auto --dry-run", 3, "can give it two holders");
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING_IP);
     clients.wait_until_served_by(A);
 
@@ -145,4 +145,41 @@ fn cloud_api_outage_is_reported_and_causes_only_one_handover() {
     provider.is_failing.store(false, SeqCst);
     clients.wait_until_served_by(B);
     cluster.wait_for_output(A, "status", 0, "");
+}
+
+#[test]
+fn pair_serves_and_fails_over_on_a_network_that_answers_every_arp_request() {
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
+    cluster.lab.run_on(GATEWAY.0, &format!("ip address add {FLOATING_IP}/32 dev lo"));
+    // Such a network hides every machine behind one MAC address. Here, only the ARP cache says so.
+    let gateway_mac = format!("$(ip neighbour show {} | cut -d' ' -f5)", GATEWAY.1);
+    let hide = format!("ip neighbour replace {} dev eth0 lladdr {gateway_mac}", LVS_2.1);
+    let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).expect_success();
+    let document = Document {
+        addresses: FLOATING_IP.to_string(),
+        extra_fleet_keys: ", no_quorum: auto".to_owned(),
+        ..Document::vip_only()
+    };
+    let _applied = cluster.ctl(A).apply(&document.to_yaml(), &["--yes"]).expect_success();
+    cluster.wait_for_output(A, "status -o json", 3, "answers ARP or NDP for 203.0.113.9");
+    assert!(!cluster.ctl(A).run(&["status"]).out.contains("probe=false"));
+    cluster.lab.run_on(A, &format!("ping -c1 {} && {hide}", GATEWAY.1));
+    cluster.wait_for_output(A, "status -o json", 3, "lvsctl vip set web probe=false");
+    cluster.lab.run_on(A, &format!("ip neighbour delete {} dev eth0", LVS_2.1));
+
+    cluster.wait_for_output(
+        A,
+        "vip set web probe=false --wait ready",
+        0,
+        "can give it two holders",
+    );
+    let route_to = |director: Ipv4Addr| {
+        cluster.lab.run_on(CLIENT.0, &format!("ip route replace {FLOATING_IP} via {director}"));
+    };
+    route_to(LVS_1.1);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING_IP);
+    clients.wait_until_served_by(A);
+    route_to(LVS_2.1);
+    cluster.power_off(A);
+    clients.wait_until_served_by(B);
 }

@@ -65,6 +65,7 @@ impl VipGroup {
         status.awaiting_previous_holder.extend(group.awaits_previous_holder(now).then(name));
         status.local_conflicts.extend(group.local_conflict().map(|_| name()));
         status.blocked.extend(blocked_reason(group, now).map(|reason| (name(), reason)));
+        status.occupants.extend(group.outside_occupant(now).map(|mac| (name(), mac)));
         status.faults.extend(self.interface.as_ref().err().cloned());
         status.faults.extend(self.local_conflict_warning(group));
         status.faults.extend(

@@ -240,3 +240,18 @@ fn older_client_preserves_the_advert_interface() {
     vip.vrrp.interface = Some("eth1".into());
     assert_level_10_key_survives_round_trip(vip, "vips[0].vrrp.interface");
 }
+
+#[test]
+fn group_without_probes_needs_level_10_only_where_a_standby_takes_over_without_a_lease() {
+    use crate::model::Vip;
+
+    let level_under = |policy: NoQuorum| {
+        let group = Vip::new("web", "eth0", 51, vec![[192, 0, 2, 1].into()]);
+        let mut document =
+            Document { vips: vec![Vip { probe: false, ..group }], ..Document::default() };
+        document.fleet.no_quorum = policy;
+        level(&document)
+    };
+    let policies = [NoQuorum::Strict, NoQuorum::Sticky, NoQuorum::Auto, NoQuorum::VrrpFallback];
+    assert_eq!(policies.map(level_under), [5, 5, 10, 10]);
+}

@@ -10,6 +10,7 @@ use crate::model::{
     Peers, Persistence, PortRange, Protocol, Routed, Scheduler, SchedulerFlag, Service,
     TunnelChecksum, Unserved, Vip, VipRule, VrrpVersion,
 };
+use crate::model::{Document, NoQuorum};
 use crate::version::Feature;
 
 pub(super) fn collect_service_key_levels(index: usize, service: &Service, needs: &mut Needs) {
@@ -60,6 +61,17 @@ pub(super) fn collect_shared_address_levels(groups: &[Vip], needs: &mut Needs) {
                 address,
             );
         }
+    }
+}
+
+/// Records each group without probes that a standby may take over without a lease. An older agent would not wait for
+/// three adverts.
+pub(super) fn collect_unprobed_fallback_levels(document: &Document, needs: &mut Needs) {
+    if !matches!(document.fleet.no_quorum, NoQuorum::Auto | NoQuorum::VrrpFallback) {
+        return;
+    }
+    for (index, _) in document.vips.iter().enumerate().filter(|(_, group)| !group.probe) {
+        needs.add(Feature::UnprobedFallback.level(), format!("vips[{index}].probe"), "false");
     }
 }
 

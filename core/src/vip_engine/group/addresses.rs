@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
+use crate::failover::internal::SenderId;
 use crate::model::Vip;
 use crate::packet::arp::Mac;
 use crate::time::Mono;
@@ -32,6 +33,8 @@ pub(super) struct Addresses {
     added: BTreeMap<IpAddr, AddedAddress>,
     /// The most recent claim by another host that affected the whole group.
     pub(super) last_claim: Option<AddressClaim>,
+    /// Whether that claim is known not to be a director's.
+    pub(super) is_last_claim_from_outside: bool,
     /// The VIPs that another program on this machine has on the group's interface.
     pub(super) local: Vec<IpAddr>,
     /// Whether that program may hold the whole group: it has all the VIPs, or is a VRRP daemon.
@@ -153,12 +156,30 @@ impl Group {
             return;
         }
         self.addresses.last_claim = Some(claim);
+        self.addresses.is_last_claim_from_outside =
+            self.is_outside_fleet(claim.mac, context.settings);
         self.give_up_if_unverified(context);
         if self.step_coexist(Input::Sighted, context) {
             context.report(Event::AddressDefended(claim));
         }
         self.pass_claim_to_fallback(context);
         self.defer_to_unadvertised_master(claim, context);
+    }
+
+    fn is_outside_fleet(&self, mac: Mac, settings: &NodeSettings) -> bool {
+        settings.peers.owner(SenderId::of_mac(mac)).is_none()
+            && !settings.own_macs.contains(&mac)
+            && self.vip.virtual_mac() != Some(mac)
+            && settings.possible_holders(&self.vip).all(|node| settings.peers.is_known(node))
+    }
+
+    /// Returns the MAC address that keeps this node from claiming the group, if it is no director's, and if no router
+    /// advertises the group.
+    #[must_use]
+    pub fn outside_occupant(&self, now: Mono) -> Option<Mac> {
+        let is_occupied = self.coexist.is_occupied() && self.coexist.foreign(now).is_none();
+        let claim = self.addresses.last_claim?;
+        (is_occupied && self.addresses.is_last_claim_from_outside).then_some(claim.mac)
     }
 
     /// Records that another host claims `address`. Returns whether the claim affects the whole group.

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
-use crate::failover::internal::SenderId;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::GroupEffect;
@@ -30,14 +29,10 @@ impl Group {
         claim: AddressClaim,
         context: &Context<'_>,
     ) {
-        let (now, settings) = (context.now, context.settings);
+        let now = context.now;
         // Without a daemon, a director's answer is the fleet's own, and must not delay a failover.
-        let is_outside_fleet = settings.peers.owner(SenderId::of_mac(claim.mac)).is_none()
-            && !settings.own_macs.contains(&claim.mac)
-            && self.vip.virtual_mac() != Some(claim.mac)
-            && settings.possible_holders(&self.vip).all(|node| settings.peers.is_known(node));
         if !self.may_have_unadvertised_master(now)
-            || !(self.history.has_seen_daemon || is_outside_fleet)
+            || !(self.history.has_seen_daemon || self.addresses.is_last_claim_from_outside)
         {
             return;
         }

@@ -105,7 +105,7 @@ impl Group {
 
     fn probe_without_lease(&mut self, context: &mut Context<'_>) {
         self.addresses.conflicts.record_probe_round();
-        self.vip.advertised().iter().for_each(|address| context.emit(GroupEffect::Probe(*address)));
+        self.vip.probed().iter().for_each(|address| context.emit(GroupEffect::Probe(*address)));
         context.emit(GroupEffect::ProbeArbiters);
     }
 

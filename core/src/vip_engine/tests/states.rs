@@ -139,3 +139,15 @@ fn standby_awaits_an_advert_after_its_start_and_after_its_link_returns() {
         director.send(Input::DownGroups([].into()));
     }
 }
+
+#[test]
+fn standby_without_probes_waits_for_three_missing_adverts() {
+    let mut standby = Director::standby(Policy::Vrrp, Vip { probe: false, ..web() });
+    standby.is_peer_up = false;
+    standby.receive_advert(PEER_ADDRESS, advert(200));
+    standby.run(2990);
+    assert_eq!(standby.state(), GroupState::Standby);
+    standby.run(1000);
+    assert_eq!(standby.state(), GroupState::HoldingWithoutLease);
+    assert!(!standby.take_effects().contains(&GroupEffect::Probe(VIP)));
+}
